@@ -1,11 +1,11 @@
-//! Holds what must not leave before it is durable.
+//! Holds back outputs until the writes they depend on are durable.
 
 use std::collections::VecDeque;
 
 use crate::{When, WriteMark};
 
-/// Outputs that wait for their write, in the order in which they were made. Both drivers use it, so
-/// that "durable before acknowledged" is the same code in the simulator and in production.
+/// A FIFO queue of outputs that wait for a write. Both drivers use it, so the same code enforces "durable before
+/// acknowledged" in the simulator and in production.
 ///
 /// Invariant: marks in the queue never decrease.
 #[derive(Debug)]
@@ -21,13 +21,13 @@ impl<T> Default for Gate<T> {
 }
 
 impl<T> Gate<T> {
-    /// Gives the output back if it may leave at once; holds it otherwise.
+    /// Returns the output if it can be sent immediately, and queues it otherwise.
     pub fn pass(&mut self, when: When, output: T) -> Option<T> {
         match when {
             When::Now => Some(output),
             When::Durable(mark) if mark <= self.durable && self.held.is_empty() => Some(output),
             When::Durable(mark) => {
-                // An output behind one that waits for a later mark waits with it.
+                // To preserve order, an output waits at least as long as the one queued before it.
                 let mark = self.held.back().map_or(mark, |(last, _)| mark.max(*last));
                 self.held.push_back((mark, output));
                 None
@@ -35,7 +35,8 @@ impl<T> Gate<T> {
         }
     }
 
-    /// Everything up to `mark` is durable: `release` gets what waited for it, in order, and the mark that it waited for.
+    /// Records that all writes up to `mark` are durable. Calls `release` with each unblocked output and its mark, in
+    /// order.
     pub fn open(&mut self, mark: WriteMark, mut release: impl FnMut(WriteMark, T)) {
         assert!(mark >= self.durable, "durability went back from {} to {mark}", self.durable);
         self.durable = mark;
@@ -46,7 +47,7 @@ impl<T> Gate<T> {
         }
     }
 
-    /// How many outputs wait.
+    /// The number of queued outputs.
     pub fn held(&self) -> usize {
         self.held.len()
     }
@@ -62,7 +63,7 @@ mod tests {
         out
     }
 
-    /// RAFT-15: a message that depends on a write leaves after it, and in order.
+    /// RAFT-15: messages that depend on a write are sent in order, after the write is durable.
     #[test]
     fn outputs_leave_in_order_and_only_once_durable() {
         let mut gate = Gate::default();

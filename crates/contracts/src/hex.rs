@@ -1,4 +1,4 @@
-//! Bytes as people and headers read them.
+//! Hexadecimal encoding, for display and for headers.
 
 /// Two lower-case hexadecimal digits for each byte.
 pub fn hex(bytes: &[u8]) -> String {

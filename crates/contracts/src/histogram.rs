@@ -1,13 +1,13 @@
-//! How long something took, counted: what percentiles are read from.
+//! A latency histogram, used to compute percentiles.
 //!
-//! Each doubling of the time has four buckets, so a value is known to a quarter. Counts only grow: who wants the
-//! percentiles of the last minute subtracts what was counted a minute ago.
+//! There are four buckets per power of two, so values are accurate to within a quarter. Counts are cumulative: to get
+//! the last minute's percentiles, subtract the counts from a minute ago.
 //!
-//! Not here: a clock.
+//! The caller measures the durations; this module has no clock.
 
 use std::time::Duration;
 
-/// Buckets up to 2^26 microseconds, about a minute; what took longer is counted in the last one.
+/// The buckets cover up to 2^26 microseconds, about a minute. Longer durations go into the last bucket.
 const BUCKETS: usize = 100;
 
 /// Counts of durations, in microseconds.
@@ -24,24 +24,25 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// One more took so long.
+    /// Records a duration.
     pub fn add(&mut self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.counts[bucket(us)] += 1;
         self.sum_us = self.sum_us.saturating_add(us);
     }
 
-    /// How many were counted.
+    /// The number of samples.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// How long they took together, in microseconds.
+    /// The sum of all samples, in microseconds.
     pub fn sum_us(&self) -> u64 {
         self.sum_us
     }
 
-    /// How long the given share of them (0 to 1) took at most, in microseconds, known to a quarter; 0 if nothing was counted.
+    /// An upper bound on the quantile `share` (0 to 1) in microseconds, accurate to within a quarter. Returns 0 if
+    /// there are no samples.
     pub fn quantile_us(&self, share: f64) -> u64 {
         let wanted = ((self.count() as f64 * share).ceil() as u64).max(1);
         let mut seen = 0;
@@ -52,15 +53,14 @@ impl Histogram {
         reached.map_or(0, |(end, _)| end)
     }
 
-    /// The buckets that are not empty, shortest first: how long each took at most, in microseconds (exclusive), and
-    /// how many did.
+    /// The non-empty buckets in ascending order, as pairs of exclusive upper bound (in microseconds) and count.
     pub fn counts(&self) -> impl Iterator<Item = (u64, u64)> {
         let counted = self.counts.iter().enumerate().filter(|(_, count)| **count > 0);
         counted.map(|(bucket, count)| (end(bucket), *count))
     }
 }
 
-/// Below 4 us each microsecond has a bucket; above, the two bits after the leading one choose it.
+/// Below 4 us, each microsecond has its own bucket. Above that, the leading bit and the next two select the bucket.
 fn bucket(us: u64) -> usize {
     if us < 4 {
         return us as usize;
@@ -70,7 +70,7 @@ fn bucket(us: u64) -> usize {
     ((doubling - 1) * 4 + quarter).min(BUCKETS - 1)
 }
 
-/// The least duration that is too long for a bucket, in microseconds.
+/// The exclusive upper bound of a bucket, in microseconds.
 fn end(bucket: usize) -> u64 {
     match bucket {
         0..4 => bucket as u64 + 1,
@@ -82,7 +82,7 @@ fn end(bucket: usize) -> u64 {
 mod tests {
     use super::*;
 
-    /// Each duration lies below the end of its bucket, and not below the end of the one before.
+    /// Every duration lies within the bounds of its bucket.
     #[test]
     fn a_duration_is_known_to_a_quarter() {
         for us in (0..4_000).chain([65_535, 65_536, 1_000_000, 59_999_999]) {

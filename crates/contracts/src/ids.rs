@@ -1,4 +1,4 @@
-//! Who and what: newtypes for identities, with one terse display used everywhere alike.
+//! Newtypes for ids, each with a short display format that is used everywhere.
 
 use std::fmt;
 
@@ -23,8 +23,8 @@ macro_rules! id {
 }
 
 id!(
-    /// A server of the cluster. Ids start at 1. One that was removed may be given to another machine: its [`Incarnation`]
-    /// tells them apart.
+    /// Identifies a server in the cluster. Ids start at 1. A removed server's id can be reused by another machine,
+    /// which has a different [`Incarnation`].
     NodeId, "n"
 );
 id!(
@@ -32,35 +32,35 @@ id!(
     GroupId, "g"
 );
 id!(
-    /// What a cluster is told apart by; drawn once, when its first data directory is made.
+    /// Identifies a cluster. Generated when its first data directory is created.
     ClusterId, "cluster-"
 );
 id!(
-    /// Which life of a data directory this is; drawn when the directory is made. A node that comes
-    /// back with another incarnation has lost its log: its voice is not that of the old one.
+    /// Identifies a data directory, and is generated when the directory is created. A node that returns with a
+    /// different incarnation has lost its log and must not count as the old member.
     Incarnation, "life-"
 );
 id!(
-    /// Names one proposal of one server, so that the outcome finds the client that waits for it.
-    /// The upper 32 bits are drawn at each start: an entry of an earlier life matches nothing.
+    /// Identifies a server's proposal, so that the outcome can be routed to the waiting client. The upper 32 bits are
+    /// randomized at startup, so entries from before a restart match no current request.
     RequestId, "r"
 );
 
 impl Incarnation {
-    /// What those go by with whom a group began.
+    /// The incarnation of a group's founding members.
     pub const FOUNDER: Self = Self(0);
 }
 
 impl GroupId {
-    /// The cluster's own group: who its members are.
+    /// The system group, which stores the cluster's membership.
     pub const SYSTEM: Self = Self(0);
     /// The coordination service (ZooKeeper).
     pub const COORDINATION: Self = Self(1);
     /// The key/value service (etcd).
     pub const KEY_VALUE: Self = Self(2);
 
-    /// Whether a cluster begins with this group: its first members are those of the configuration. Any other group may be younger than its
-    /// cluster, and an entry of the system group says with whom it begins.
+    /// Whether this group is created with the cluster and takes its initial members from the configuration. Other
+    /// groups can be created later; an entry in the system group lists their initial members.
     pub fn begins_with_cluster(self) -> bool {
         self <= Self::KEY_VALUE
     }

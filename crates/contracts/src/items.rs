@@ -1,23 +1,24 @@
-//! Things that stand one after the other in a stream, of whatever size, read without holding more of it than one of them takes.
+//! Decodes a stream of variable-size items, buffering only about one item at a time.
 
 use std::io::Read;
 
 use crate::{BadSnapshot, Malformed, WireReader};
 
-/// How much is read at a time.
+/// The size of each read.
 const READ_BYTES: usize = 64 << 10;
 
-/// What was read of a stream and not taken yet. The stream is handed in each time, and must be the same.
+/// A buffer of bytes that have been read but not yet decoded. Every call must pass the same stream.
 #[derive(Debug, Default)]
 pub struct Items {
-    /// What was read; before `at` it is done with.
+    /// The buffered bytes. Those before `at` have been consumed.
     bytes: Vec<u8>,
     at: usize,
     taken: usize,
 }
 
 impl Items {
-    /// The next thing. What cannot be decoded may not have been read to its end: more is read, until there is no more.
+    /// Decodes the next item. A decoding failure may mean that the item is incomplete, so this reads more and retries
+    /// until the stream ends.
     pub fn next<T>(
         &mut self,
         reader: &mut dyn Read,
@@ -39,12 +40,12 @@ impl Items {
         }
     }
 
-    /// How many bytes were taken so far.
+    /// The number of bytes consumed so far.
     pub fn taken(&self) -> usize {
         self.taken
     }
 
-    /// Nothing may be left.
+    /// Fails if any input remains.
     pub fn end(&mut self, reader: &mut dyn Read) -> Result<(), BadSnapshot> {
         if self.at < self.bytes.len() || self.read_more(reader)? {
             return Err(BadSnapshot::Malformed("bytes left over"));
@@ -52,10 +53,10 @@ impl Items {
         Ok(())
     }
 
-    /// False at the end.
+    /// Returns false at the end of the stream.
     fn read_more(&mut self, reader: &mut dyn Read) -> Result<bool, BadSnapshot> {
         self.bytes.drain(..std::mem::take(&mut self.at));
-        // As much again as there is: a large thing is looked at a few times only.
+        // Double the buffer, so that a large item needs only a few decoding attempts.
         let bytes = self.bytes.len().max(READ_BYTES) as u64;
         Ok(reader.take(bytes).read_to_end(&mut self.bytes)? > 0)
     }

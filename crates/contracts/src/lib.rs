@@ -1,16 +1,15 @@
-//! The shared words of Quorate: ids and units, the entries of a log, and the three contracts
-//! that every system is written against.
+//! Quorate's shared types: ids, units, log entries, and the three traits that every system is built on.
 //!
-//! | contract | who keeps it | who drives it |
+//! | trait | implemented by | driven by |
 //! | --- | --- | --- |
-//! | [`Process`] | one participant of a protocol (Raft, a replica) | `server` in the real world, `sim` in the simulated one |
-//! | [`StateMachine`] | what is replicated (the znode tree) | a replica, with committed commands in log order |
-//! | [`Service`] | what one server does for the clients connected to it | the replica it stands on |
+//! | [`Process`] | a protocol participant (Raft, a replica) | `server` in production, `sim` in simulation |
+//! | [`StateMachine`] | replicated state (the znode tree) | a replica, with committed commands in log order |
+//! | [`Service`] | the client-facing part of a server | the underlying replica |
 //!
-//! Everything that decides is a plain value behind one of these: no socket, file, thread, clock
-//! or random source. Time and seeds are arguments; what must happen comes out as a list.
+//! All protocol logic implements one of these traits and uses no sockets, files, threads, clocks or random sources.
+//! Time and seeds are passed as arguments, and side effects are returned as a list.
 //!
-//! Not here: any protocol, any file format. Only words that two crates must share.
+//! This crate contains only types that several crates need. Protocols and file formats are defined elsewhere.
 
 mod gate;
 mod hex;

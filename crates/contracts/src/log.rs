@@ -1,4 +1,4 @@
-//! The replicated log's words: positions, terms, entries, and what one step must make durable.
+//! Types for the replicated log: indexes, terms, entries, and the record that a step persists.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::NodeId;
 
-/// A leader's period of office (Raft, section 5.1). Terms only grow; 0 is before the first election.
+/// An election term (Raft, section 5.1). Terms increase monotonically; term 0 precedes the first election.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Term(pub u64);
 
@@ -14,21 +14,20 @@ pub struct Term(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogIndex(pub u64);
 
-/// Numbers the writes of one group, so that "this is durable" has one meaning. It only grows and
-/// is never a log index: after a truncation an old completion would vouch for a new entry.
+/// A monotonically increasing sequence number for a group's disk writes. A log index would be ambiguous: after a
+/// truncation, the completion of an old write could mark a new entry as durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WriteMark(pub u64);
 
 /// An entry's identity: two logs that hold the same id hold the same entry, and the same
 /// entries before it (Log Matching, Raft Figure 3). Prints as `17@3`: index 17, term 3.
 ///
-/// The order is that of section 5.4.1: by term, then by index, so that `>=` means "at least as
-/// up to date".
+/// Ids are ordered by term, then by index, so `>=` means "at least as up to date" (section 5.4.1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct EntryId {
-    /// The term in which a leader made the entry.
+    /// The term in which the entry was created.
     pub term: Term,
-    /// Its position.
+    /// The entry's position in the log.
     pub index: LogIndex,
 }
 
@@ -79,15 +78,15 @@ impl EntryId {
     }
 }
 
-/// What an entry means to Raft. The numbers are part of the disk and wire formats.
+/// The type of a log entry. The discriminants are part of the disk and wire formats.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// The empty entry of a new leader, with which it commits what it inherited (section 8).
+    /// The empty entry that a new leader appends in order to commit entries from earlier terms (section 8).
     Noop = 0,
     /// A command for the state machine.
     Command = 1,
-    /// The members from here on (section 6).
+    /// A membership change (section 6).
     Membership = 2,
 }
 
@@ -103,13 +102,13 @@ impl EntryKind {
     }
 }
 
-/// One entry of the log. Its bytes are encoded once, where the command enters the cluster, and
-/// the same reference-counted buffer goes to the disk, to every member and to `apply`.
+/// A log entry. Its data is encoded once, on the server that receives the command. The same reference-counted buffer is
+/// then written to disk, sent to every member and passed to `apply`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it stands, and in whose term it was made.
+    /// The entry's index and term.
     pub id: EntryId,
-    /// What it means.
+    /// The entry's type.
     pub kind: EntryKind,
     /// CRC-32C of `data`, computed once in [`Entry::new`] and carried along.
     pub checksum: u32,
@@ -118,19 +117,19 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// An entry with its checksum computed.
+    /// Creates an entry and computes its checksum.
     pub fn new(id: EntryId, kind: EntryKind, data: Bytes) -> Self {
         let checksum = crc32c::crc32c(&data);
         Self { id, kind, checksum, data }
     }
 
-    /// Whether the data still is what was checksummed.
+    /// Whether the data matches the checksum.
     pub fn is_intact(&self) -> bool {
         crc32c::crc32c(&self.data) == self.checksum
     }
 }
 
-/// What a server must remember besides its log (Raft, Figure 2, persistent state).
+/// The state that a server persists in addition to its log (Raft, Figure 2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     /// Latest term the server has seen (`currentTerm`).
@@ -139,24 +138,24 @@ pub struct HardState {
     pub voted_for: Option<NodeId>,
 }
 
-/// What one step must make durable, as one atomic write. Its parts apply in the order of the
-/// fields: first the hard state, then the new base, then the truncation, then the entries.
+/// The changes that one step persists in a single atomic write. They apply in field order: hard state, new base,
+/// truncation, entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Record {
     /// The new hard state, if it changed.
     pub hard_state: Option<HardState>,
-    /// The log begins after this entry: everything up to it is in a durable snapshot. Where the log
-    /// did not hold exactly this entry, `truncate_from` removes what is behind it.
+    /// The new base: the log starts after this entry, and a durable snapshot covers everything up to it. If the log did
+    /// not contain this exact entry, `truncate_from` removes the entries after it.
     pub base: Option<EntryId>,
     /// Entries from this index on are removed.
     pub truncate_from: Option<LogIndex>,
-    /// Entries to append; contiguous, and the first follows the last one that is left. Or whole copies of
-    /// some that the log holds already and that were damaged: then nothing else changes.
+    /// Contiguous entries to append after the last remaining entry. Alternatively, these are intact copies that replace
+    /// damaged entries, in which case nothing else changes.
     pub entries: Vec<Entry>,
-    /// The entries of [`Recovered::lost`] are back, or were replaced: the log agrees with a leader's.
+    /// The entries in [`Recovered::lost`] have been restored or replaced, so the log matches a leader's.
     pub confirmed: bool,
-    /// A leader has shown that entries up to here are missing, which the disk had not noticed. After a restart this is
-    /// [`Recovered::lost`].
+    /// A leader revealed that entries up to this index are missing, although storage detected no loss. After a restart,
+    /// this is reported as [`Recovered::lost`].
     pub lost: Option<LogIndex>,
 }
 
@@ -172,21 +171,20 @@ impl Record {
     }
 }
 
-/// How much room the disk has for more log. The order is that of size.
+/// The disk space available for the log, ordered from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Room {
-    /// A reserve only, which is for what a server must write to go on at all: its term, its vote, where its log
-    /// begins. It takes no entries.
+    /// Only the reserve is left. The server can persist its term, vote and log base, but accepts no entries.
     Reserve,
-    /// Little: what is on its way fits, and so does what a cluster needs to go on (a leader's first entry). Nothing
-    /// new is to be taken from clients.
+    /// Space is low. In-flight entries and essential ones, such as a leader's first entry, still fit. New client writes
+    /// must be rejected.
     Little,
-    /// Enough, as far as is known.
+    /// No shortage has been detected.
     #[default]
     Enough,
 }
 
-/// What a snapshot stands for.
+/// A snapshot's metadata.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotMeta {
     /// The last entry it covers (`lastIncludedIndex`, `lastIncludedTerm`).
@@ -195,39 +193,39 @@ pub struct SnapshotMeta {
     pub membership: Bytes,
 }
 
-/// What the storage found of one group when it opened: the start of a process.
+/// A group's state as recovered from storage, used to start its process.
 ///
 /// Invariants: `base <= last`; if there is a snapshot, `base <= snapshot.last` and the log holds the
 /// entry `snapshot.last` or begins right after it; `tail` is contiguous, ends at `last` and holds nothing
 /// that is damaged.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
-    /// The newest hard state.
+    /// The latest hard state.
     pub hard_state: HardState,
-    /// The newest write mark that was used; new marks begin after it.
+    /// The highest write mark used so far. New marks continue from it.
     pub mark: WriteMark,
     /// The newest finished snapshot, and the size of its content in bytes.
     pub snapshot: Option<(SnapshotMeta, u64)>,
     /// The log begins after this entry.
     pub base: EntryId,
-    /// The first entry of each run of one term, in order: the term of every entry in the log.
+    /// The first entry of each term, in order. This determines the term of every entry in the log.
     pub term_starts: Vec<EntryId>,
     /// The last entry of the log; `base` if it is empty.
     pub last: EntryId,
-    /// The newest entries, as many as may be kept in memory.
+    /// The most recent entries, up to the memory limit.
     pub tail: Vec<Entry>,
-    /// The newest membership entries of the log (index and data), oldest first: all of those after
-    /// `base`.
+    /// All membership entries after `base` (index and data), oldest first.
     pub memberships: Vec<(LogIndex, Bytes)>,
-    /// Entries whose data is damaged, ascending; all of them lie behind the snapshot. Their terms are known.
+    /// The indexes of entries with damaged data, in ascending order. All come after the snapshot, and their terms are
+    /// known.
     pub damaged: Vec<LogIndex>,
-    /// Entries behind `last` are lost with all that was known of them; some may have been acknowledged. None was
-    /// beyond this index.
+    /// If set, entries after `last` were lost along with their metadata, and this is an upper bound on their indexes.
+    /// Some of them may have been acknowledged.
     pub lost: Option<LogIndex>,
 }
 
 impl Recovered {
-    /// Whether everything that was ever vouched for is there.
+    /// Whether no entries are damaged or lost.
     pub fn is_whole(&self) -> bool {
         self.damaged.is_empty() && self.lost.is_none()
     }

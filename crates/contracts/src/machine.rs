@@ -1,4 +1,4 @@
-//! What is replicated: a deterministic state machine.
+//! The trait for deterministic, replicated state machines.
 
 use std::convert::Infallible;
 use std::io::{self, Read};
@@ -7,22 +7,21 @@ use thiserror::Error;
 
 use crate::LogIndex;
 
-/// State that every replica computes alike from the same commands.
+/// State that every replica computes identically from the same commands.
 ///
-/// `apply` cannot fail. A refusal (`NoNode`, `BadVersion`) is an outcome, the same on every
-/// replica; anything else is a bug. Time, random bytes, password hashes and the caller's identity
-/// reach it only inside commands. No iteration order of a hash map may reach an outcome, an event,
-/// the digest or a snapshot's meaning.
+/// `apply` cannot fail. A rejection (`NoNode`, `BadVersion`) is a normal outcome and must be the same on every replica.
+/// Time, random bytes, password hashes and the caller's identity must be passed inside commands. Hash map iteration
+/// order must not affect outcomes, events, the digest or the state that a snapshot represents.
 ///
-/// The default is the state before any command.
+/// The default value is the initial state.
 pub trait StateMachine: Default {
-    /// What a command came to.
+    /// The result of a command.
     type Outcome;
-    /// What those who watch the state are told, in the order in which it happened.
+    /// A notification for watchers. Events are emitted in the order in which they occur.
     type Event;
 
-    /// Applies the command of the entry at `at`. Indexes only grow; some are missing (no-ops,
-    /// membership). `command` is what the service proposed, without the proposal's header.
+    /// Applies the command at log index `at`. Indexes increase, with gaps for no-op and membership entries. `command`
+    /// excludes the proposal's header.
     fn apply(
         &mut self,
         at: LogIndex,
@@ -30,38 +29,39 @@ pub trait StateMachine: Default {
         events: &mut Vec<Self::Event>,
     ) -> Self::Outcome;
 
-    /// A hash of the whole state, kept up to date by each change: equal states have equal digests,
-    /// on whichever replica and by whichever way they came about.
+    /// An incrementally maintained hash of the whole state. Equal states have equal digests on every replica,
+    /// regardless of how they were reached.
     fn digest(&self) -> u64;
 
-    /// Starts a snapshot of the state as it is now. From here on the first change of an item sets
-    /// its old value aside, until the last slice was taken. Discards an unfinished snapshot.
+    /// Starts a snapshot of the current state, discarding any unfinished one. Until the last slice is taken, the first
+    /// change to each item saves its old value (copy-on-write).
     fn begin_snapshot(&mut self);
 
-    /// Appends about `bytes` more of the snapshot to `out`: a bounded piece of work, however large
-    /// the state is.
+    /// Appends roughly the next `bytes` bytes of the snapshot to `out`. The work per call is bounded, regardless of the
+    /// state's size.
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress;
 
-    /// Reads about `bytes` more of a snapshot into a state that was the default before the first slice: a bounded piece of work,
-    /// however large the state is. `reader` gives the whole snapshot. Before the last slice, this is no state to be used.
+    /// Restores roughly the next `bytes` bytes from `reader`, which supplies the whole snapshot. The work per call is
+    /// bounded, regardless of the state's size. Start from the default state, and do not use it until the last slice is
+    /// restored.
     fn restore_slice(
         &mut self,
         reader: &mut dyn Read,
         bytes: usize,
     ) -> Result<Progress, BadSnapshot>;
 
-    /// The state that a snapshot holds, read in one go.
+    /// Restores a whole snapshot in one call.
     fn restore(reader: &mut dyn Read) -> Result<Self, BadSnapshot> {
         let mut state = Self::default();
         while state.restore_slice(reader, usize::MAX)? == Progress::More {}
         Ok(state)
     }
 
-    /// About how many bytes a snapshot would take: decides when one is due.
+    /// The estimated size of a snapshot in bytes, used to decide when to take one.
     fn snapshot_bytes_estimate(&self) -> u64;
 }
 
-/// The least that can be replicated: no state at all, whatever is applied. For groups that hold nothing.
+/// A state machine that ignores all commands, for groups that store nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoState;
 
@@ -90,12 +90,12 @@ impl StateMachine for NoState {
     }
 }
 
-/// Whether a piecewise work is done.
+/// Whether an incremental task has finished.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
     /// Call again.
     More,
-    /// That was the last piece.
+    /// The task is complete.
     Done,
 }
 
@@ -105,7 +105,7 @@ pub enum BadSnapshot {
     /// The file could not be read, or ended early.
     #[error("cannot read the snapshot: {0}")]
     Io(#[from] io::Error),
-    /// It is of a format that this build does not know.
+    /// This build does not support the file's format version.
     #[error("the snapshot has format {found}; this build reads up to {known}")]
     Version {
         /// The format of the file.
@@ -113,7 +113,7 @@ pub enum BadSnapshot {
         /// The newest format this build reads.
         known: u32,
     },
-    /// Its bytes do not mean anything.
+    /// The content is malformed.
     #[error("the snapshot is damaged: {0}")]
     Malformed(&'static str),
 }

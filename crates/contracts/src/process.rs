@@ -1,15 +1,15 @@
-//! One participant of a protocol: inputs in, outputs out, nothing else.
+//! The sans-IO interface of a protocol participant, which turns inputs into outputs.
 //!
-//! The rules a driver keeps (the same in `server` and in `sim`):
+//! Both drivers, `server` and `sim`, follow these rules:
 //!
-//! 1. Every message that has arrived is stepped before a timer fires, and `now` is read after the
-//!    inbox was drained: a resumed server must not act on time it slept through.
-//! 2. Work that pays when batched waits for a deadline that is already due. So the driver drains
-//!    its inbox, then steps [`Input::Wake`] while [`Process::deadline`] is not after `now`, then
-//!    carries out the outputs: one log write and one packet per member for the whole batch.
-//! 3. Outputs marked [`When::Durable`] are held until the disk vouches for the mark, and leave in
-//!    the order in which they were made ([`crate::Gate`]). Outputs marked [`When::Now`] never wait.
-//! 4. Messages may be lost, doubled, delayed and reordered. Completions of the disk may not.
+//! 1. Deliver all pending messages before firing a timer, and read `now` after draining the inbox. This prevents
+//!    spurious timeouts when a paused server resumes.
+//! 2. Drain the inbox, then step [`Input::Wake`] while [`Process::deadline`] is at or before `now`, then execute the
+//!    outputs. A process can thus batch work by setting a deadline that is already due. Each batch needs one log write
+//!    and one packet per member.
+//! 3. Hold outputs marked [`When::Durable`] until their mark is durable, then release them in order ([`crate::Gate`]).
+//!    Outputs marked [`When::Now`] never wait.
+//! 4. Deliver disk completions reliably and in order. Messages may be lost, duplicated, delayed or reordered.
 
 use std::fmt;
 use std::io::Read;
@@ -20,79 +20,79 @@ use crate::{Entry, LogIndex, NodeId, Room, SnapshotMeta, Time, WriteMark};
 
 /// One participant of a protocol. Owns no socket, file, clock, thread or random source.
 pub trait Process: Sized {
-    /// What members send each other.
+    /// A message between members.
     type Message;
-    /// What this server's own clients ask.
+    /// A request from a client of this server.
     type Request;
-    /// What they are told.
+    /// A reply to a client.
     type Reply;
-    /// What it makes durable, as one atomic write: a Raft group's [`crate::Record`], or another protocol's own.
+    /// The data persisted in one atomic write: [`crate::Record`] for Raft, or another protocol's equivalent.
     type Record;
 
-    /// When to call [`step`](Self::step) with [`Input::Wake`] even if nothing arrives, and why.
-    /// An instant that is not after `now` means: as soon as the inbox is empty.
+    /// When to call [`step`](Self::step) with [`Input::Wake`], and why. A deadline at or before `now` fires as soon as
+    /// the inbox is empty.
     fn deadline(&self) -> Option<(Time, &'static str)>;
 
-    /// Takes one input; appends what must be done to `out`, in order.
+    /// Handles one input and appends the resulting outputs to `out`, in order.
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>);
 }
 
-/// What a process is told.
+/// An input to a process.
 pub enum Input<P: Process> {
-    /// The deadline has come, or the inbox is empty and the deadline is due.
+    /// The deadline is due. An overdue deadline fires once the inbox is empty.
     Wake,
-    /// The time of day, in milliseconds since 1970: at the start and about every second. Only for
-    /// stamps that people read; it may jump.
+    /// The wall-clock time, delivered at startup and about once a second. It can jump, so use it only for informational
+    /// timestamps.
     WallClock {
         /// Milliseconds since 1970-01-01 UTC.
         unix_ms: i64,
     },
-    /// A message of another member arrived.
+    /// A message arrived from another member.
     Received {
         /// Its sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: P::Message,
     },
-    /// The connection to a member was lost (closed or reset). It may come back at any time.
+    /// The connection to a member was closed or reset. It may be re-established at any time.
     MemberLost {
-        /// The other end.
+        /// The disconnected member.
         member: NodeId,
     },
-    /// A client of this server asks for something.
+    /// A client of this server sent a request.
     Requested(P::Request),
     /// Everything up to this mark is durable.
     Persisted {
         /// The newest durable mark.
         mark: WriteMark,
     },
-    /// Answer to [`Output::ReadLog`]: the entries from the asked index on, as many as fit the asked size
-    /// and at least one; none if the log does not hold the first one any more.
+    /// The response to [`Output::ReadLog`]. It contains as many entries as the size limit allows, and at least one. It
+    /// is empty only if the first requested entry has been removed from the log.
     Read {
-        /// As asked.
+        /// The first requested index.
         from: LogIndex,
         /// Contiguous entries.
         entries: Vec<Entry>,
     },
-    /// News of a snapshot file.
+    /// The result of a snapshot file operation.
     Snapshot(SnapshotInput),
-    /// How much room the disk has for the log from here on; until it is first told, there is enough. A record for which there is
-    /// no room may wait until there is.
+    /// The disk space available for the log has changed. Initially, assume that there is enough. A record that does not
+    /// fit may be delayed until space is freed.
     Room(Room),
-    /// The entries of this process keep more old segments on the disk than is reasonable: those up to `through` should go, if
-    /// need be after a snapshot.
+    /// This process's entries pin too many old segments on disk. It should compact its log up to `through`, taking a
+    /// snapshot first if necessary.
     LetGo {
-        /// The last of them.
+        /// The last entry to discard.
         through: LogIndex,
     },
-    /// The disk failed: nothing more will become durable. The process must say so and stop.
+    /// The disk failed, so no further writes will become durable. The process must report the failure and stop.
     DiskFailed {
-        /// What happened, in words.
+        /// A description of the failure.
         reason: String,
     },
 }
 
-/// What must be done.
+/// An action for the driver to perform.
 pub enum Output<P: Process> {
     /// Write this record; answer with [`Input::Persisted`] once it is durable.
     Persist {
@@ -103,16 +103,16 @@ pub enum Output<P: Process> {
     },
     /// Send a message to a member. It may be dropped.
     Send {
-        /// When it may leave.
+        /// When the message may be sent.
         when: When,
         /// Its receiver.
         to: NodeId,
-        /// What it says.
+        /// The message.
         message: P::Message,
     },
     /// Answer a client of this server.
     Reply {
-        /// When it may leave.
+        /// When the reply may be sent.
         when: When,
         /// The answer.
         reply: P::Reply,
@@ -123,10 +123,10 @@ pub enum Output<P: Process> {
         from: LogIndex,
         /// The last index wanted, inclusive.
         to: LogIndex,
-        /// Stop after the entry that passes this size. At least one entry is read.
+        /// Stop after the entry that exceeds this total size. At least one entry is read.
         bytes_max: usize,
     },
-    /// Work on a snapshot file.
+    /// Perform a snapshot file operation.
     Snapshot(SnapshotOutput),
 }
 
@@ -139,74 +139,74 @@ pub enum When {
     Durable(WriteMark),
 }
 
-/// Work on a group's snapshot files. One file at a time is written (taken here, or received); the
-/// newest finished one can be read meanwhile. Offsets count the content that the state machine
-/// made; checksums and headers of the file are the storage's own affair.
+/// An operation on a group's snapshot files. Only one file is written at a time, whether the snapshot is local or
+/// received. The latest finished file remains readable meanwhile. Offsets refer to the state machine's content and
+/// exclude the headers and checksums that storage adds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SnapshotOutput {
-    /// Begin a file, discarding one that was not told to finish.
+    /// Start a new file, discarding any file for which `Finish` was not requested.
     Begin {
-        /// What it will stand for.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
     },
     /// Append a piece; answered with [`SnapshotInput::Written`]. One piece is in flight at a time.
     Write {
-        /// Where it goes: the end of what was written before.
+        /// The write offset, which must be the end of the previous piece.
         offset: u64,
         /// The piece.
         bytes: Bytes,
     },
-    /// Make the file durable under its name; answered with [`SnapshotInput::Finished`]. The one
-    /// before it may then go. Or, as any work on the file being written, with [`SnapshotInput::Cancelled`].
+    /// Make the file durable under its final name, after which the previous snapshot can be deleted. The response is
+    /// [`SnapshotInput::Finished`] or, as for any write operation, [`SnapshotInput::Cancelled`].
     Finish,
     /// Read a piece of the newest finished file; answered with [`SnapshotInput::Piece`].
     Read {
-        /// From where.
+        /// The offset to read from.
         offset: u64,
         /// At most this many bytes.
         bytes_max: usize,
-        /// For whom; handed back.
+        /// The member that will receive the piece. Echoed in the response.
         to: NodeId,
     },
     /// Open the newest finished file; answered with [`SnapshotInput::Loaded`].
     Load,
 }
 
-/// News of a group's snapshot files.
+/// The result of an operation on a group's snapshot files.
 pub enum SnapshotInput {
     /// The file holds everything before `end`.
     Written {
         /// Where the next piece goes.
         end: u64,
     },
-    /// The file is durable and is the newest.
+    /// The file is durable and has become the latest snapshot.
     Finished {
-        /// What it stands for.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
         /// Size of its content in bytes.
         bytes: u64,
     },
-    /// The file being written was given up: there is no space for it. Nothing else is affected.
+    /// The file being written was abandoned for lack of disk space. Nothing else is affected.
     Cancelled {
-        /// What happened, in words.
+        /// A description of the failure.
         reason: String,
     },
     /// A piece of the newest finished file.
     Piece {
-        /// What the file stands for.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
         /// Where the piece begins.
         offset: u64,
         /// The piece.
         bytes: Bytes,
-        /// Whether the file ends with it.
+        /// Whether this is the last piece.
         last: bool,
-        /// Who it was read for.
+        /// The member that will receive the piece.
         to: NodeId,
     },
-    /// The newest finished file, whole; every byte read from it was checked.
+    /// A reader for the latest finished file. All bytes that it returns have been verified.
     Loaded {
-        /// What it stands for.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
         /// Its content.
         reader: Box<dyn Read>,

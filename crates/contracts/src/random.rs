@@ -1,22 +1,21 @@
-//! A seeded generator for everything that may look random but must replay.
+//! A seeded random number generator for reproducible runs.
 
-/// xoshiro256++ (Blackman and Vigna, 2019), seeded through splitmix64. The same seed gives the
-/// same numbers on every machine and in every build. Not for secrets: those come from the
-/// system's source, as inputs.
+/// xoshiro256++ (Blackman and Vigna, 2019), seeded through splitmix64. A seed yields the same numbers on every machine
+/// and in every build. Do not use it for secrets, which must be passed in from the operating system's random source.
 #[derive(Clone, Debug)]
 pub struct Random {
     state: [u64; 4],
 }
 
 impl Random {
-    /// A generator that this seed fully determines.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         let mut x = seed;
         Self { state: std::array::from_fn(|_| splitmix64(&mut x)) }
     }
 
-    /// A stream of its own for the part named `label`: drawing from it does not move this one, so
-    /// that adding a part to a simulation does not reshuffle the others.
+    /// Derives an independent stream for the component `label`. Using it does not advance this generator, so adding a
+    /// component to a simulation does not affect the others.
     #[must_use]
     pub fn derive(&self, label: &str) -> Self {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
@@ -26,7 +25,7 @@ impl Random {
         Self::new(hash ^ self.state[0].rotate_left(17) ^ self.state[3])
     }
 
-    /// Any 64 bits.
+    /// Returns 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         let s = &mut self.state;
         let result = s[0].wrapping_add(s[3]).rotate_left(23).wrapping_add(s[0]);
@@ -52,7 +51,8 @@ impl Random {
         low + self.below(high.saturating_sub(low))
     }
 
-    /// True with this probability, in millionths: exact on every machine, unlike a float.
+    /// Returns true with the given probability, in parts per million. Integer arithmetic gives the same result on every
+    /// machine.
     pub fn chance_ppm(&mut self, millionths: u32) -> bool {
         self.below(1_000_000) < u64::from(millionths)
     }

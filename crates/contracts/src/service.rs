@@ -1,4 +1,4 @@
-//! What one server does for the clients connected to it, on top of its replica.
+//! The client-facing layer of a server, which runs on top of a replica.
 //!
 //! ```text
 //!   clients ⇄ Service ──Propose──▶ Replica ──▶ Raft ──▶ log ──▶ StateMachine::apply
@@ -6,9 +6,8 @@
 //!                └────────────── Applied (outcome, events) ◀──────────┘
 //! ```
 //!
-//! A service reads the state machine directly, between two applies, and changes it only by
-//! proposing. Each applied entry is told to it before the next one is applied, so that what it
-//! answers and what it reads is the state at exactly that index.
+//! A service reads the state machine directly between applies, and changes it only through proposals. It is notified of
+//! each applied entry before the next is applied, so its reads and replies reflect exactly that index.
 
 use std::time::Duration;
 
@@ -16,25 +15,25 @@ use bytes::Bytes;
 
 use crate::{EntryId, LogIndex, NodeId, RequestId, StateMachine, Term, Time, Wire, WireWriter};
 
-/// The part of a server that stands between clients and a replicated state machine.
+/// The part of a server that connects clients to a replicated state machine.
 pub trait Service: Sized {
-    /// What is replicated.
+    /// The replicated state machine.
     type Machine: StateMachine;
-    /// What the services of two servers tell each other outside the log. It may be lost.
+    /// A message between the services of two servers. It bypasses the log and may be lost.
     type Message: Wire;
-    /// What this server's clients ask.
+    /// A request from a client of this server.
     type Request;
-    /// What they are told.
+    /// A reply to a client.
     type Reply;
 
-    /// Whether this command is taken even where there is little room left for the log: what clients need to go on
-    /// reading, and small. None is, unless the service says so.
+    /// Whether to accept this command even when disk space is low. Intended for small commands that clients need in
+    /// order to keep reading. Defaults to false.
     fn is_vital(_command: &[u8]) -> bool {
         false
     }
 
-    /// The leader is about to append this proposal to its log: the last chance to change it. `newest` is the command before it, or
-    /// `None` if `machine` holds all of them. The proposal stays as it is, unless the service says otherwise.
+    /// Lets the service modify a proposal just before the leader appends it. `newest` is the preceding command, or
+    /// `None` if `machine` has applied all commands. By default, the proposal is unchanged.
     fn before_append(
         &self,
         _now: Time,
@@ -45,22 +44,22 @@ pub trait Service: Sized {
         proposal
     }
 
-    /// The one object that a command changes, or `None` if it may change any. A protocol whose replicas know which writes are on their
-    /// way answers reads of all other objects at once.
+    /// The single object that a command changes, or `None` if it may change any. A protocol that tracks in-flight
+    /// writes can serve reads of all other objects immediately.
     fn changes(_command: &[u8]) -> Option<Object> {
         None
     }
 
-    /// What the read wants that waits for this barrier. The protocol may always do better: one that knows nothing of objects and
-    /// staleness need not ask.
+    /// The requirements of the read waiting on this barrier. A protocol may ignore them and provide the strongest
+    /// guarantee.
     fn read_options(&self, _barrier: RequestId) -> ReadOptions {
         ReadOptions::default()
     }
 
-    /// When to be woken even if nothing happens, and why.
+    /// The next time at which the service must be woken, and why.
     fn deadline(&self) -> Option<(Time, &'static str)>;
 
-    /// Takes one input; appends what must be done to `out`, in order.
+    /// Handles one input and appends the resulting outputs to `out`, in order.
     fn step(
         &mut self,
         now: Time,
@@ -70,140 +69,140 @@ pub trait Service: Sized {
     );
 }
 
-/// A part of the state that is read and written on its own, such as a key: a hash of its name. If two have the same hash, a read may wait
-/// for a write of the other one.
+/// Identifies an independent part of the state, such as a key, by the hash of its name. If two hashes collide, a read
+/// of one object may wait for a write to the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Object(pub u64);
 
-/// What a read wants. The default is the strongest: everything that was acknowledged to anybody, whatever it concerns.
+/// The consistency requirements of a read. The default is the strongest: the read sees all acknowledged writes to all
+/// objects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReadOptions {
-    /// What is read, if it is one object.
+    /// The object being read, if there is only one.
     pub object: Option<Object>,
-    /// Writes that were acknowledged within this time may be missing. `Duration::MAX` takes any state.
+    /// The read may miss writes acknowledged within this period. `Duration::MAX` allows unbounded staleness.
     pub staleness_max: Duration,
 }
 
-/// What a service is told.
+/// An input to a service.
 pub enum ServiceInput<'a, S: Service> {
-    /// The deadline has come.
+    /// The deadline is due.
     Wake,
     /// The time of day, in milliseconds since 1970. It may jump.
     WallClock {
         /// Milliseconds since 1970-01-01 UTC.
         unix_ms: i64,
     },
-    /// A client asks for something.
+    /// A client sent a request.
     Requested(S::Request),
     /// An entry was applied here; `machine` is the state right after it.
     Applied {
         /// The entry.
         at: EntryId,
-        /// The proposal it came from, if it was made by this server (in this life or an earlier
-        /// one: an unknown id is to be ignored).
+        /// The proposal's id, if this server proposed the entry. Ignore unknown ids, which may date from before a
+        /// restart.
         id: Option<RequestId>,
-        /// What it came to.
+        /// The command's result.
         outcome: <S::Machine as StateMachine>::Outcome,
-        /// What those who watch are to be told, in order.
+        /// The events for watchers, in order.
         events: &'a [<S::Machine as StateMachine>::Event],
     },
-    /// The machine was replaced by a snapshot. What happened in between was not told, and
-    /// proposals in flight may or may not be part of it.
+    /// The state machine was replaced by a snapshot. The skipped entries are not reported, and the snapshot may or may
+    /// not include in-flight proposals.
     Restored,
-    /// A proposal did not get into a log and never will by itself: nothing happened.
+    /// A proposal was rejected before it reached any log. It has no effect unless it is proposed again.
     Refused {
         /// The proposal.
         id: RequestId,
-        /// Whom to blame.
+        /// Why the proposal was rejected.
         reason: Refusal,
     },
-    /// The state is up to date for a [`ServiceOutput::ReadBarrier`]: it holds everything that was acknowledged to
-    /// anybody before the barrier was asked for. `machine` may be read right now.
+    /// A [`ServiceOutput::ReadBarrier`] has completed, so `machine` can be read. It reflects every write that was
+    /// acknowledged before the barrier was requested.
     ReadReady {
         /// The barrier's id.
         id: RequestId,
     },
-    /// No leader answered for a barrier: it may be asked for again, or the client be told that nothing was read.
+    /// No leader confirmed the barrier. The service can retry it or fail the read.
     ReadRefused {
         /// The barrier's id.
         id: RequestId,
-        /// Whom to blame.
+        /// Why the barrier failed.
         reason: Refusal,
     },
-    /// There is a new leader, or none that is known. What was proposed before may be lost; a service
-    /// whose commands are recognised when they come twice may propose them again, in order.
+    /// The leader has changed or become unknown, so earlier proposals may be lost. A service that deduplicates commands
+    /// can propose them again, in order.
     Leader {
         /// The leader, if one is known.
         leader: Option<NodeId>,
         /// Its term.
         term: Term,
     },
-    /// Who belongs to the group, as of what was applied: told at the start, and after each change.
+    /// The group's applied membership, reported at startup and after each change.
     Members {
-        /// The entry since which it is so; 0 for those that the group began with.
+        /// The index of the membership entry, or 0 for the initial membership.
         since: LogIndex,
-        /// Those whose majority decides, in order of id.
+        /// The voting members, sorted by id.
         voters: Vec<NodeId>,
-        /// Those that get the log and do not vote, in order of id.
+        /// The members that receive the log but do not vote, sorted by id.
         learners: Vec<NodeId>,
     },
-    /// A message of another server's service.
+    /// A message from another server's service.
     Received {
         /// Its sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: S::Message,
     },
 }
 
-/// Why a proposal was not taken.
+/// Why a proposal was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
     /// No leader is known.
     NoLeader,
     /// The leader has too much in flight; try again a little later.
     Busy,
-    /// The command is larger than an entry may be.
+    /// The command exceeds the maximum entry size.
     TooLarge,
-    /// Leadership is being handed over: whoever leads next is told very soon.
+    /// A leadership transfer is in progress. The next leader will be announced shortly.
     Transferring,
-    /// The leader's disk is full. It was refused right here: it never left this server. One that had left is refused
-    /// as `Busy`.
+    /// This server is the leader and its disk is full, so the proposal never left it. A forwarded proposal is rejected
+    /// with `Busy` instead.
     NoRoom,
-    /// Fewer replicas serve than a write must reach.
+    /// Too few replicas are serving to accept a write.
     TooFewReplicas,
 }
 
-/// What a service wants done.
+/// An action that a service requests.
 pub enum ServiceOutput<S: Service> {
-    /// Get this command into the log. Answered with `Applied` or `Refused`, or not at all if a
-    /// leader or a message is lost.
+    /// Append this command to the log. The response is `Applied` or `Refused`. There may be no response if the leader
+    /// fails or a message is lost.
     Propose(Proposal),
-    /// Linearizable reads want to know when the state here is up to date (Raft thesis, 6.4). Answered with `ReadRefused` if no
-    /// leader answers within a few election timeouts, and with `ReadReady` once everything is applied here that it named:
-    /// on a server that is cut off in between, when it is back. Not answered after a restart. One barrier serves any
-    /// number of reads that arrived before it; barriers of one batch share a round among the members. It says nothing of
-    /// proposals that this server has made and not seen applied.
+    /// Wait until the local state is recent enough for a linearizable read (Raft thesis, 6.4). The response is
+    /// `ReadRefused` if no leader replies within a few election timeouts. Otherwise it is `ReadReady`, once the
+    /// leader's read index is applied locally; a partition can delay this until it heals. Barriers do not survive a
+    /// restart. One barrier covers all reads that arrived before it, and barriers in the same batch share a round of
+    /// messages. A barrier does not wait for this server's pending proposals.
     ReadBarrier {
-        /// Comes back.
+        /// Echoed in the response.
         id: RequestId,
     },
-    /// Tell the service of another server. It may be lost; to oneself it is delivered at once.
+    /// Send a message to another server's service. It may be lost. A message to this server is delivered immediately.
     Tell {
         /// The receiver.
         to: NodeId,
-        /// What it is told.
+        /// The message.
         message: S::Message,
     },
-    /// Tell a client.
+    /// Reply to a client.
     Reply(S::Reply),
 }
 
-/// Bytes before the command in an entry's data: the proposing server and the request's id.
+/// The size of the header that precedes a command: the proposer's id and the request id.
 pub const PROPOSAL_HEADER_BYTES: usize = 16;
 
-/// A command on its way into the log: who proposed it, and the command, in one buffer that is
-/// never copied again.
+/// A proposed command and its origin, encoded in a single buffer that is never copied again.
 ///
 /// ```text
 /// origin: u64 BE | request id: u64 BE | command
@@ -214,7 +213,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// Encodes a command with `encode`, behind its header.
+    /// Writes the header, then calls `encode` to append the command.
     pub fn encode(origin: NodeId, id: RequestId, encode: impl FnOnce(&mut WireWriter)) -> Self {
         let mut data = WireWriter::with_capacity(256);
         data.u64(origin.0);
@@ -223,7 +222,7 @@ impl Proposal {
         Self { data: data.finish_tight() }
     }
 
-    /// Reads an entry's data back, or `None` if it is too short to be a proposal.
+    /// Parses an entry's data. Returns `None` if it is too short to be a proposal.
     pub fn from_data(data: Bytes) -> Option<Self> {
         (data.len() >= PROPOSAL_HEADER_BYTES).then_some(Self { data })
     }
@@ -233,17 +232,17 @@ impl Proposal {
         NodeId(self.word(0))
     }
 
-    /// The id under which that server waits for it.
+    /// The request id assigned by the proposing server.
     pub fn id(&self) -> RequestId {
         RequestId(self.word(8))
     }
 
-    /// What is to be applied.
+    /// The command to apply.
     pub fn command(&self) -> &[u8] {
         &self.data[PROPOSAL_HEADER_BYTES..]
     }
 
-    /// Header and command: an entry's data.
+    /// Returns the header and command, for use as an entry's data.
     pub fn into_data(self) -> Bytes {
         self.data
     }

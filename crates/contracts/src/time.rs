@@ -1,11 +1,11 @@
-//! Monotonic time as the pure cores see it.
+//! Monotonic time for the sans-IO crates.
 
 use std::fmt;
 use std::ops::{Add, AddAssign};
 use std::time::Duration;
 
-/// An instant: nanoseconds since an origin that the driver chose and never moves. Only differences
-/// mean anything. It is not the time of day: that reaches a core as `Input::WallClock`.
+/// An instant, in nanoseconds since a fixed origin chosen by the driver. Only differences are meaningful. Wall-clock
+/// time is delivered separately, as `Input::WallClock`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(u64);
 
@@ -28,12 +28,12 @@ impl Time {
         self.0
     }
 
-    /// The earliest later time. Who wants to go on then lets everything be done before that is due now.
+    /// The next representable instant. Use it as a deadline to yield to all work that is already due.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// How long ago `earlier` was; zero if it lies ahead.
+    /// The time elapsed since `earlier`, or zero if `earlier` is in the future.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

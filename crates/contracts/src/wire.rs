@@ -1,7 +1,7 @@
-//! Reading and writing our own binary formats: big-endian numbers, lengths checked before memory
-//! is taken, byte strings borrowed from the buffer they arrived in.
+//! Encoding and decoding of Quorate's binary formats. Numbers are big-endian, lengths are validated before allocating,
+//! and byte strings borrow from the input buffer.
 //!
-//! Not for ZooKeeper's jute encoding, which lives in `zk`.
+//! ZooKeeper's jute encoding is implemented separately, in `zk`.
 
 use std::convert::Infallible;
 
@@ -10,14 +10,14 @@ use thiserror::Error;
 
 use crate::{Entry, EntryId, EntryKind, LogIndex, Refusal, Term};
 
-/// A value with one binary form.
+/// A value with a binary encoding.
 pub trait Wire: Sized {
     /// Appends the value.
     fn encode(&self, out: &mut WireWriter);
-    /// Reads a value; the bytes behind it are left in the reader.
+    /// Decodes a value, leaving any subsequent bytes in the reader.
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed>;
 
-    /// The value alone in a buffer of its own.
+    /// Encodes the value into a new buffer.
     fn to_bytes(&self) -> Bytes {
         let mut out = WireWriter::default();
         self.encode(&mut out);
@@ -32,7 +32,7 @@ pub trait Wire: Sized {
     }
 }
 
-/// The messages of services that say nothing to each other.
+/// The message type of services that exchange no messages.
 impl Wire for Infallible {
     fn encode(&self, _: &mut WireWriter) {
         match *self {}
@@ -61,7 +61,7 @@ impl Wire for Entry {
     }
 }
 
-/// The reasons that members tell each other, by their numbers from 1.
+/// The rejection reasons in order of their wire codes, which start at 1.
 const REFUSALS: [Refusal; 6] = [
     Refusal::NoLeader,
     Refusal::Busy,
@@ -84,7 +84,7 @@ impl Wire for Refusal {
     }
 }
 
-/// Bytes that do not mean what they should.
+/// The input could not be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("malformed: {0}")]
 pub struct Malformed(pub &'static str);
@@ -100,42 +100,43 @@ impl WireWriter {
     pub fn with_capacity(bytes: usize) -> Self {
         Self { out: BytesMut::with_capacity(bytes) }
     }
-    /// A byte.
+    /// Writes a byte.
     pub fn u8(&mut self, value: u8) {
         self.out.put_u8(value);
     }
-    /// Four bytes.
+    /// Writes a four-byte integer.
     pub fn u32(&mut self, value: u32) {
         self.out.put_u32(value);
     }
-    /// Eight bytes.
+    /// Writes an eight-byte integer.
     pub fn u64(&mut self, value: u64) {
         self.out.put_u64(value);
     }
-    /// One byte, 0 or 1.
+    /// Writes a boolean as one byte, 0 or 1.
     pub fn bool(&mut self, value: bool) {
         self.out.put_u8(u8::from(value));
     }
-    /// A length of four bytes, then the bytes.
+    /// Writes a byte string with a four-byte length prefix.
     pub fn bytes(&mut self, value: &[u8]) {
         let length = u32::try_from(value.len()).expect("a byte string is shorter than 4 GiB");
         self.out.put_u32(length);
         self.out.put_slice(value);
     }
-    /// Bytes as they are, without a length.
+    /// Writes bytes without a length prefix.
     pub fn raw(&mut self, value: &[u8]) {
         self.out.put_slice(value);
     }
-    /// Index, then term.
+    /// Writes the index, then the term.
     pub fn entry_id(&mut self, id: EntryId) {
         self.u64(id.index.0);
         self.u64(id.term.0);
     }
-    /// What was written.
+    /// Returns the encoded bytes.
     pub fn finish(self) -> Bytes {
         self.out.freeze()
     }
-    /// What was written, for long keeping: a large buffer that is far from full is copied to one that fits.
+    /// Returns the encoded bytes for long-term storage. A large buffer with a lot of spare capacity is shrunk by
+    /// copying.
     pub fn finish_tight(self) -> Bytes {
         const LARGE: usize = 4 << 10;
         let spare = self.out.capacity() - self.out.len();
@@ -154,11 +155,11 @@ impl WireWriter {
     }
 }
 
-/// Takes values from the front of a buffer.
+/// Decodes values from the front of a buffer.
 #[derive(Clone, Debug)]
 pub struct WireReader<'a> {
     input: &'a [u8],
-    /// The reference-counted buffer around `input`, where there is one.
+    /// The reference-counted buffer that contains `input`, if any.
     whole: Option<&'a Bytes>,
 }
 
@@ -171,19 +172,19 @@ impl<'a> WireReader<'a> {
     pub fn from_slice(input: &'a [u8]) -> Self {
         Self { input, whole: None }
     }
-    /// A byte.
+    /// Reads a byte.
     pub fn u8(&mut self) -> Result<u8, Malformed> {
         Ok(self.take(1)?[0])
     }
-    /// Four bytes.
+    /// Reads a four-byte integer.
     pub fn u32(&mut self) -> Result<u32, Malformed> {
         Ok(u32::from_be_bytes(self.array()?))
     }
-    /// Eight bytes.
+    /// Reads an eight-byte integer.
     pub fn u64(&mut self) -> Result<u64, Malformed> {
         Ok(u64::from_be_bytes(self.array()?))
     }
-    /// One byte, 0 or 1.
+    /// Reads a boolean, which must be 0 or 1.
     pub fn bool(&mut self) -> Result<bool, Malformed> {
         match self.u8()? {
             0 => Ok(false),
@@ -191,28 +192,28 @@ impl<'a> WireReader<'a> {
             _ => Err(Malformed("a truth value is 0 or 1")),
         }
     }
-    /// A byte string, borrowed.
+    /// Reads a byte string without copying it.
     pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.u32()? as usize;
         self.take(length)
     }
-    /// A byte string that shares the buffer, or a copy where the buffer is only borrowed.
+    /// Reads a byte string. It shares the buffer if that is reference-counted, and is copied otherwise.
     pub fn shared(&mut self) -> Result<Bytes, Malformed> {
         let bytes = self.bytes()?;
         Ok(self.whole.map_or_else(|| Bytes::copy_from_slice(bytes), |whole| whole.slice_ref(bytes)))
     }
-    /// Text.
+    /// Reads a UTF-8 string.
     pub fn str(&mut self) -> Result<&'a str, Malformed> {
         std::str::from_utf8(self.bytes()?).map_err(|_| Malformed("text is not UTF-8"))
     }
-    /// A fixed number of bytes.
+    /// Reads a fixed number of bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
-    /// A count of items that take at least `item_bytes_min` each, so that a hostile count cannot
-    /// make anybody reserve memory that the message does not pay for.
+    /// Reads an item count and checks that the input can hold that many items of at least `item_bytes_min` bytes. This
+    /// prevents a malicious count from causing a huge allocation.
     pub fn count(&mut self, item_bytes_min: usize) -> Result<usize, Malformed> {
         let count = self.u32()? as usize;
         if count.saturating_mul(item_bytes_min.max(1)) > self.input.len() {
@@ -220,12 +221,12 @@ impl<'a> WireReader<'a> {
         }
         Ok(count)
     }
-    /// Index, then term.
+    /// Reads an index, then a term.
     pub fn entry_id(&mut self) -> Result<EntryId, Malformed> {
         let index = LogIndex(self.u64()?);
         Ok(EntryId::new(index, Term(self.u64()?)))
     }
-    /// Everything that is left.
+    /// Consumes the remaining input.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.input)
     }
