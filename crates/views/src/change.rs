@@ -1,4 +1,4 @@
-//! Views by name, and what changes them: the state machine.
+//! The state machine that stores views by name and applies changes to them.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -14,44 +14,45 @@ use crate::view::{
     Epoch, Member, Role, View, decode_leaving, decode_members, encode_leaving, encode_members,
 };
 
-/// Members that a view may have: each is named in every news of it.
+/// The maximum number of members in a view. Every update lists all of them.
 const MEMBERS_MAX: usize = 16;
-/// Bytes that a name may have.
+/// The maximum length of a name, in bytes.
 const NAME_BYTES_MAX: usize = 100;
-/// Views that there may be: all of them travel with every grant of a lease.
+/// The maximum number of views. Every lease grant includes all of them.
 const VIEWS_MAX: usize = 1_000;
-/// The least that an encoded name and its view take.
+/// The minimum encoded size of a name and its view.
 const VIEW_BYTES_MIN: usize = 4 + 8 + 4 + 4;
 
-/// Other members for a view. It takes effect only if the view still has the epoch that it was meant for, so it does no harm if it comes
-/// twice or late.
+/// Replaces a view's members. The change applies only if the view has the expected epoch, so duplicates and late
+/// arrivals are harmless.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// Which view.
+    /// The view's name.
     pub name: String,
-    /// The epoch that it replaces; 0 makes a new view.
+    /// The expected epoch, or 0 to create a view.
     pub from: Epoch,
-    /// Everybody who is a member from here on, in order.
+    /// The complete new member list, in order.
     pub members: Vec<Member>,
 }
 
-/// Why a view stays as it is.
+/// Why a change was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum NotChanged {
-    /// Somebody else was faster.
+    /// The view does not have the expected epoch, because another change came first.
     #[error("the view has epoch {0} by now")]
     OtherEpoch(Epoch),
-    /// Nobody would serve, somebody would be there twice, or a limit would be passed.
+    /// The change has no serving member, lists a member twice, or exceeds a limit.
     #[error("a view needs a serving member, each node once, and at most {MEMBERS_MAX} of them")]
     Meaningless,
 }
 
-/// What goes through the log.
+/// A command in the replicated log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
-    /// Other members.
+    /// Changes a view's members.
     Change(Change),
-    /// These have agreed to have left, or their leases have ended, since the entries named here.
+    /// Records that these nodes have left: since the given entries, each has acknowledged its removal or its lease has
+    /// expired.
     Settle { name: String, left: BTreeMap<NodeId, LogIndex> },
 }
 
@@ -59,19 +60,19 @@ pub(crate) enum Command {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Views {
     views: BTreeMap<String, View>,
-    /// The entry that changed something last.
+    /// The index of the latest change.
     as_of: LogIndex,
-    /// What a snapshot that is being taken holds.
+    /// The content of the snapshot in progress.
     aside: Option<Bytes>,
 }
 
 impl Views {
-    /// Every view by its name.
+    /// All views, by name.
     pub fn all(&self) -> &BTreeMap<String, View> {
         &self.views
     }
 
-    /// The entry that changed a view last: of two states the one with the higher index is newer.
+    /// The index of the latest change to any view. A higher index means a newer state.
     pub fn as_of(&self) -> LogIndex {
         self.as_of
     }
@@ -94,7 +95,7 @@ impl Views {
         Ok(epoch)
     }
 
-    /// Whoever was removed again since then has still to leave.
+    /// Marks nodes as having left, unless a later entry has removed them again.
     fn settle(&mut self, at: LogIndex, name: &str, left: &BTreeMap<NodeId, LogIndex>) {
         let Some(view) = self.views.get_mut(name) else { return };
         let before = view.leaving.len();
@@ -251,7 +252,7 @@ mod tests {
         views.views["chain"].leaving.iter().map(|(node, since)| (node.0, since.0)).collect()
     }
 
-    /// Of two that saw the same view one changes it; a change that comes twice or late does nothing.
+    /// Only one of two competing changes succeeds. Duplicate and late changes have no effect.
     #[test]
     fn a_view_changes_by_compare_and_set() {
         let mut views = Views::default();
@@ -262,7 +263,7 @@ mod tests {
         assert_eq!(views.as_of(), LogIndex(4));
     }
 
-    /// Who lost its role leaves, also if it is back already: it may not have heard of either.
+    /// A removed member must leave even if it has been added back, because it may have missed both changes.
     #[test]
     fn a_view_is_settled_once_all_have_left_that_served() {
         let mut views = Views::default();

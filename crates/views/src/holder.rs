@@ -1,7 +1,8 @@
-//! A node's side of the lease: one renewal for everything that the node serves.
+//! The lease holder on each node. One renewal covers everything that the node serves.
 //!
-//! The node hands news on to all its systems before it lets the holder ask again: what an [`Ask`] says that the node has seen, its
-//! systems act on. It renews only while the thread that serves makes progress, so it should be that thread that drives the holder.
+//! The node must pass each update to all its systems before the holder renews, because an [`Ask`] promises that they
+//! act on the views it acknowledges. Drive the holder from the serving thread, so that renewals stop if that thread
+//! stalls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +10,15 @@ use quorate_contracts::{LogIndex, NodeId, Time};
 
 use crate::{Ask, LeaseTerms, News, Nonce, View};
 
-/// Questions whose answers may still come.
+/// The maximum number of outstanding lease requests.
 const ASKED_MAX: usize = 8;
 
-/// What a node knows of the views, and until when it may act on that.
+/// A node's copy of the views, and the lease that allows it to act on them.
 #[derive(Debug)]
 pub struct Holder {
     terms: LeaseTerms,
     next: Nonce,
-    /// When the newest questions were asked.
+    /// The send times of the most recent requests.
     asked: BTreeMap<Nonce, Time>,
     ask_at: Time,
     until: Time,
@@ -25,7 +26,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// One that holds nothing. `first` is where questions are numbered from; its upper 32 bits are random.
+    /// Creates a holder without a lease. `first` is the first nonce; its upper 32 bits are random.
     pub fn new(terms: LeaseTerms, first: Nonce) -> Self {
         Self {
             terms,
@@ -37,32 +38,32 @@ impl Holder {
         }
     }
 
-    /// When [`wake`](Self::wake) has something to do.
+    /// When to call [`wake`](Self::wake) next.
     pub fn deadline(&self) -> Time {
         self.ask_at
     }
 
-    /// The lease ends then: whoever reads state under it looks at the clock after that.
+    /// When the lease expires. A reader must check the clock after reading the state.
     pub fn until(&self) -> Time {
         self.until
     }
 
-    /// Every view by its name.
+    /// All views, by name.
     pub fn views(&self) -> &BTreeMap<String, View> {
         &self.news.views
     }
 
-    /// Members that certainly hold no lease.
+    /// Members that are known to hold no lease.
     pub fn silent(&self) -> &BTreeSet<NodeId> {
         &self.news.silent
     }
 
-    /// Somebody has heard of a later epoch than the one known here: asks as soon as possible.
+    /// Requests an update as soon as possible. Call this after seeing a newer epoch.
     pub fn ask_soon(&mut self) {
         self.ask_at = Time::ZERO;
     }
 
-    /// What to ask the leader, if it is time.
+    /// Returns a request for the leader, if one is due.
     pub fn wake(&mut self, now: Time) -> Option<Ask> {
         if now < self.ask_at {
             return None;
@@ -77,10 +78,10 @@ impl Holder {
         Some(Ask { nonce, seen: self.news.as_of })
     }
 
-    /// Takes in what the leader told, unless newer news have overtaken it. If it changes a view, the leader is told soon that this node
-    /// knows: whoever waits for somebody here to leave need not wait for the lease.
+    /// Applies an update from the leader, unless a newer one has already arrived. A view change is acknowledged
+    /// promptly, so that the leader need not wait for this node's lease to expire.
     pub fn hear(&mut self, news: News) {
-        // A lease counts from when it was asked for: the leader may have answered long ago.
+        // Measure the lease from the time of the request, because the reply may have been delayed.
         let asked = news.granted.and_then(|nonce| self.asked.remove(&nonce));
         self.until = self.until.max(asked.map_or(Time::ZERO, |at| at + self.terms.length));
         if news.as_of < self.news.as_of {
@@ -92,7 +93,7 @@ impl Holder {
         self.news = news;
     }
 
-    /// The newest entry that the views here reflect.
+    /// The latest log index reflected in the local views.
     pub fn as_of(&self) -> LogIndex {
         self.news.as_of
     }
@@ -110,7 +111,7 @@ mod tests {
         News { granted, as_of: LogIndex(as_of), ..News::default() }
     }
 
-    /// However long the answer took, the lease ends as long after the question as the leader will wait at least.
+    /// However late the reply arrives, the holder's lease expires before the leader stops waiting for it.
     #[test]
     fn a_lease_counts_from_when_it_was_asked_for() {
         let mut holder = Holder::new(TERMS, Nonce(70));

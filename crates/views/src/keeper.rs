@@ -1,5 +1,5 @@
-//! The service in front of the views. On the leader it grants leases, tells nodes of changes, and settles views; on the others it passes on
-//! what their node asks.
+//! The view service. On the leader, it grants leases, announces changes and settles views. On other nodes, it forwards
+//! local requests to the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,26 +12,26 @@ use crate::change::{Command, Views};
 use crate::lease::Leases;
 use crate::{Ask, Change, LeaseTerms, Message, News};
 
-/// A view that was not settled after this long is proposed to be once more.
+/// The retry interval for proposals to settle a view.
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// What this node's own systems ask.
+/// A request from a system on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum KeeperRequest {
-    /// A lease, and the views.
+    /// Requests a lease and the current views.
     Ask(Ask),
-    /// Other members for a view.
+    /// Changes a view's members.
     Change(Change),
 }
 
-/// The service of one node.
+/// One node's instance of the view service.
 #[derive(Debug)]
 pub struct Keeper {
     node: NodeId,
     terms: LeaseTerms,
     leader: Option<NodeId>,
     next: RequestId,
-    /// What only a leader has.
+    /// Present only on the leader.
     reign: Option<Reign>,
 }
 
@@ -39,31 +39,31 @@ pub struct Keeper {
 #[derive(Debug)]
 struct Reign {
     leases: Leases,
-    /// Who waits for a lease, by the read that confirms that this node leads.
+    /// Pending lease requests, keyed by the read barrier that confirms leadership.
     asked: BTreeMap<RequestId, (NodeId, Ask)>,
     /// Nodes that have to leave a view, by the view's name.
     leaving: BTreeMap<(String, NodeId), Leaving>,
-    /// What the nodes were told last.
+    /// The state last announced to the nodes.
     told: (LogIndex, BTreeSet<NodeId>),
-    /// When a lease ends that matters.
+    /// The next relevant lease expiry.
     wake_at: Option<Time>,
 }
 
 /// A node that lost its role, and may not know it.
 #[derive(Clone, Copy, Debug)]
 struct Leaving {
-    /// The entry that took it.
+    /// The entry that revoked the role.
     since: LogIndex,
-    /// When its lease has ended for certain.
+    /// The time by which its lease is guaranteed to have expired.
     end: Time,
-    /// When to propose, at the earliest, that it has left: again if nothing came of it.
+    /// The earliest time to propose that the node has left, or to retry that proposal.
     propose_at: Time,
 }
 
 type Outputs = Vec<ServiceOutput<Keeper>>;
 
 impl Keeper {
-    /// `first` is where request ids begin; its upper 32 bits are random.
+    /// Creates a keeper. `first` is the first request id; its upper 32 bits are random.
     pub fn new(node: NodeId, terms: LeaseTerms, first: RequestId) -> Self {
         Self { node, terms, leader: None, next: first, reign: None }
     }
@@ -80,7 +80,8 @@ impl Keeper {
         out.push(ServiceOutput::Propose(proposal));
     }
 
-    /// Does what a node asks, or lets the leader do it. Without a leader it is lost: nodes ask again.
+    /// Handles a request or forwards it to the leader. If there is no leader, the request is dropped and the node will
+    /// retry.
     fn ask(&mut self, from: NodeId, message: Message, out: &mut Outputs) {
         let id = self.next_id();
         match (&mut self.reign, message) {
@@ -105,7 +106,7 @@ impl Keeper {
         });
     }
 
-    /// This node still leads, as of a moment after the question arrived.
+    /// Grants a lease once a read barrier has confirmed that this node was still the leader after the request arrived.
     fn grant(&mut self, now: Time, id: RequestId, views: &Views, out: &mut Outputs) {
         let Some(reign) = &mut self.reign else { return };
         let Some((to, ask)) = reign.asked.remove(&id) else { return };
@@ -115,7 +116,7 @@ impl Keeper {
         self.go_on(now, views, out);
     }
 
-    /// Settles what can be settled, and tells of what has changed.
+    /// Settles views where possible and announces changes.
     fn go_on(&mut self, now: Time, views: &Views, out: &mut Outputs) {
         let Some(reign) = &mut self.reign else { return };
         reign.watch(views);
@@ -144,7 +145,7 @@ impl Keeper {
 }
 
 impl Reign {
-    /// Keeps an eye on nodes that have to leave. Their leases as of now count: later ones carry the news.
+    /// Tracks the nodes that must leave. Only their current leases matter, because later grants include the new view.
     fn watch(&mut self, views: &Views) {
         let all = views.all().iter().flat_map(|(name, view)| {
             view.leaving.iter().map(move |(node, since)| ((name.clone(), *node), *since))
@@ -157,7 +158,7 @@ impl Reign {
         }
     }
 
-    /// Those that have left for certain, by view.
+    /// Returns the nodes that have definitely left, grouped by view.
     fn take_left(&mut self, now: Time) -> BTreeMap<String, BTreeMap<NodeId, LogIndex>> {
         let mut left = BTreeMap::<String, BTreeMap<NodeId, LogIndex>>::new();
         for ((name, node), leaving) in &mut self.leaving {
@@ -176,7 +177,7 @@ impl Reign {
         members.map(|member| member.node).filter(|node| self.leases.end(*node) <= now).collect()
     }
 
-    /// When the next lease ends that somebody waits for, or whose end makes a member silent.
+    /// The next lease expiry that lets a node leave or marks a member as silent.
     fn next_end(&self, now: Time, views: &Views) -> Option<Time> {
         let members = views.all().values().flat_map(|view| &view.members);
         let leases = members.map(|member| self.leases.end(member.node)).filter(|end| *end > now);
@@ -189,7 +190,7 @@ impl Reign {
         News { granted: None, as_of, views: views.all().clone(), silent }
     }
 
-    /// What everybody should know and was not told yet.
+    /// Returns an update if anything has changed since the last announcement.
     fn take_news(&mut self, now: Time, views: &Views) -> Option<News> {
         let current = (views.as_of(), self.silent(now, views));
         let is_new = current != self.told;
@@ -226,7 +227,7 @@ impl Service for Keeper {
             ServiceInput::Wake | ServiceInput::Applied { .. } | ServiceInput::Restored => {
                 self.go_on(now, views, out);
             }
-            // Nodes ask again.
+            // The node will retry.
             ServiceInput::ReadRefused { id, .. } => {
                 self.reign.iter_mut().for_each(|reign| _ = reign.asked.remove(&id));
             }
@@ -246,7 +247,7 @@ mod tests {
 
     const TERMS: LeaseTerms = LeaseTerms { length: Duration::from_millis(1_000), drift_ppm: 0 };
 
-    /// The keeper of n1, its log of one server, and what other nodes were told.
+    /// A test fixture: n1's keeper, a single-server log, and the updates sent to other nodes.
     struct Scene {
         keeper: Keeper,
         views: Views,
@@ -255,7 +256,7 @@ mod tests {
     }
 
     impl Scene {
-        /// n1 leads since 0 ms.
+        /// Starts with n1 as the leader at 0 ms.
         fn new() -> Self {
             let keeper = Keeper::new(NodeId(1), TERMS, RequestId(0));
             let mut scene = Self { keeper, views: Views::default(), now: Time::ZERO, told: vec![] };
@@ -267,7 +268,7 @@ mod tests {
             self.step(ServiceInput::Leader { leader: Some(NodeId(node)), term: Term(1) });
         }
 
-        /// Everything that follows from an input: reads are confirmed and proposals applied at once.
+        /// Processes an input to completion, confirming reads and applying proposals immediately.
         fn step(&mut self, input: ServiceInput<'_, Keeper>) {
             let mut out = Vec::new();
             self.keeper.step(self.now, input, &self.views, &mut out);
@@ -294,7 +295,7 @@ mod tests {
             self.step(ServiceInput::Received { from: NodeId(from), message });
         }
 
-        /// A node asks for a lease, and says what it has seen.
+        /// Sends a lease request from a node that has seen the given index.
         fn ask(&mut self, from: u64, seen: LogIndex) {
             self.receive(from, Message::Ask(Ask { nonce: Nonce(5), seen }));
         }
@@ -310,7 +311,7 @@ mod tests {
             self.receive(2, Message::Change(change));
         }
 
-        /// Wakes the keeper whenever it wants to be, until a time.
+        /// Advances to the given time, waking the keeper at each deadline.
         fn run_until(&mut self, millis: u64) {
             let until = Time::from_millis(millis);
             while let Some((at, _)) = self.keeper.deadline().filter(|(at, _)| *at <= until) {
@@ -325,8 +326,8 @@ mod tests {
         }
     }
 
-    /// CR-5: a view without a member is not settled before that member's lease has ended; a lease that is granted later carries the
-    /// news, and does not count.
+    /// CR-5: a view that removes a member is not settled until that member's lease expires. Leases granted later
+    /// include the new view, so they do not extend the wait.
     #[test]
     fn a_view_without_a_member_waits_for_its_lease() {
         let mut scene = Scene::new();
@@ -347,7 +348,7 @@ mod tests {
         assert!(scene.is_settled());
     }
 
-    /// A member that knows that it was removed need not be waited for.
+    /// The leader does not wait for a member that has acknowledged its removal.
     #[test]
     fn a_view_is_settled_at_once_if_the_old_member_agrees() {
         let mut scene = Scene::new();
@@ -359,7 +360,7 @@ mod tests {
         assert!(scene.is_settled());
     }
 
-    /// A new leader does not know which leases its predecessor granted: it waits as if everybody held one.
+    /// A new leader does not know which leases its predecessor granted, so it assumes that every node holds one.
     #[test]
     fn a_new_leader_waits_for_the_leases_of_the_old_one() {
         let mut scene = Scene::new();
@@ -374,7 +375,7 @@ mod tests {
         assert!(scene.is_settled());
     }
 
-    /// Members that hold no lease are named to the others as soon as that is certain.
+    /// The other nodes are notified as soon as a member's lease has definitely expired.
     #[test]
     fn nodes_hear_who_is_silent() {
         let mut scene = Scene::new();
@@ -387,7 +388,7 @@ mod tests {
         assert_eq!(silent, [(NodeId(2), &BTreeSet::from([NodeId(3)]))]);
     }
 
-    /// Where there is no view, nobody is woken.
+    /// A keeper without views sets no timer.
     #[test]
     fn a_keeper_without_views_sleeps() {
         let mut scene = Scene::new();

@@ -1,45 +1,46 @@
-//! How long a lease lasts: shorter for its holder than for whoever waits for its end.
+//! Lease durations. A lease expires for its holder before it expires for the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-/// What all nodes of a cluster agree on.
+/// Lease parameters, which must be the same on all nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaseTerms {
-    /// How long a holder may rely on a lease, by its own clock, from the moment in which it asked.
+    /// How long a holder may rely on a lease, measured on its own clock from the time of the request.
     pub length: Duration,
-    /// How much faster or slower than true time a clock may run, in millionths.
+    /// The maximum clock drift in either direction, in parts per million.
     pub drift_ppm: u32,
 }
 
 impl Default for LeaseTerms {
-    /// A second: the death of a member stops writes for about so long. Clocks of real machines drift by less than 200 ppm.
+    /// The default lease lasts one second, so a member failure blocks writes for about that long. Real clocks drift by
+    /// less than 200 ppm.
     fn default() -> Self {
         Self { length: Duration::from_secs(1), drift_ppm: 1_000 }
     }
 }
 
 impl LeaseTerms {
-    /// How long the leader waits by its own clock: the holder's clock may be slow, and its own fast.
+    /// How long the leader waits for a lease to expire, allowing for a slow holder clock and a fast leader clock.
     pub fn wait(self) -> Duration {
         let (million, drift) = (1_000_000, u128::from(self.drift_ppm.min(900_000)));
         let nanos = self.length.as_nanos() * (million + drift) / (million - drift);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)) + Duration::from_nanos(1)
     }
 
-    /// How often a holder asks for the next lease.
+    /// The interval between lease renewals.
     pub fn renewal(self) -> Duration {
         self.length / 3
     }
 }
 
-/// What the leader knows of leases. Soft state: a new leader begins with an empty table.
+/// The leader's lease table. This is soft state: a new leader starts with an empty table.
 #[derive(Debug)]
 pub(crate) struct Leases {
     terms: LeaseTerms,
-    /// When the leases of earlier leaders have ended for certain.
+    /// The time by which all leases from earlier leaders have expired.
     inherited_until: Time,
     holders: BTreeMap<NodeId, Holding>,
 }
@@ -47,12 +48,12 @@ pub(crate) struct Leases {
 #[derive(Clone, Copy, Debug)]
 struct Holding {
     until: Time,
-    /// The newest news that the node is known to have taken in.
+    /// The latest update that the node has acknowledged.
     seen: LogIndex,
 }
 
 impl Leases {
-    /// Those of a node that leads from now on.
+    /// Creates the table for a newly elected leader.
     pub(crate) fn new(now: Time, terms: LeaseTerms) -> Self {
         Self { terms, inherited_until: now + terms.wait(), holders: BTreeMap::new() }
     }
@@ -63,12 +64,12 @@ impl Leases {
         *holding = Holding { until: until.max(holding.until), seen: seen.max(holding.seen) };
     }
 
-    /// When the node's lease will have ended for certain, if it gets no other.
+    /// The time by which the node's lease will have expired, unless it is renewed.
     pub(crate) fn end(&self, node: NodeId) -> Time {
         self.holders.get(&node).map_or(self.inherited_until, |holding| holding.until)
     }
 
-    /// Whether the node has said that it knows of this entry.
+    /// Whether the node has acknowledged this entry.
     pub(crate) fn has_seen(&self, node: NodeId, entry: LogIndex) -> bool {
         self.holders.get(&node).is_some_and(|holding| holding.seen >= entry)
     }
@@ -83,7 +84,7 @@ impl Leases {
 mod tests {
     use super::*;
 
-    /// Whatever the clocks do within their bound, the leader waits at least as long as the holder relies on its lease.
+    /// For any drift within the bound, the leader waits at least as long as the holder relies on its lease.
     #[test]
     fn the_leader_waits_longer_than_any_holder() {
         for drift_ppm in [0, 200, 50_000, 300_000] {

@@ -1,7 +1,8 @@
-//! Who serves, and since when: the configuration service of chains, chunks and guests.
+//! The configuration service, which tracks the nodes that serve each chain, chunk or guest.
 //!
-//! A *view* is a named record: an epoch, and ordered members with roles. It changes by compare-and-set on the epoch, through a
-//! replicated log. A member may answer reads alone only while its node holds a *lease*.
+//! A *view* is a named record with an epoch and an ordered list of members and their roles. It is changed through a
+//! replicated log, by compare-and-set on the epoch. A member may serve reads locally only while its node holds a
+//! *lease*.
 //!
 //! ```text
 //!   a node's Holder ──Ask──▶ Keeper of the leader ── read barrier ──▶ News: views, and a lease
@@ -9,28 +10,30 @@
 //!                                    └──▶ log ──▶ Views, the same on every replica
 //! ```
 //!
-//! Rules, each kept in one place:
+//! These rules make leases safe. Each is enforced in one place:
 //!
-//! 1. A view is *settled* once every member that lost its role has agreed, or its lease has certainly ended. Before that, a view may
-//!    prepare, but must not commit anything that the old members would not know ([`View::is_settled`]).
-//! 2. The holder counts a lease from when it *asked*, the leader from when it *granted*, and the leader adds what clocks may drift
-//!    ([`LeaseTerms`]).
-//! 3. Leases are soft state of the leader. A new leader assumes that everybody holds one that its predecessor has just granted.
+//! 1. A view is *settled* once every member that lost its role has acknowledged the change or its lease has expired.
+//!    Until then, the new view may prepare, but must not commit anything that the old members would miss
+//!    ([`View::is_settled`]).
+//! 2. The holder measures a lease from the *request*. The leader measures it from the *grant* and adds a margin for
+//!    clock drift ([`LeaseTerms`]).
+//! 3. Leases are soft state on the leader. A new leader assumes that its predecessor has just granted a lease to every
+//!    node.
 //! 4. A lease is granted only after a majority has confirmed the leader since the request arrived.
-//! 5. A grant carries the views. So a member cannot hold a new lease for a view from which it was removed.
+//! 5. Every grant includes the current views, so a member cannot renew its lease without learning of its removal.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `view` | epochs, members, views |
-//! | `change` | compare-and-set on them: the state machine |
+//! | `change` | the state machine: compare-and-set on views |
 //! | `lease` | how long a lease lasts on either side |
-//! | `message` | what nodes ask, and what they are told |
+//! | `message` | requests and updates |
 //! | `holder` | the node's side: renews the lease, knows the views |
 //! | `keeper` | the service in front of the state machine: grants leases, settles views |
 //!
-//! Clocks must go on while a machine is suspended (`CLOCK_BOOTTIME`), and run equally fast within the stated drift.
+//! Clocks must keep running while a machine is suspended (`CLOCK_BOOTTIME`), and stay within the configured drift.
 //!
-//! Not here: who should be a member. Each system proposes its own changes; a chain's rules are in `chain`.
+//! This crate does not choose members. Each system proposes its own changes; the rules for chains are in `chain`.
 
 mod change;
 mod holder;

@@ -1,4 +1,4 @@
-//! What nodes ask of the keeper that leads, and what it tells them.
+//! Messages between the nodes and the leader's keeper.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,40 +8,40 @@ use crate::Change;
 use crate::change::{decode_views, encode_views};
 use crate::view::View;
 
-/// Names a question of one life of a node, so that no answer to another life is taken for its own.
+/// Identifies a request across restarts, so that a node cannot mistake an old reply for a current one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Nonce(pub u64);
 
-/// A node asks for a lease, and for the views.
+/// A request for a lease and the current views.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
-    /// Comes back with the answer.
+    /// Echoed in the reply.
     pub nonce: Nonce,
-    /// Everything on the node acts on the views as of this entry: it has left those from which it was removed.
+    /// All systems on the node have adopted the views as of this entry, and have left any view that removed them.
     pub seen: LogIndex,
 }
 
 /// The views as the leader knows them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct News {
-    /// The question that this answers: it grants a lease, counted from when that was asked. None if nobody asked.
+    /// The request being granted; the lease starts when that request was sent. `None` for an unsolicited update.
     pub granted: Option<Nonce>,
-    /// The entry that changed them last.
+    /// The index of the latest change.
     pub as_of: LogIndex,
-    /// All of them, by name.
+    /// All views, by name.
     pub views: BTreeMap<String, View>,
-    /// Members that certainly hold no lease: they are dead, or cut off from the leader.
+    /// Members that are known to hold no lease, because they are down or partitioned from the leader.
     pub silent: BTreeSet<NodeId>,
 }
 
-/// What nodes send each other. Any of it may be lost: nodes ask again, and changes are proposed again as long as they are needed.
+/// A message between nodes. Any message may be lost, so nodes retry requests and changes for as long as necessary.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
-    /// To the leader.
+    /// A lease request, sent to the leader.
     Ask(Ask),
-    /// To the leader. What comes of it is seen in the news.
+    /// A view change, sent to the leader. The result appears in a later update.
     Change(Change),
-    /// From the leader.
+    /// An update from the leader.
     News(News),
 }
 

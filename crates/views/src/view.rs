@@ -1,4 +1,4 @@
-//! Epochs, members, and the views that they make.
+//! Epochs, members and views.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,8 @@ use quorate_contracts::{
     Incarnation, LogIndex, Malformed, NodeId, Term, Wire, WireReader, WireWriter,
 };
 
-/// Numbers the views of one name, from 1. Every message between members carries it: a lower one is refused, a higher one makes the
-/// receiver ask for the current view.
+/// A view's version number, starting at 1. Every message between members carries one. The receiver rejects a lower
+/// epoch, and fetches the current view when it sees a higher one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u64);
 
@@ -19,7 +19,7 @@ impl Epoch {
         Self(self.0 + 1)
     }
 
-    /// The epoch where logs say who ordered an entry: there it takes the place of Raft's term.
+    /// Converts the epoch for use in log entries, where it takes the place of Raft's term.
     pub fn as_term(self) -> Term {
         Term(self.0)
     }
@@ -37,39 +37,40 @@ impl fmt::Debug for Epoch {
     }
 }
 
-/// What a member does.
+/// A member's role.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Role {
-    /// It holds everything that was acknowledged, and may answer reads under a lease.
+    /// The member has all acknowledged writes and may serve reads under a lease.
     Serving,
-    /// It copies the state, and counts for nothing yet.
+    /// The member is still copying the state and does not count as a replica yet.
     Joining,
 }
 
-/// A member of a view. The order of members is the system's own affair: a chain runs from head to tail.
+/// A member of a view. Each system defines what the order of members means; a chain lists them from head to tail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// Its data directory. A node that lost its disk comes back with another one, and is no member.
+    /// Identifies the node's data directory. A node that loses its disk returns with a new incarnation and is not a
+    /// member.
     pub life: Incarnation,
-    /// What it does.
+    /// The member's role.
     pub role: Role,
 }
 
-/// Who does what, as of an epoch.
+/// The members and their roles in one epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct View {
-    /// Which view of its name.
+    /// The view's version.
     pub epoch: Epoch,
-    /// In the order that the system gave them.
+    /// The members, in the order that the system specified.
     pub members: Vec<Member>,
-    /// Nodes that served in an earlier view and may not know that they lost that role, with the entry that took it from them.
+    /// Nodes that may not know yet that they have stopped serving, each with the entry that revoked its role.
     pub leaving: BTreeMap<NodeId, LogIndex>,
 }
 
 impl View {
-    /// Whether nobody can act on an older view any more.
+    /// Whether all nodes have stopped acting on older views.
     pub fn is_settled(&self) -> bool {
         self.leaving.is_empty()
     }
@@ -79,7 +80,7 @@ impl View {
         self.members.iter().filter(|member| member.role == Role::Serving)
     }
 
-    /// The member that this node is, if it still has the disk with which it became one.
+    /// Finds the member with this node id and incarnation.
     pub fn member(&self, node: NodeId, life: Incarnation) -> Option<&Member> {
         self.members.iter().find(|member| (member.node, member.life) == (node, life))
     }
@@ -99,7 +100,7 @@ impl Wire for Member {
     }
 }
 
-/// Bytes of an encoded member, and of a node with an index.
+/// The encoded sizes of a member and of a (node, index) pair.
 const MEMBER_BYTES: usize = 17;
 const LEAVING_BYTES: usize = 16;
 
