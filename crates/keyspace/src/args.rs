@@ -1,0 +1,137 @@
+//! Parses the arguments of commands, with Redis' error texts.
+
+use std::borrow::Cow;
+use std::ops::{Range, RangeInclusive};
+
+use crate::error::{Error, Result};
+use crate::number::{parse_double, parse_integer};
+
+/// A command as the client sent it: its name, then its arguments.
+pub type Args<'a> = &'a [&'a [u8]];
+
+/// Whether `arg` is `word`, in any case.
+pub(crate) fn is(arg: &[u8], word: &str) -> bool {
+    arg.eq_ignore_ascii_case(word.as_bytes())
+}
+
+/// An argument as an error message quotes it: at most 128 bytes.
+pub(crate) fn shown(arg: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&arg[..arg.len().min(128)])
+}
+
+pub(crate) fn integer(arg: &[u8]) -> Result<i64> {
+    parse_integer(arg).ok_or(Error::NOT_INTEGER)
+}
+
+pub(crate) fn integer_in(arg: &[u8], range: RangeInclusive<i64>) -> Result<i64> {
+    let (value, min, max) = (integer(arg)?, range.start(), range.end());
+    if !range.contains(&value) {
+        return Err(format!("ERR value is out of range, value must between {min} and {max}").into());
+    }
+    Ok(value)
+}
+
+/// An integer of at least `min`; anything else gives `error`. It can be huge: never allocate by it.
+pub(crate) fn at_least(arg: &[u8], min: usize, error: impl Into<Error>) -> Result<usize> {
+    let value = parse_integer(arg).and_then(|value| usize::try_from(value).ok());
+    value.filter(|value| *value >= min).ok_or_else(|| error.into())
+}
+
+pub(crate) fn double(arg: &[u8]) -> Result<f64> {
+    parse_double(arg).ok_or(Error::NOT_FLOAT)
+}
+
+/// The timeout of a blocking command, given in seconds, as milliseconds. `None` waits for ever.
+pub(crate) fn timeout(arg: &[u8], now_ms: i64) -> Result<Option<u64>> {
+    let seconds = parse_double(arg).ok_or("ERR timeout is not a float or out of range")?;
+    match (seconds * 1000.0).ceil() as i64 {
+        ..0 => Err("ERR timeout is negative".into()),
+        0 => Ok(None),
+        ms if ms.checked_add(now_ms).is_none() => Err("ERR timeout is out of range".into()),
+        ms => Ok(Some(ms as u64)),
+    }
+}
+
+/// The positions from `start` to `stop` inclusive among `length` items. Negative positions count from the end.
+pub(crate) fn index_range(start: i64, stop: i64, length: usize) -> Range<usize> {
+    let length = length as i64;
+    let resolve = |index: i64| if index < 0 { index + length } else { index };
+    let (start, stop) = (resolve(start).max(0), resolve(stop).min(length - 1));
+    if start > stop { 0..0 } else { start as usize..stop as usize + 1 }
+}
+
+/// Parses `numkeys key... side [COUNT count]` of LMPOP and ZMPOP into keys, side and count.
+pub(crate) fn multi_pop<'a, S>(args: Args<'a>, side: impl Fn(&[u8]) -> Result<S>) -> Result<(Args<'a>, S, usize)> {
+    let mut options = Options::new(args);
+    let keys = at_least(options.value()?, 1, "ERR numkeys should be greater than 0")?;
+    let (keys, side) = (options.values(keys)?, side(options.value()?)?);
+    let mut count = 1;
+    if options.accept("count") {
+        count = at_least(options.value()?, 1, "ERR count should be greater than 0")?;
+    }
+    options.finish()?;
+    Ok((keys, side, count))
+}
+
+/// An argument in lower case, to match on without allocating.
+pub(crate) struct Keyword {
+    bytes: [u8; 32],
+    length: usize,
+}
+
+impl Keyword {
+    /// An argument that is too long for a keyword becomes the empty word.
+    pub(crate) fn new(arg: &[u8]) -> Self {
+        let mut word = Self { bytes: [0; 32], length: 0 };
+        if let Some(bytes) = word.bytes.get_mut(..arg.len()) {
+            bytes.iter_mut().zip(arg).for_each(|(to, from)| *to = from.to_ascii_lowercase());
+            word.length = arg.len();
+        }
+        word
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        str::from_utf8(self.as_bytes()).unwrap_or_default()
+    }
+}
+
+/// A cursor over optional arguments. A missing value is a syntax error.
+pub(crate) struct Options<'a> {
+    pub(crate) rest: Args<'a>,
+}
+
+impl<'a> Options<'a> {
+    pub(crate) fn new(rest: Args<'a>) -> Self {
+        Self { rest }
+    }
+
+    pub(crate) fn keyword(&mut self) -> Option<Keyword> {
+        self.rest.split_off_first().map(|arg| Keyword::new(arg))
+    }
+
+    /// Consumes the next argument if it is `word`.
+    pub(crate) fn accept(&mut self, word: &str) -> bool {
+        self.rest.first().is_some_and(|arg| is(arg, word)) && self.value().is_ok()
+    }
+
+    pub(crate) fn value(&mut self) -> Result<&'a [u8]> {
+        self.rest.split_off_first().copied().ok_or(Error::SYNTAX)
+    }
+
+    pub(crate) fn values(&mut self, count: usize) -> Result<Args<'a>> {
+        self.rest.split_off(..count).ok_or(Error::SYNTAX)
+    }
+
+    pub(crate) fn integer(&mut self) -> Result<i64> {
+        integer(self.value()?)
+    }
+
+    /// Fails if arguments are left.
+    pub(crate) fn finish(self) -> Result {
+        if self.rest.is_empty() { Ok(()) } else { Err(Error::SYNTAX) }
+    }
+}

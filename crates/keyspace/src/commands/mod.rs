@@ -1,0 +1,40 @@
+//! The commands, one module for each family. A module starts with its rows of the command table.
+
+mod config;
+mod connection;
+mod databases;
+mod expiry;
+mod hashes;
+mod introspection;
+mod keys;
+mod list_pops;
+mod lists;
+mod objects;
+mod pubsub;
+pub(crate) mod sampling;
+pub(crate) mod scan;
+mod set_algebra;
+mod sets;
+mod strings;
+
+use crate::command::{Command, category};
+
+/// Each family's ACL category and rows. For a row such as `object|freq`, the table adds `object` and `object|help`.
+pub(crate) const FAMILIES: &[(u32, &[Command])] = &[
+    (category::STRING, strings::COMMANDS),
+    (category::KEYSPACE, keys::COMMANDS),
+    (category::KEYSPACE, expiry::COMMANDS),
+    (category::KEYSPACE, databases::COMMANDS),
+    (category::HASH, hashes::COMMANDS),
+    (category::LIST, lists::COMMANDS),
+    (category::LIST, list_pops::COMMANDS),
+    (category::SET, sets::COMMANDS),
+    (category::SET, set_algebra::COMMANDS),
+    (category::PUBSUB, pubsub::COMMANDS),
+    (category::CONNECTION, introspection::COMMANDS),
+    (category::CONNECTION, connection::CLIENT),
+    (category::TRANSACTION, connection::TRANSACTIONS),
+    (0, connection::SERVER),
+    (0, config::COMMANDS),
+    (0, objects::COMMANDS),
+];

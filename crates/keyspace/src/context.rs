@@ -1,0 +1,239 @@
+//! What a handler can change, and the bookkeeping that goes with it.
+//!
+//! A handler changes one key and then calls [`Context::changed`], before it changes the next. Memory accounting, the
+//! deletion of empty collections and waking clients that wait for a new key need nothing more. Keys that the command
+//! names are already deleted if they have expired.
+
+use crate::error::{Error, Result};
+use crate::notify::Class;
+use crate::settings::Limits;
+use crate::store::{Database, Entry};
+use crate::value::{Value, ValueRef, Variant};
+use crate::view::View;
+use crate::{Args, Block, Caller, Event, Keyspace, Reply};
+
+pub(crate) struct Context<'a> {
+    pub(crate) keyspace: &'a mut Keyspace,
+    pub(crate) caller: Caller<'a>,
+    pub(crate) events: &'a mut Vec<Event>,
+    open: Option<Open>,
+}
+
+/// A value that the handler is changing in place.
+struct Open {
+    position: usize,
+    memory_before: usize,
+    is_new: bool,
+}
+
+impl<'a> Context<'a> {
+    pub(crate) fn new(keyspace: &'a mut Keyspace, caller: Caller<'a>, events: &'a mut Vec<Event>) -> Self {
+        Self { keyspace, caller, events, open: None }
+    }
+
+    pub(crate) fn view(&self) -> View<'_> {
+        View { keyspace: self.keyspace, caller: &self.caller, random: &self.keyspace.random, counts: false }
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        self.keyspace.settings.limits
+    }
+
+    /// Runs `work` with another database selected.
+    pub(crate) fn in_database<T>(&mut self, db: usize, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.close();
+        let selected = std::mem::replace(&mut self.caller.db, db);
+        let result = work(self);
+        self.close();
+        self.caller.db = selected;
+        result
+    }
+
+    pub(crate) fn get_mut<T: Variant>(&mut self, key: &[u8]) -> Result<Option<&mut T>> {
+        let position = self.find_typed(key, |value| T::of(value).is_some())?;
+        Ok(position.and_then(|position| T::of_mut(self.open(position, false))))
+    }
+
+    /// If the handler leaves a new collection empty, the key disappears without a trace.
+    pub(crate) fn get_or_create<T: Variant>(&mut self, key: &[u8]) -> Result<&mut T> {
+        let found = self.find_typed(key, |value| T::of(value).is_some())?;
+        let position = found.unwrap_or_else(|| self.create(Entry::new(key, T::default().into())));
+        T::of_mut(self.open(position, found.is_none())).ok_or(Error::WRONG_TYPE)
+    }
+
+    /// The string to change in place. A missing key is created, even if it stays empty.
+    pub(crate) fn string_mut(&mut self, key: &[u8]) -> Result<&mut Vec<u8>> {
+        let found = self.find_typed(key, |value| value.as_string().is_some())?;
+        let position = found.unwrap_or_else(|| self.create(Entry::string(key, b"")));
+        match self.open(position, found.is_none()) {
+            Value::String(bytes) => Ok(bytes),
+            _ => Err(Error::WRONG_TYPE),
+        }
+    }
+
+    /// Replaces the value of any type, and keeps the key's deadline.
+    pub(crate) fn replace_string(&mut self, key: &[u8], bytes: &[u8]) {
+        self.put(Entry::string(key, bytes));
+    }
+
+    /// Replaces the value of any type, and the key's deadline.
+    pub(crate) fn insert(&mut self, entry: Entry, deadline_ms: Option<i64>) {
+        let position = self.put(entry);
+        self.database().set_deadline(position, deadline_ms);
+    }
+
+    /// Stores the result of a command such as SUNIONSTORE and reports the change. An empty result deletes the key.
+    pub(crate) fn store(&mut self, key: &[u8], value: impl Into<Value>, class: Class, event: &str) {
+        let value = value.into();
+        if value.borrowed().is_exhausted() {
+            self.delete(key);
+        } else {
+            self.insert(Entry::new(key, value), None);
+            self.changed(class, event, key);
+        }
+    }
+
+    /// Deletes the key and reports the change. Returns whether it existed.
+    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
+        let existed = self.remove(key).is_some();
+        if existed {
+            self.changed(Class::Generic, "del", key);
+        }
+        existed
+    }
+
+    /// Takes the key out; the caller reports the change.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
+        let position = self.find(key)?;
+        let entry = self.database().remove(position);
+        self.wake_stream_readers(&entry);
+        Some(entry)
+    }
+
+    pub(crate) fn set_deadline(&mut self, key: &[u8], deadline_ms: Option<i64>) {
+        if let Some(position) = self.find(key) {
+            self.database().set_deadline(position, deadline_ms);
+        }
+    }
+
+    /// Records an access for LRU and LFU. Returns whether the key exists.
+    pub(crate) fn touch(&mut self, key: &[u8]) -> bool {
+        self.find(key).map(|position| self.touch_at(position)).is_some()
+    }
+
+    /// Reports a change: aborts transactions that watch the key and sends the keyspace notification `event`.
+    pub(crate) fn changed(&mut self, class: Class, event: &str, key: &[u8]) {
+        let emptied = self.close();
+        self.keyspace.counters.changes.update(|count| count + 1);
+        self.keyspace.watches.invalidate(self.caller.db, key);
+        self.notify(class, event, key);
+        if emptied {
+            self.notify(Class::Generic, "del", key);
+        }
+    }
+
+    /// Sends a keyspace notification without aborting transactions.
+    pub(crate) fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
+        self.keyspace.settings.notifications.send(class, event, self.caller.db, key, self.events);
+    }
+
+    /// Has clients that are blocked on the key try again.
+    pub(crate) fn wake(&mut self, key: &[u8]) {
+        self.events.push(Event::Ready { db: self.caller.db, key: key.to_vec() });
+    }
+
+    /// Waits for one of `keys`. In a transaction or a script, it answers as after a timeout.
+    pub(crate) fn block(&self, keys: Args, timeout_ms: Option<u64>, reply: &mut Reply) -> Result {
+        if !self.caller.may_block {
+            reply.null_array();
+            return Ok(());
+        }
+        let keys = keys.iter().map(|key| key.to_vec()).collect();
+        Err(Error::Blocked(Box::new(Block { keys, timeout_ms, retry: None })))
+    }
+
+    pub(crate) fn delete_if_expired(&mut self, key: &[u8]) {
+        if self.view().database().holds_expired(key, self.caller.now_ms) {
+            self.remove(key);
+            self.keyspace.counters.expired_keys.update(|count| count + 1);
+            self.keyspace.watches.expire(self.caller.db, key);
+            self.notify(Class::Expired, "expired", key);
+        }
+    }
+
+    /// Finishes a change in place. Returns whether it deleted a collection that the handler emptied.
+    pub(crate) fn close(&mut self) -> bool {
+        let Some(Open { position, memory_before, is_new }) = self.open.take() else { return false };
+        self.database().account(position, memory_before);
+        if self.database().at(position).value().is_exhausted() {
+            self.database().remove(position);
+            return !is_new;
+        }
+        if is_new {
+            self.announce(position, true);
+        }
+        false
+    }
+
+    pub(crate) fn database(&mut self) -> &mut Database {
+        &mut self.keyspace.databases[self.caller.db]
+    }
+
+    pub(crate) fn find(&mut self, key: &[u8]) -> Option<usize> {
+        self.close();
+        self.database().find(key)
+    }
+
+    fn find_typed(&mut self, key: &[u8], fits: fn(ValueRef) -> bool) -> Result<Option<usize>> {
+        match self.find(key) {
+            Some(position) if !fits(self.database().at(position).value()) => Err(Error::WRONG_TYPE),
+            found => Ok(found),
+        }
+    }
+
+    fn open(&mut self, position: usize, is_new: bool) -> &mut Value {
+        if !is_new {
+            self.touch_at(position);
+        }
+        let memory_before = self.database().at(position).memory();
+        self.open = Some(Open { position, memory_before, is_new });
+        self.database().value_mut(position)
+    }
+
+    fn create(&mut self, mut entry: Entry) -> usize {
+        entry.usage = self.first_usage();
+        self.database().push(entry)
+    }
+
+    fn put(&mut self, entry: Entry) -> usize {
+        let Some(position) = self.find(entry.key()) else {
+            let position = self.create(entry);
+            self.announce(position, true);
+            return position;
+        };
+        let old = self.database().replace(position, entry);
+        self.wake_stream_readers(&old);
+        self.touch_at(position);
+        self.announce(position, false);
+        position
+    }
+
+    /// Tells blocked clients and subscribers that a key has a new value.
+    fn announce(&mut self, position: usize, is_new_key: bool) {
+        let db = self.caller.db;
+        let entry = self.keyspace.databases[db].at(position);
+        if entry.value().can_be_awaited() {
+            self.events.push(Event::Ready { db, key: entry.key().to_vec() });
+        }
+        if is_new_key {
+            self.keyspace.settings.notifications.send(Class::New, "new", db, entry.key(), self.events);
+        }
+    }
+
+    /// A blocked XREADGROUP must fail when its stream is gone.
+    fn wake_stream_readers(&mut self, removed: &Entry) {
+        if removed.value().type_name() == "stream" {
+            self.wake(removed.key());
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! The replicated state, and the two ways to run a command on it.
+
+use std::cell::{Cell, RefCell};
+
+use quorate_contracts::Random;
+
+use crate::command::Handler;
+use crate::context::Context;
+use crate::error::{Error, OUT_OF_MEMORY, Result};
+use crate::notify::Class;
+use crate::settings::Settings;
+use crate::snapshot::{Restoring, Snapshot};
+use crate::store::{Database, Garbage};
+use crate::subscriptions::Subscriptions;
+use crate::view::View;
+use crate::watch::Watches;
+use crate::{Args, Command, Reply};
+
+/// The number of databases.
+pub const DATABASES: usize = 16;
+
+/// Who runs a command, and when.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller<'a> {
+    /// The selected database, below [`DATABASES`].
+    pub db: usize,
+    /// The ACL user, whose permissions apply within scripts.
+    pub user: &'a str,
+    /// Unix time. For a logged command, it must be the same on every replica.
+    pub now_ms: i64,
+    /// False in a transaction or a script.
+    pub may_block: bool,
+}
+
+impl Caller<'_> {
+    /// The caller of expiry and eviction.
+    pub(crate) fn internal(db: usize, now_ms: i64) -> Self {
+        Self { db, user: "default", now_ms, may_block: false }
+    }
+}
+
+/// How a command ended. Only `Done` writes a reply.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    /// The reply is written. It can be an error.
+    Done,
+    /// The command must go through the log, for example because it met an expired key.
+    NeedsLog,
+    /// The command waits for data.
+    Blocked(Block),
+}
+
+/// What a blocked command waits for. Run the command again after an [`Event::Ready`] for one of the keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Block {
+    /// Keys in the caller's database.
+    pub keys: Vec<Vec<u8>>,
+    /// `None` waits for ever.
+    pub timeout_ms: Option<u64>,
+    /// The arguments for the next attempt, if they differ: XREAD resolves `$`.
+    pub retry: Option<Vec<Vec<u8>>>,
+}
+
+/// An effect of a command on other clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Event {
+    /// Clients that are blocked on a key must try again.
+    Ready {
+        /// The key's database.
+        db: usize,
+        /// The key.
+        key: Vec<u8>,
+    },
+    /// Databases were swapped or flushed, so all blocked clients must try again.
+    Swapped,
+    /// A published message or a keyspace notification.
+    Message {
+        /// The channel.
+        channel: Vec<u8>,
+        /// The message.
+        payload: Vec<u8>,
+        /// Whether SPUBLISH sent it.
+        sharded: bool,
+    },
+}
+
+/// Figures for INFO and metrics. The counters are local to this replica.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Stats {
+    /// The bytes that count towards `maxmemory`.
+    pub used_memory: u64,
+    /// Keys deleted at their deadline.
+    pub expired_keys: u64,
+    /// Keys deleted to free memory.
+    pub evicted_keys: u64,
+    /// Reads that found their key.
+    pub hits: u64,
+    /// Reads that did not.
+    pub misses: u64,
+    /// Changes to keys.
+    pub changes: u64,
+    /// For each database that is not empty: its number, its keys, and its keys with a deadline.
+    pub databases: Vec<(usize, usize, usize)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) expired_keys: Cell<u64>,
+    pub(crate) evicted_keys: Cell<u64>,
+    pub(crate) changes: Cell<u64>,
+    hits: Cell<u64>,
+    misses: Cell<u64>,
+}
+
+impl Counters {
+    pub(crate) fn count_lookup(&self, found: bool) {
+        if found { &self.hits } else { &self.misses }.update(|count| count + 1);
+    }
+}
+
+/// Everything that the replicas of a Redis service agree on.
+pub struct Keyspace {
+    // Replicated: `snapshot.rs` writes each of these.
+    pub(crate) databases: [Database; DATABASES],
+    pub(crate) settings: Settings,
+    pub(crate) watches: Watches,
+    pub(crate) subscriptions: Subscriptions,
+
+    /// Seeded anew for each log entry.
+    pub(crate) random: RefCell<Random>,
+    /// The expired keys that the running command has met, with their databases.
+    pub(crate) overdue: RefCell<Vec<(usize, Vec<u8>)>>,
+
+    // Local to this replica.
+    local_random: RefCell<Random>,
+    pub(crate) counters: Counters,
+    pub(crate) garbage: Garbage,
+    pub(crate) snapshot: Option<Snapshot>,
+    pub(crate) restoring: Option<Restoring>,
+}
+
+impl Default for Keyspace {
+    fn default() -> Self {
+        Self {
+            databases: Default::default(),
+            settings: Settings::default(),
+            watches: Watches::default(),
+            subscriptions: Subscriptions::default(),
+            random: Random::new(0).into(),
+            overdue: RefCell::default(),
+            local_random: Random::new(1).into(),
+            counters: Counters::default(),
+            garbage: Garbage::default(),
+            snapshot: None,
+            restoring: None,
+        }
+    }
+}
+
+impl Keyspace {
+    /// Runs a command at this replica only. `command` must be what [`lookup`](crate::lookup) returned for `args`.
+    pub fn read(&self, caller: &Caller, command: &'static Command, args: Args, reply: &mut Reply) -> Outcome {
+        let Handler::Read(handler) = command.handler else { return Outcome::NeedsLog };
+        let Counters { hits, misses, .. } = &self.counters;
+        let (start, hits_before, misses_before) = (reply.bytes.len(), hits.get(), misses.get());
+        let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
+        let result = handler(view, args, reply);
+        let must_notify = misses.get() != misses_before && self.settings.notifications.includes(Class::Miss);
+        if self.overdue.take().is_empty() && !must_notify {
+            return conclude(result, reply, start);
+        }
+        hits.set(hits_before);
+        misses.set(misses_before);
+        reply.bytes.truncate(start);
+        Outcome::NeedsLog
+    }
+
+    /// Runs a command from the log. `command` must be what [`lookup`](crate::lookup) returned for `args`.
+    pub fn execute(&mut self, caller: &mut Caller, command: &'static Command, args: Args, reply: &mut Reply, events: &mut Vec<Event>) -> Outcome {
+        if command.denies_oom() && self.is_out_of_memory() {
+            reply.error(OUT_OF_MEMORY);
+            return Outcome::Done;
+        }
+        self.run(caller, command, args, reply, events)
+    }
+
+    /// Like [`execute`](Self::execute), but ignores `maxmemory`: a script or transaction must not stop halfway.
+    pub fn run(&mut self, caller: &mut Caller, command: &'static Command, args: Args, reply: &mut Reply, events: &mut Vec<Event>) -> Outcome {
+        self.garbage.free(1);
+        let start = reply.bytes.len();
+        let mut context = Context::new(self, *caller, events);
+        let result = context.dispatch(command, args, reply);
+        caller.db = context.caller.db;
+        conclude(result, reply, start)
+    }
+
+    /// Seeds the random choices of logged commands and of eviction. Call it before each log entry.
+    pub fn reseed(&mut self, seed: u64) {
+        self.random = Random::new(seed).into();
+    }
+
+    /// The earliest time at which [`expire`](Self::expire) has a key to delete.
+    pub fn next_expiry_ms(&self) -> Option<i64> {
+        let (deadline_ms, ..) = self.first_to_expire().filter(|_| self.settings.expires_actively)?;
+        Some(deadline_ms.saturating_add(1))
+    }
+
+    /// Deletes up to `keys_max` expired keys, the oldest first.
+    pub fn expire(&mut self, now_ms: i64, keys_max: usize, events: &mut Vec<Event>) {
+        for _ in 0..keys_max {
+            let due = self.first_to_expire().filter(|first| first.0 < now_ms && self.settings.expires_actively);
+            let Some((_, db, position)) = due else { return };
+            let key = self.databases[db].at(position).key().to_vec();
+            Context::new(self, Caller::internal(db, now_ms), events).delete_if_expired(&key);
+        }
+    }
+
+    /// The earliest deadline, with the database and position of its key.
+    pub(crate) fn first_to_expire(&self) -> Option<(i64, usize, usize)> {
+        let first = |db: usize| self.databases[db].volatile(0).map(|(at_ms, position)| (at_ms, db, position));
+        (0..DATABASES).filter_map(first).min()
+    }
+
+    /// Frees a bounded part of what FLUSHALL and FLUSHDB left, and returns whether more is left. Logged commands also
+    /// free it bit by bit. This changes no replicated state.
+    pub fn reclaim(&mut self) -> bool {
+        self.garbage.free(64)
+    }
+
+    pub(crate) fn used_memory(&self) -> u64 {
+        self.databases.iter().map(|database| database.memory() as u64).sum()
+    }
+
+    /// The current figures.
+    pub fn stats(&self) -> Stats {
+        let sizes = self.databases.iter().enumerate().map(|(db, keys)| (db, keys.len(), keys.volatile_len()));
+        Stats {
+            used_memory: self.used_memory(),
+            expired_keys: self.counters.expired_keys.get(),
+            evicted_keys: self.counters.evicted_keys.get(),
+            hits: self.counters.hits.get(),
+            misses: self.counters.misses.get(),
+            changes: self.counters.changes.get(),
+            databases: sizes.filter(|(_, keys, _)| *keys > 0).collect(),
+        }
+    }
+
+    /// Resets the counters that CONFIG RESETSTAT resets.
+    pub fn reset_stats(&self) {
+        let Counters { expired_keys, evicted_keys, hits, misses, changes: _ } = &self.counters;
+        [expired_keys, evicted_keys, hits, misses].iter().for_each(|counter| counter.set(0));
+    }
+}
+
+impl Context<'_> {
+    fn dispatch(&mut self, command: &Command, args: Args, reply: &mut Reply) -> Result {
+        if self.view().database().has_expired_keys(self.caller.now_ms) {
+            command.for_each_key(args, |key| self.delete_if_expired(key));
+        }
+        let result = match command.handler {
+            Handler::Write(handler) => handler(self, args, reply),
+            Handler::Read(handler) => {
+                command.for_each_key(args, |key| self.record_read(command, key));
+                handler(View { counts: true, ..self.view() }, args, reply)
+            }
+            Handler::None => Err(format!("ERR '{}' is not allowed in this context", command.name).into()),
+        };
+        self.close();
+        for (db, key) in self.keyspace.overdue.take() {
+            self.in_database(db, |context| context.delete_if_expired(&key));
+        }
+        result
+    }
+
+    fn record_read(&mut self, command: &Command, key: &[u8]) {
+        match self.find(key) {
+            Some(position) if command.touches_keys() => self.touch_at(position),
+            Some(_) => {}
+            None => self.notify(Class::Miss, "keymiss", key),
+        }
+    }
+}
+
+/// If the handler failed, replaces what it wrote from `start` on.
+fn conclude(result: Result, reply: &mut Reply, start: usize) -> Outcome {
+    let Err(error) = result else { return Outcome::Done };
+    reply.bytes.truncate(start);
+    match error {
+        Error::Message(text) => reply.error(&text),
+        Error::Blocked(block) => return Outcome::Blocked(*block),
+    }
+    Outcome::Done
+}

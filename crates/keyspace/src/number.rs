@@ -1,0 +1,73 @@
+//! Numbers as Redis reads and writes them.
+
+use crate::error::{Error, Result};
+
+/// Parses the canonical form only: no plus sign, no spaces, no leading zeros.
+pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
+    match text {
+        b"0" => Some(0),
+        [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] if text.len() <= 20 => str::from_utf8(text).ok()?.parse().ok(),
+        _ => None,
+    }
+}
+
+/// Accepts `inf`, but neither NaN nor digits that overflow.
+pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
+    let value: f64 = str::from_utf8(text).ok()?.parse().ok()?;
+    let overflowed = value.is_infinite() && text.iter().any(u8::is_ascii_digit);
+    (!value.is_nan() && !overflowed).then_some(value)
+}
+
+/// C's `%.17g`.
+pub(crate) fn format_double(value: f64) -> String {
+    if value.is_nan() {
+        return "nan".to_owned();
+    }
+    if value.is_infinite() || (value.fract() == 0.0 && value.abs() < 1e15) {
+        return value.to_string();
+    }
+    let scientific = format!("{value:.16e}");
+    let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
+    match exponent.parse::<i32>().unwrap_or_default() {
+        exponent @ -4..17 => trim_zeros(&format!("{value:.*}", (16 - exponent) as usize)).to_owned(),
+        exponent => format!("{}e{exponent:+03}", trim_zeros(digits)),
+    }
+}
+
+fn trim_zeros(text: &str) -> &str {
+    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
+}
+
+/// The decimal places that INCRBYFLOAT keeps.
+const PLACES: usize = 17;
+
+/// The sum for INCRBYFLOAT and HINCRBYFLOAT.
+///
+/// Redis adds in `long double`, which differs between platforms, and prints 17 places, so that 0.1 + 0.2 is 0.3. We add
+/// in decimal fixed point, and in `f64` if a number is too large for that.
+pub(crate) fn add_decimals(left: &[u8], right: &[u8]) -> Result<String> {
+    let (a, b) = parse_double(left).zip(parse_double(right)).ok_or(Error::NOT_FLOAT)?;
+    if !(a + b).is_finite() {
+        return Err("ERR increment would produce NaN or Infinity".into());
+    }
+    let exact = to_fixed(left, a).zip(to_fixed(right, b)).and_then(|(a, b)| a.checked_add(b));
+    Ok(exact.map_or_else(|| (a + b).to_string(), format_fixed))
+}
+
+/// Takes the first spelling of the number that has no exponent and few enough places.
+fn to_fixed(text: &[u8], value: f64) -> Option<i128> {
+    parse_fixed(str::from_utf8(text).ok()?)
+        .or_else(|| parse_fixed(&value.to_string()))
+        .or_else(|| parse_fixed(&format!("{value:.PLACES$}")))
+}
+
+fn parse_fixed(text: &str) -> Option<i128> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    (fraction.len() <= PLACES).then(|| format!("{whole}{fraction:0<PLACES$}"))?.parse().ok()
+}
+
+fn format_fixed(value: i128) -> String {
+    let (size, one) = (value.unsigned_abs(), 10_u128.pow(PLACES as u32));
+    let sign = if value < 0 { "-" } else { "" };
+    trim_zeros(&format!("{sign}{}.{:0PLACES$}", size / one, size % one)).to_owned()
+}

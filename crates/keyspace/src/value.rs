@@ -1,0 +1,137 @@
+//! What a key holds: a string, or one of the collections.
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use crate::types::{Hash, List, Set};
+
+/// A type of value other than string. Its [`Wire`] form goes into snapshots and the digest. Decoding must give a value
+/// that behaves the same in every way, including order, encoding and memory.
+pub(crate) trait Collection: Clone + Default + Wire {
+    /// What OBJECT ENCODING answers.
+    fn encoding(&self) -> &'static str;
+
+    /// The approximate bytes on the heap, in constant time. It must follow from the contents, not from capacities.
+    fn memory(&self) -> usize;
+
+    /// Whether its key must be deleted. An empty stream keeps its key; other empty collections do not.
+    fn is_exhausted(&self) -> bool;
+}
+
+/// A collection as a variant of [`Value`].
+pub(crate) trait Variant: Collection + Into<Value> {
+    fn of(value: ValueRef<'_>) -> Option<&Self>;
+    fn of_mut(value: &mut Value) -> Option<&mut Self>;
+}
+
+const STRING_TAG: u8 = 0;
+
+/// Defines [`Value`] and [`ValueRef`] from each collection's type, its tag in snapshots and its name for TYPE.
+macro_rules! values {
+    ($($kind:ident = $tag:literal, $name:literal;)*) => {
+        #[derive(Clone)]
+        pub(crate) enum Value {
+            String(Vec<u8>),
+            $($kind(Box<$kind>),)*
+        }
+
+        /// A borrowed value. Short strings are not stored as a [`Value`], so readers get this instead.
+        #[derive(Clone, Copy)]
+        pub(crate) enum ValueRef<'a> {
+            String(&'a [u8]),
+            $($kind(&'a $kind),)*
+        }
+
+        impl Value {
+            pub(crate) fn borrowed(&self) -> ValueRef<'_> {
+                match self {
+                    Self::String(bytes) => ValueRef::String(bytes),
+                    $(Self::$kind(value) => ValueRef::$kind(value),)*
+                }
+            }
+
+            pub(crate) fn encoding(&self) -> &'static str {
+                match self {
+                    Self::String(_) => "raw",
+                    $(Self::$kind(value) => Collection::encoding(&**value),)*
+                }
+            }
+
+            pub(crate) fn memory(&self) -> usize {
+                match self {
+                    Self::String(bytes) => bytes.len(),
+                    $(Self::$kind(value) => Collection::memory(&**value),)*
+                }
+            }
+        }
+
+        impl ValueRef<'_> {
+            pub(crate) fn type_name(self) -> &'static str {
+                match self {
+                    Self::String(_) => "string",
+                    $(Self::$kind(_) => $name,)*
+                }
+            }
+
+            pub(crate) fn is_exhausted(self) -> bool {
+                match self {
+                    Self::String(_) => false,
+                    $(Self::$kind(value) => value.is_exhausted(),)*
+                }
+            }
+
+            pub(crate) fn encode(self, out: &mut WireWriter) {
+                match self {
+                    Self::String(bytes) => { out.u8(STRING_TAG); out.bytes(bytes) }
+                    $(Self::$kind(value) => { out.u8($tag); Wire::encode(value, out) })*
+                }
+            }
+        }
+
+        impl Wire for Value {
+            fn encode(&self, out: &mut WireWriter) {
+                self.borrowed().encode(out);
+            }
+
+            fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+                match input.u8()? {
+                    STRING_TAG => Ok(Self::String(input.bytes()?.to_vec())),
+                    $($tag => Ok(<$kind as Wire>::decode(input)?.into()),)*
+                    _ => Err(Malformed("unknown type of value")),
+                }
+            }
+        }
+
+        $(impl From<$kind> for Value {
+            fn from(value: $kind) -> Self {
+                Self::$kind(Box::new(value))
+            }
+        }
+
+        impl Variant for $kind {
+            fn of(value: ValueRef<'_>) -> Option<&Self> {
+                if let ValueRef::$kind(value) = value { Some(value) } else { None }
+            }
+
+            fn of_mut(value: &mut Value) -> Option<&mut Self> {
+                if let Value::$kind(value) = value { Some(value) } else { None }
+            }
+        })*
+    };
+}
+
+values! {
+    List = 1, "list";
+    Set = 2, "set";
+    Hash = 3, "hash";
+}
+
+impl<'a> ValueRef<'a> {
+    pub(crate) fn as_string(self) -> Option<&'a [u8]> {
+        if let Self::String(bytes) = self { Some(bytes) } else { None }
+    }
+
+    /// Whether blocking commands can wait for a value of this type.
+    pub(crate) fn can_be_awaited(self) -> bool {
+        !matches!(self, Self::String(_) | Self::Set(_) | Self::Hash(_))
+    }
+}

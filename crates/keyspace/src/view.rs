@@ -1,0 +1,69 @@
+//! What a handler can read: the keyspace as one caller sees it at one time.
+
+use std::cell::RefCell;
+
+use quorate_contracts::Random;
+
+use crate::error::{Error, Result};
+use crate::store::{Database, Entry};
+use crate::value::{ValueRef, Variant};
+use crate::{Caller, Keyspace};
+
+#[derive(Clone, Copy)]
+pub(crate) struct View<'a> {
+    pub(crate) keyspace: &'a Keyspace,
+    pub(crate) caller: &'a Caller<'a>,
+    /// The replicated generator for a logged command, a local one otherwise.
+    pub(crate) random: &'a RefCell<Random>,
+    /// Whether lookups count as hits and misses.
+    pub(crate) counts: bool,
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn database(self) -> &'a Database {
+        &self.keyspace.databases[self.caller.db]
+    }
+
+    /// Whether the entry is within its deadline. If not, this records that the key must be deleted through the log.
+    pub(crate) fn check_deadline(self, entry: &Entry) -> bool {
+        let expired = self.database().is_expired(entry, self.caller.now_ms);
+        if expired {
+            self.keyspace.overdue.borrow_mut().push((self.caller.db, entry.key().to_vec()));
+        }
+        !expired
+    }
+
+    pub(crate) fn entry(self, key: &[u8]) -> Option<&'a Entry> {
+        let entry = self.database().get(key).filter(|entry| self.check_deadline(entry));
+        if self.counts {
+            self.keyspace.counters.count_lookup(entry.is_some());
+        }
+        entry
+    }
+
+    pub(crate) fn exists(self, key: &[u8]) -> bool {
+        self.entry(key).is_some()
+    }
+
+    pub(crate) fn value(self, key: &[u8]) -> Option<ValueRef<'a>> {
+        self.entry(key).map(Entry::value)
+    }
+
+    pub(crate) fn string(self, key: &[u8]) -> Result<Option<&'a [u8]>> {
+        self.value(key).map(|value| value.as_string().ok_or(Error::WRONG_TYPE)).transpose()
+    }
+
+    pub(crate) fn get<T: Variant>(self, key: &[u8]) -> Result<Option<&'a T>> {
+        self.value(key).map(|value| T::of(value).ok_or(Error::WRONG_TYPE)).transpose()
+    }
+
+    /// `None` if the key is missing, `Some(None)` if it never expires.
+    pub(crate) fn deadline(self, key: &[u8]) -> Option<Option<i64>> {
+        self.entry(key).map(|entry| self.database().deadline(entry))
+    }
+
+    /// A random number below `bound`.
+    pub(crate) fn random_below(self, bound: usize) -> usize {
+        self.random.borrow_mut().below(bound as u64) as usize
+    }
+}
