@@ -1,12 +1,12 @@
-"""Every command of the README and of docs/, typed as it stands there, but for those of `docs/deploy.md`, which `deploy.py` types on several hosts.
+"""Runs every command in the README and docs/, except for `docs/deploy.md`, which `deploy.py` runs on several hosts.
 
     documented.py --quorate target/release/quorate [PAGE ...]
 
-A block of `sh` or `python` is typed line by line in a directory of its own, beside a cluster of `quorate up` with its default ports. Where the
-block begins a cluster itself, the one before is stopped then. What the commands name is made beforehand (`THINGS`), and what only takes long is made
-shorter (`SHORTER`). Of a block of `crontab` it is what cron would run. Each ends with 0, or with what its comment says (`# ... exits with 1`). All of it happens in namespaces: /etc, /tmp, /var/lib and the ports are this test's own.
+Each page gets one directory and one `quorate up` cluster on the default ports, so later blocks see the effects of earlier ones. If the page starts
+another cluster on those ports, the previous one is stopped. Input files are created first (`THINGS`), and long runs are shortened (`SHORTER`).
+A command must exit with 0, or with the code in its comment (`# ... exits with 1`). Namespaces keep /etc, /tmp, /var/lib and the ports private.
 
-Where a command cannot run here, the page says so above the block, with the reason: `<!-- not run: FIRST WORDS: REASON -->`.
+To skip a command, put this above its block: `<!-- not run: FIRST WORDS: REASON -->`.
 """
 
 import argparse
@@ -49,23 +49,30 @@ CONFIG = 'reconfig_enabled = true\nsuper_digest = "%s"\n' % make_digest_acl_cred
 
 
 class Typist:
-    """Types one block. `begins`: it starts a cluster of its own."""
+    """Runs the commands of one page."""
 
-    def __init__(self, number, text):
-        self.text, self.begins = text, "quorate up" in text
-        self.dir = os.path.join(SCRATCH, str(number))
-        self.cluster = os.path.join(self.dir, "before" if self.begins else "quorate-data")
-        self.running = []
+    def __init__(self, page):
+        self.page = page
+        self.dir = os.path.join(SCRATCH, page.replace("/", "-"))
+        self.cluster = os.path.join(self.dir, "quorate-data")
+        self.running, self.exports, self.missing = [], [], dict(THINGS)
         os.makedirs(self.dir)
 
     def __enter__(self):
-        with open(os.path.join(self.dir, "config.toml"), "w") as f:
-            f.write(CONFIG)
-        self.leave_running("quorate up --dir %s --config config.toml" % self.cluster)
-        for name, make in THINGS.items():
-            if name in self.text:
-                make(self, name)
         return self
+
+    def type_page(self, record):
+        lines = list(runnable(self.page))
+        if lines and not lines[0].startswith("quorate up"):
+            self.write("config.toml", CONFIG)
+            self.leave_running("quorate up --dir %s --config config.toml" % self.cluster)
+        for line in lines:
+            record.case("%s: %s" % (self.page, line.splitlines()[0].split("  ")[0]), self.type, line)
+
+    def run(self, line):
+        """Runs a command with the variables that the page has exported so far."""
+        script = "\n".join([*self.exports, line])
+        return subprocess.run(["bash", "-c", script], cwd=self.dir, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120)
 
     def __exit__(self, *_):
         self.stop()
@@ -84,21 +91,25 @@ class Typist:
             return json.load(f)["nodes"]
 
     def type(self, line):
+        for name in [name for name in self.missing if name in line]:
+            self.missing.pop(name)(self, name)
         for long, short in SHORTER:
             line = re.sub(long, short, line)
         for word, meant in MEANT.items():
             if word in line:
                 line = line.replace(word, meant(self))
         if line.startswith(STAYS):
-            if line.startswith("quorate up"):
+            if line.startswith("quorate up") and "--port-offset" not in line:
                 self.stop()
             return self.leave_running(line)
-        done = subprocess.run(["bash", "-c", line], cwd=self.dir, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120)
+        done = self.run(line)
+        if line.startswith("export "):
+            self.exports.append(line)
         wanted = re.search(r"#.*\bexits with (\d+)", line)
         assert done.returncode == int(wanted[1] if wanted else 0), "%s\nended with %d:\n%s%s" % (line, done.returncode, done.stdout[-3000:], done.stderr[-3000:])
 
     def leave_running(self, line):
-        """What runs until Ctrl-C: it is given that in the end."""
+        """Starts a server, which `stop` later ends with Ctrl-C."""
         log = open(os.path.join(self.dir, "%d.log" % len(self.running)), "w+")
         process = subprocess.Popen(["bash", "-c", "exec " + line], cwd=self.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.running.append((line, process, log))
@@ -115,13 +126,13 @@ class Typist:
                 process.send_signal(signal.SIGINT)
             status = process.wait(30)
             log.close()
-            # It may be so early that nobody listens to it yet.
+            # The signal may arrive before the process has installed its handler.
             assert status in (0, -signal.SIGINT), "%s\nended with %d after Ctrl-C" % (line, status)
         self.running = []
 
 
 def zookeeper_files(_, directory):
-    """What a ZooKeeper of Debian's leaves behind."""
+    """Creates a data directory with Debian's ZooKeeper."""
     apache = ApacheZooKeeper(SCRATCH + "/apache")
     with apache:
         client = connect(apache.host)
@@ -132,14 +143,14 @@ def zookeeper_files(_, directory):
 
 
 def zoo_cfg(_, file):
-    """Where that ZooKeeper keeps them."""
+    """Writes a zoo.cfg that points to that directory."""
     os.makedirs(os.path.dirname(file), exist_ok=True)
     with open(file, "w") as f:
         f.write("dataDir=/var/lib/zookeeper\nclientPort=2181\n")
 
 
 def last_member(typist, file):
-    """The configuration of a member whose two others are gone for good."""
+    """The configuration of a member that has permanently lost both peers."""
     typist.stop()
     os.makedirs(os.path.dirname(file), exist_ok=True)
     shutil.copy(os.path.join(typist.cluster, "n1", "serve.toml"), file)
@@ -159,7 +170,7 @@ def cluster_id(typist):
         return "%x" % json.load(f)["cluster"]
 
 
-# What the commands name, and who makes it.
+# Input files that commands mention, and the functions that create them.
 THINGS = {
     "./job.sh": lambda typist, name: typist.write(name, "#!/bin/sh\ntrue\n", 0o755),
     "history.edn": lambda typist, name: typist.write(name, JEPSEN),
@@ -170,40 +181,44 @@ THINGS = {
     "/etc/quorate/serve.toml": last_member,
     "--config serve.toml": lambda typist, _: newcomer(typist, "serve.toml"),
 }
-# What a reader puts in for these words.
+# Placeholders, and the functions that return their values.
 MEANT = {
     "PID": lambda typist: str(next(node["pid"] for node in typist.members() if node["id"] == 1)),
     "5f3a09c1": cluster_id,
 }
 
 
-def blocks(pages):
-    """Each with its page, its commands, and why some of them cannot run."""
-    for page in pages:
-        with open(os.path.join(ROOT, page)) as f:
-            for marks, language, text in BLOCK.findall(f.read()):
-                if language in ("sh", "python", "crontab"):
-                    yield page, language, text, dict(MARK.findall(marks))
+def runnable(page):
+    """Yields the commands of a page, and reports those that it marks as not run."""
+    with open(os.path.join(ROOT, page)) as f:
+        blocks = [block for block in BLOCK.findall(f.read()) if block[1] in ("sh", "python", "crontab")]
+    for marks, language, text in blocks:
+        for line in commands(language, text):
+            reason = next((reason for words, reason in MARK.findall(marks) if line.startswith(words)), None)
+            if reason:
+                print("not run: %s: %s (%s)" % (page, line.split("  ")[0], reason))
+            else:
+                yield line
 
 
 def commands(language, text):
     if language == "python":
         return ["%s - <<'END'\n%s\nEND" % (sys.executable, text)]
     if language == "crontab":
-        # Behind five fields of time and a user; a per cent sign is escaped there.
+        # The command follows five time fields and a user. Cron requires percent signs to be escaped.
         return [line.split(None, 6)[6].replace("\\%", "%") for line in text.splitlines()]
     text = text.replace("\\\n", " ")
-    # A line and what it is given to read (`<<'END'`) are one command.
+    # A line and its here-document (`<<'END'`) are one command.
     return re.findall(r"^(?!#).*<<'END'\n(?:.*\n)*?END$|^(?!#).+$", text, re.M)
 
 
-def arrange():
-    """This machine as a reader's might be, for this test alone."""
+def arrange(binary):
+    """Installs the binary, and sets up the private directories and addresses that the pages use."""
     os.makedirs(BIN)
     os.makedirs(SCRATCH)
-    for directory in ("/etc", "/var/lib"):
+    shutil.copy(binary, BIN + "/quorate")
+    for directory in ("/etc", "/tmp", "/var/lib"):
         namespaces.own(directory)
-    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/tmp"], check=True)
     subprocess.run(["ip", "address", "add", "10.0.0.4/32", "dev", "lo"], check=True)
     with open("/etc/hosts", "a") as f:
         f.write("127.0.0.1 e1 e2 e3\n")
@@ -215,26 +230,13 @@ def main():
     parser.add_argument("--quorate", metavar="BINARY", required=True)
     parser.add_argument("pages", metavar="PAGE", nargs="*", help="pages to type; all unless some are named")
     args = parser.parse_args()
-    binary = open(args.quorate, "rb")
-    arrange()
-    with open(BIN + "/quorate", "wb") as copy:
-        shutil.copyfileobj(binary, copy)
-    os.chmod(BIN + "/quorate", 0o755)
-    record, left_out = Record(), []
+    arrange(args.quorate)
+    record = Record()
     pages = args.pages or ["README.md", *sorted(set(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)) - {"docs/deploy.md"})]
     began = time.monotonic()
-    for number, (page, language, text, marks) in enumerate(blocks(pages)):
-        marked = lambda line: next((reason for words, reason in marks.items() if line.startswith(words)), None)
-        typed = [line for line in commands(language, text) if not marked(line)]
-        left_out += [(page, line, marked(line)) for line in commands(language, text) if marked(line)]
-        if not typed:
-            continue
-        with Typist(number, text) as typist:
-            for line in typed:
-                short = "the example in Python" if language == "python" else line.split("  ")[0]
-                record.case("%s: %s" % (page, short), typist.type, line)
-    for page, line, reason in left_out:
-        print("not run: %s: %s (%s)" % (page, line.split("  ")[0], reason))
+    for page in pages:
+        with Typist(page) as typist:
+            typist.type_page(record)
     print("%d s" % (time.monotonic() - began))
     return record.close()
 

@@ -1,0 +1,16 @@
+// Writes and reads a key with mutual TLS and password authentication. See docs/clients.md.
+
+import { Etcd3 } from "etcd3";
+import { ca, cert, key, setting } from "./settings.mjs";
+
+const client = new Etcd3({
+  hosts: setting("ETCD_SERVERS").split(",").map((server) => `https://${server}`),
+  credentials: { rootCertificate: ca, certChain: cert, privateKey: key },
+  auth: { username: "app", password: setting("APP_PASSWORD") },
+});
+try {
+  await client.put("/app").value("hello from Node");
+  console.log(await client.get("/app").string());
+} finally {
+  client.close();
+}

@@ -1,0 +1,12 @@
+// The settings that both examples read from the environment.
+
+import { readFileSync } from "node:fs";
+
+/** @param {string} name */
+export function setting(name) {
+  const value = process.env[name];
+  if (!value) throw new Error(`${name} is not set; see docs/clients.md`);
+  return value;
+}
+
+export const [ca, cert, key] = ["ca.pem", "app.pem", "app.key"].map((file) => readFileSync(`${setting("CERTS")}/${file}`));
