@@ -298,8 +298,13 @@ def port_in_use(binary, scratch):
         s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         s.bind(("127.0.0.1", 2181 + offset))
         s.listen()
-        command = [binary, "up", "--nodes", "1", "--dir", os.path.join(scratch, "port"), "--port-offset", str(offset)]
-        return refused(command, [str(s.getsockname()[1])])
+        data, config = os.path.join(scratch, "port"), os.path.join(scratch, "port.toml")
+        subprocess.run([binary, "format", "--dir", data, "--node", "1"], check=True, capture_output=True)
+        with open(config, "w") as f:
+            f.write('node = 1\ndata_dir = "%s"\n[[members]]\nid = 1\n' % data)
+            for key, port in (("member", 7400), ("zookeeper", 2181), ("admin", 8080)):
+                f.write('%s = "127.0.0.1:%d"\n' % (key, port + offset))
+        return refused([binary, "serve", "--config", config], [str(s.getsockname()[1])])
 
 
 def unwritable_directory(binary, scratch):

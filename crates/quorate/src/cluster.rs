@@ -1,6 +1,8 @@
 //! A cluster on this machine: one directory, one subdirectory a node, and `cluster.json`, which says who
 //! runs and where.
 
+pub(crate) mod ports;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -38,16 +40,22 @@ pub(crate) struct NodeEntry {
     pub(crate) member_listen: Option<SocketAddr>,
 }
 
-/// Default ports; node i adds i - 1, and the offset is added to all.
-const ZOOKEEPER_PORT: u16 = 2181;
-const ZOOKEEPER_TLS_PORT: u16 = 2281;
-const ETCD_PORT: u16 = 2379;
-const ADMIN_PORT: u16 = 8080;
-const MEMBER_PORT: u16 = 7400;
-/// Where members listen whose own port is a relay's.
-const RELAYED_PORT: u16 = 7450;
-/// The page of `quorate up --playground`.
-const PLAYGROUND_PORT: u16 = 8070;
+impl NodeEntry {
+    /// An entry whose addresses `ports::Layout` has yet to fill in.
+    pub(crate) fn without_ports(id: u64) -> Self {
+        let unset = ports::loopback(0);
+        Self {
+            id,
+            pid: 0,
+            zookeeper: unset,
+            zookeeper_tls: None,
+            etcd: None,
+            admin: unset,
+            member: unset,
+            member_listen: None,
+        }
+    }
+}
 
 impl ClusterFile {
     pub(crate) fn path(directory: &Path) -> PathBuf {
@@ -88,34 +96,6 @@ impl ClusterFile {
             )
         })
     }
-}
-
-/// Where node `id` of a local cluster listens; `None` if a port does not exist.
-pub(crate) fn local_entry(id: u64, offset: u16, with_tls: bool) -> Option<NodeEntry> {
-    let add = u16::try_from(id - 1).ok()?.checked_add(offset)?;
-    let address = |port: u16| Some(SocketAddr::from(([127, 0, 0, 1], port.checked_add(add)?)));
-    Some(NodeEntry {
-        id,
-        pid: 0,
-        zookeeper: address(ZOOKEEPER_PORT)?,
-        zookeeper_tls: if with_tls { Some(address(ZOOKEEPER_TLS_PORT)?) } else { None },
-        etcd: Some(address(ETCD_PORT)?),
-        admin: address(ADMIN_PORT)?,
-        member: address(MEMBER_PORT)?,
-        member_listen: None,
-    })
-}
-
-/// The same node behind a relay.
-pub(crate) fn relayed(entry: NodeEntry, offset: u16) -> Option<NodeEntry> {
-    let add = u16::try_from(entry.id - 1).ok()?.checked_add(offset)?;
-    let port = RELAYED_PORT.checked_add(add)?;
-    Some(NodeEntry { member_listen: Some(([127, 0, 0, 1], port).into()), ..entry })
-}
-
-/// Where the page of a playground is; `None` if the port does not exist.
-pub(crate) fn playground_address(offset: u16) -> Option<SocketAddr> {
-    Some(([127, 0, 0, 1], PLAYGROUND_PORT.checked_add(offset)?).into())
 }
 
 /// Where a node keeps its data.

@@ -185,8 +185,7 @@ fn explain(config: &ServeConfig, error: ServeError) -> Failure {
             Failure::new(Kind::Data, what, error, help)
         }
         ServeError::Listen { .. } => {
-            let help = "is the port in use? choose another in the configuration, or \
-                        `quorate up --port-offset K`";
+            let help = "is the port in use? stop the process that uses it, or choose another port in the configuration";
             Failure::new(Kind::Unreachable, what, error, help)
         }
         ServeError::DiskFailed(reason) => {

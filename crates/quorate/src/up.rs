@@ -1,5 +1,7 @@
 //! `quorate up`: a cluster on this machine, one child process a node.
 
+mod announce;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
@@ -20,9 +22,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::admin;
+use crate::cluster::ports::{Layout, Shape};
 use crate::cluster::{
-    ClusterFile, NodeEntry, ask_status, is_alive, local_config, local_entry, node_config,
-    node_directory, playground_address, relayed,
+    ClusterFile, ask_status, is_alive, local_config, node_config, node_directory,
 };
 use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::playground::{Nodes, Order, Playground, delay_file};
@@ -42,7 +44,7 @@ pub(crate) struct Up {
 
     /// How many nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
-    nodes: u64,
+    nodes: u16,
 
     /// Added to every port
     #[arg(long, value_name = "K", default_value_t = 0)]
@@ -61,7 +63,7 @@ pub(crate) struct Up {
     edit: bool,
 }
 
-fn nodes(text: &str) -> Result<u64, String> {
+fn nodes(text: &str) -> Result<u16, String> {
     match text {
         "1" | "3" | "5" => Ok(text.parse().unwrap_or(3)),
         _ => Err("a cluster has 1, 3 or 5 nodes".to_string()),
@@ -85,9 +87,11 @@ impl Up {
         if self.edit {
             base.dashboard_edits = DashboardEdits::Everybody;
         }
-        must_be_let_in(&base)?;
-        let mut cluster = self.prepare(&directory, &base)?;
-        let mut playground = self.open_playground(&directory, &cluster)?;
+        require_admin_credentials(&base)?;
+        let layout = self.choose_ports(&directory, &base)?;
+        let mut cluster = self.prepare(&directory, &base, &layout)?;
+        layout.moves.iter().for_each(|moved| say(moved));
+        let mut playground = self.open_playground(&directory, &cluster, &layout)?;
         let stop = Stop::heed()?;
         let mut children = Children::default();
         for entry in &mut cluster.nodes {
@@ -98,7 +102,7 @@ impl Up {
         cluster.up_pid = Some(std::process::id());
         cluster.write(&directory)?;
         if children.wait_until_serving(&directory, &cluster, &stop)? {
-            announce(&directory, &cluster);
+            tell(&announce::text(&directory, &cluster, &layout));
             if let Some(playground) = &playground {
                 playground.begin()?;
                 tell(&format!("Playground: {}", playground.url));
@@ -131,6 +135,7 @@ impl Up {
         &self,
         directory: &Path,
         cluster: &ClusterFile,
+        layout: &Layout,
     ) -> Result<Option<Playground>, Failure> {
         for node in &cluster.nodes {
             let file = delay_file(directory, node.id);
@@ -146,38 +151,44 @@ impl Up {
                 Failure::new(Kind::Data, what, error, "is the directory writable?")
             })?;
         }
-        match playground_address(self.port_offset) {
-            Some(page) if self.playground => {
-                Playground::open(directory, &cluster.nodes, page).map(Some)
-            }
-            _ => Ok(None),
-        }
+        layout
+            .playground()
+            .map(|page| Playground::open(directory, &cluster.nodes, page))
+            .transpose()
     }
 
-    /// A node of the cluster, behind a relay if there is a playground.
-    fn entry(&self, id: u64, with_tls: bool) -> Option<NodeEntry> {
-        let entry = local_entry(id, self.port_offset, with_tls)?;
-        if self.playground { relayed(entry, self.port_offset) } else { Some(entry) }
+    fn choose_ports(&self, directory: &Path, base: &ServeConfig) -> Result<Layout, Failure> {
+        let shape = Shape {
+            nodes: self.nodes,
+            offset: self.port_offset,
+            zookeeper_tls: base.services.zookeeper.tls.is_some(),
+            playground: self.playground,
+            member_port: stored_member_port(directory),
+        };
+        Layout::choose(&shape).ok_or_else(|| {
+            let what = format!("make a cluster in {}", directory.display());
+            let cause = format!("--port-offset {} leads beyond port 65535", self.port_offset);
+            Failure::new(Kind::Usage, what, cause, "choose a smaller offset")
+        })
     }
 
     /// Makes the data directories of a new cluster, and writes every node's configuration.
-    fn prepare(&self, directory: &Path, base: &ServeConfig) -> Result<ClusterFile, Failure> {
+    fn prepare(
+        &self,
+        directory: &Path,
+        base: &ServeConfig,
+        layout: &Layout,
+    ) -> Result<ClusterFile, Failure> {
         let what = format!("make a cluster in {}", directory.display());
-        let with_tls = base.services.zookeeper.tls.is_some();
         if self.playground && (base.member_tls.is_some() || base.services.etcd.tls.is_some()) {
             let cause = "it does not work with `member_tls` or `etcd_tls`";
             let help = "leave out `member_tls` and `etcd_tls`, or --playground";
             return Err(Failure::new(Kind::Usage, "open the playground", cause, help));
         }
-        let entries: Option<Vec<NodeEntry>> =
-            (1..=self.nodes).map(|id| self.entry(id, with_tls)).collect();
-        let entries = entries.ok_or_else(|| {
-            let cause = format!("--port-offset {} leads beyond port 65535", self.port_offset);
-            Failure::new(Kind::Usage, &what, cause, "choose a smaller one")
-        })?;
+        let entries = layout.entries();
         let there =
             (1..=9).filter(|id| DataDir::is_formatted(&node_directory(directory, *id))).count();
-        if there != 0 && there as u64 != self.nodes {
+        if there != 0 && there != usize::from(self.nodes) {
             let cause = format!("it holds a cluster of {there} nodes, not {}", self.nodes);
             let help = format!(
                 "start it with --nodes {there}, or make a new one with another --dir; \
@@ -201,7 +212,7 @@ impl Up {
                 Failure::new(Kind::Config, &what, error, "docs/configuration.md lists the keys")
             })?;
             let text = toml::to_string(&config).unwrap_or_default();
-            write_for_us_alone(&node_config(directory, entry.id), &text).map_err(|error| {
+            write_private(&node_config(directory, entry.id), &text).map_err(|error| {
                 Failure::new(Kind::Data, &what, error, "is the directory writable?")
             })?;
         }
@@ -209,8 +220,16 @@ impl Up {
     }
 }
 
+/// After a membership change, nodes dial the addresses in their stored member list. So these ports must not move.
+fn stored_member_port(directory: &Path) -> Option<u16> {
+    let nodes = ClusterFile::read(directory).ok()?.nodes;
+    let is_stored =
+        nodes.iter().any(|node| node_directory(directory, node.id).join("members.json").exists());
+    nodes.first().filter(|_| is_stored).map(|node| node.member.port())
+}
+
 /// What was given with --config may hold passwords.
-fn write_for_us_alone(path: &Path, text: &str) -> io::Result<()> {
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(text.as_bytes())
@@ -433,7 +452,7 @@ pub(crate) fn did_not_start(directory: &Path, id: u64, why: NotStarted) -> Failu
 }
 
 /// `up` asks its nodes how they are, at their administrators' ports.
-fn must_be_let_in(base: &ServeConfig) -> Result<(), Failure> {
+fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
     let guarded = base.admin_access.as_ref().is_some_and(|access| !access.anyone_may_look);
     let missing = match () {
         () if base.admin_tls.is_some() && !admin::speaks_tls() => "QUORATE_ADMIN_CA is not set",
@@ -442,38 +461,6 @@ fn must_be_let_in(base: &ServeConfig) -> Result<(), Failure> {
     };
     let help = "see `quorate --help` for TLS and tokens";
     Err(Failure::new(Kind::Usage, "ask the nodes how they are", missing, help))
-}
-
-fn announce(directory: &Path, cluster: &ClusterFile) {
-    let hosts: Vec<String> = cluster.nodes.iter().map(|node| node.zookeeper.to_string()).collect();
-    let mut text = format!(
-        "{} nodes serve, with their data in {}\n",
-        cluster.nodes.len(),
-        directory.display()
-    );
-    let scheme = if admin::speaks_tls() { "https" } else { "http" };
-    for node in &cluster.nodes {
-        text += &format!(
-            "  n{}  pid {:<8} zookeeper {}   etcd {}   dashboard {scheme}://{}/\n",
-            node.id,
-            node.pid,
-            node.zookeeper,
-            node.etcd.map_or("-".to_string(), |etcd| etcd.to_string()),
-            node.admin
-        );
-    }
-    let etcd: Vec<String> =
-        cluster.nodes.iter().filter_map(|node| node.etcd).map(|etcd| etcd.to_string()).collect();
-    text += &format!("\nConnect any ZooKeeper client to {}\n", hosts.join(","));
-    text += &format!("and any etcd client to {}\n", etcd.join(","));
-    text += &format!(
-        "Try next:\n  quorate status --dir {0}\n  kill -9 {1}   # a node dies; the others go on\n  \
-         quorate node start --dir {0} --id {2}\nCtrl-C stops the cluster; its data stays.",
-        directory.display(),
-        cluster.nodes[0].pid,
-        cluster.nodes[0].id
-    );
-    tell(&text);
 }
 
 /// What somebody wants done in the playground; for ever nothing if there is none.
@@ -508,7 +495,7 @@ fn watch_over(
                 _ = tick.tick() => {
                     while let Some((id, status)) = children.ended() {
                         say(&format!("node {id} ended with {status}; start it again with\n  \
-                            quorate node start --dir {} --id {id}", directory.display()));
+                            quorate node start --dir {} --id {id}", announce::quoted(directory)));
                     }
                     adopted.look(directory, children);
                 }

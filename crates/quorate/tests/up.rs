@@ -175,16 +175,18 @@ fn a_nodes_own_directory_is_refused() {
     assert!(!own.join("n1").exists());
 }
 
-/// Ports that another cluster holds: one clear message and exit code 69. The other cluster's answers are not taken for ours.
+/// A second cluster with the same port offset moves to free ports, and says so.
 #[test]
-fn a_port_in_use_is_told_and_nothing_is_left_running() {
+fn ports_in_use_are_avoided() {
     let first = Cluster::start(1);
-    let second = Directory::new();
-    let up = second.up(1, first.offset).wait();
-    assert_eq!(up.code, 69, "{up:?}");
-    assert!(up.stdout.is_empty(), "it claims to serve: {up:?}");
-    assert!(up.stderr.contains("cannot listen on 127.0.0.1:"), "{up:?}");
-    assert!(up.stderr.contains("--port-offset"), "no next step: {up:?}");
+    let second = Cluster::start_at(Directory::new(), first.offset);
+    let moved = format!("port {} is in use: the ZooKeeper ports start at", 2181 + first.offset);
+    assert!(second.stderr().contains(&moved), "{}", second.stderr());
+    for cluster in [&first, &second] {
+        let made =
+            cluster.directory.run(&["zk", "--servers", &cluster.servers(), "create", "/own"]);
+        assert_eq!(made.code, 0, "{made:?}");
+    }
 }
 
 /// A damaged log is refused with file and byte, exit code 74, and its bytes stay as they are.

@@ -25,7 +25,8 @@ use quorate_server::ServeConfig;
 use serde::Serialize;
 
 use crate::admin::is_closed;
-use crate::cluster::{ClusterFile, ask_status, is_alive, local_config, local_entry, node_config};
+use crate::cluster::ports::{Layout, Shape};
+use crate::cluster::{ClusterFile, ask_status, is_alive, local_config, node_config};
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::{read_config, read_zoo_cfg};
 
@@ -145,10 +146,10 @@ impl Doctor {
 
 /// The nodes that `quorate up` would start here.
 fn would_be(directory: &Path) -> Result<Vec<ServeConfig>, Failure> {
-    let entries: Option<Vec<_>> = (1..=3).map(|id| local_entry(id, 0, false)).collect();
-    let entries = entries.ok_or_else(|| {
-        Failure::new(Kind::Usage, "look at a cluster here", "no such ports", "give --config")
+    let layout = Layout::choose(&Shape { nodes: 3, ..Shape::default() }).ok_or_else(|| {
+        Failure::new(Kind::Usage, "plan a local cluster", "no ports are free", "pass --config")
     })?;
+    let entries = layout.entries();
     let base = ServeConfig::default();
     Ok(entries.iter().map(|entry| local_config(&base, directory, entry, &entries)).collect())
 }

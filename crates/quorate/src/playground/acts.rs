@@ -184,8 +184,7 @@ mod tests {
     #[test]
     fn the_state_of_a_process_is_what_the_kernel_says() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
-        let node =
-            NodeEntry { pid: child.id(), ..crate::cluster::local_entry(1, 0, false).unwrap() };
+        let node = NodeEntry { pid: child.id(), ..NodeEntry::without_ports(1) };
         let becomes = |state| {
             let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
             while State::of(node.pid) != state {

@@ -1,0 +1,187 @@
+//! The ports of a local cluster. Each kind of port is one row of [`PORTS`], and moves if it is in use.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+
+use super::NodeEntry;
+
+/// A kind of port that every node has.
+pub(crate) struct Port {
+    /// Its name in the output of `quorate up`.
+    pub(crate) name: &'static str,
+    /// The default for node 1. Node i adds i - 1, and `--port-offset` is added to all.
+    first: u16,
+    is_used: fn(&Shape) -> bool,
+    /// Records the address in the node's entry of `cluster.json`.
+    set: fn(&mut NodeEntry, SocketAddr),
+    /// For a client port: a command to try, given the addresses of all nodes.
+    pub(crate) example: Option<fn(&[SocketAddr]) -> String>,
+}
+
+impl Port {
+    const fn new(name: &'static str, first: u16, set: fn(&mut NodeEntry, SocketAddr)) -> Self {
+        Self { name, first, is_used: |_| true, set, example: None }
+    }
+
+    const fn only_if(self, is_used: fn(&Shape) -> bool) -> Self {
+        Self { is_used, ..self }
+    }
+
+    const fn for_clients(self, example: fn(&[SocketAddr]) -> String) -> Self {
+        Self { example: Some(example), ..self }
+    }
+}
+
+/// The default admin port of node 1.
+pub(crate) const ADMIN_PORT: u16 = 8080;
+const MEMBER: &str = "member";
+const PLAYGROUND: &str = "playground";
+/// Ports move in steps of this size, which exceeds the number of nodes.
+const STEP: usize = 10;
+
+const PORTS: &[Port] = &[
+    Port::new("ZooKeeper", 2181, |node, at| node.zookeeper = at)
+        .for_clients(|all| format!("quorate zk --servers {} ls /", joined(all))),
+    Port::new("ZooKeeper TLS", 2281, |node, at| node.zookeeper_tls = Some(at))
+        .only_if(|shape| shape.zookeeper_tls),
+    Port::new("etcd", 2379, |node, at| node.etcd = Some(at))
+        .for_clients(|all| format!("quorate kv --servers {} put greeting hello", joined(all))),
+    Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
+    Port::new(MEMBER, 7400, |node, at| node.member = at),
+    // In the playground, a relay listens on the member port and forwards to this one.
+    Port::new("relayed member", 7450, |node, at| node.member_listen = Some(at))
+        .only_if(|shape| shape.playground),
+    Port::new(PLAYGROUND, 8070, |_, _| {}).only_if(|shape| shape.playground),
+];
+
+/// The options that decide which ports a cluster needs.
+#[derive(Default)]
+pub(crate) struct Shape {
+    pub(crate) nodes: u16,
+    pub(crate) offset: u16,
+    pub(crate) zookeeper_tls: bool,
+    pub(crate) playground: bool,
+    /// The member port of node 1, if it must not change.
+    pub(crate) member_port: Option<u16>,
+}
+
+/// The ports that were chosen for a cluster.
+pub(crate) struct Layout {
+    nodes: u16,
+    /// Each kind of port, with its number on node 1.
+    ports: Vec<(&'static Port, u16)>,
+    /// One message for each kind of port that had to move.
+    pub(crate) moves: Vec<String>,
+}
+
+impl Layout {
+    /// Chooses ports that are free on this machine. Returns `None` if they would exceed 65535.
+    pub(crate) fn choose(shape: &Shape) -> Option<Self> {
+        Self::avoiding(shape, |port| {
+            TcpListener::bind(loopback(port))
+                .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        })
+    }
+
+    fn avoiding(shape: &Shape, is_taken: impl Fn(u16) -> bool) -> Option<Self> {
+        let (nodes, highest) = (shape.nodes, u16::MAX - (shape.nodes - 1));
+        let fixed = |port: &Port| shape.member_port.filter(|_| port.name == MEMBER);
+        let taken = |first: u16| (first..=first + (nodes - 1)).find(|port| is_taken(*port));
+        let (mut ports, mut moves) = (Vec::new(), Vec::new());
+        for port in PORTS.iter().filter(|port| (port.is_used)(shape)) {
+            let first = fixed(port).or(port.first.checked_add(shape.offset));
+            ports.push((port, first.filter(|first| *first <= highest)?));
+        }
+        for row in 0..ports.len() {
+            let (port, wanted) = ports[row];
+            let Some(busy) = taken(wanted).filter(|_| fixed(port).is_none()) else { continue };
+            let free = (wanted..=highest).step_by(STEP).find(|first| {
+                ports.iter().all(|(_, own)| own.abs_diff(*first) >= nodes)
+                    && taken(*first).is_none()
+            })?;
+            ports[row].1 = free;
+            moves.push(format!(
+                "port {busy} is in use: the {} ports start at {free} instead",
+                port.name
+            ));
+        }
+        Some(Self { nodes, ports, moves })
+    }
+
+    /// The nodes' entries for `cluster.json`.
+    pub(crate) fn entries(&self) -> Vec<NodeEntry> {
+        let entry = |index: u16| {
+            let mut node = NodeEntry::without_ports(u64::from(index) + 1);
+            for (port, first) in &self.ports {
+                (port.set)(&mut node, loopback(first + index));
+            }
+            node
+        };
+        (0..self.nodes).map(entry).collect()
+    }
+
+    /// Each kind of client port, with its address on every node.
+    pub(crate) fn client_ports(&self) -> impl Iterator<Item = (&'static Port, Vec<SocketAddr>)> {
+        let ports = self.ports.iter().filter(|(port, _)| port.example.is_some());
+        ports.map(|(port, first)| {
+            (*port, (0..self.nodes).map(|index| loopback(first + index)).collect())
+        })
+    }
+
+    /// The address of the playground's page, if there is one.
+    pub(crate) fn playground(&self) -> Option<SocketAddr> {
+        self.ports
+            .iter()
+            .find(|(port, _)| port.name == PLAYGROUND)
+            .map(|(_, first)| loopback(*first))
+    }
+}
+
+pub(crate) fn loopback(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+/// Joins addresses with commas, as clients take them.
+pub(crate) fn joined(addresses: &[SocketAddr]) -> String {
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn three() -> Shape {
+        Shape { nodes: 3, playground: true, ..Shape::default() }
+    }
+
+    #[test]
+    fn only_the_service_whose_port_is_taken_moves() {
+        let layout = Layout::avoiding(&three(), |port| [2182, 2193].contains(&port)).unwrap();
+        let last = &layout.entries()[2];
+        assert_eq!((last.zookeeper, last.etcd), (loopback(2203), Some(loopback(2381))));
+        assert_eq!(
+            layout.moves,
+            ["port 2182 is in use: the ZooKeeper ports start at 2201 instead"]
+        );
+    }
+
+    #[test]
+    fn a_port_does_not_move_onto_another_of_the_cluster() {
+        let layout = Layout::avoiding(&three(), |port| port == 8070).unwrap();
+        assert_eq!(layout.playground(), Some(loopback(8090)), "8080 is the admin port");
+    }
+
+    #[test]
+    fn a_fixed_member_port_stays() {
+        let shape = Shape { member_port: Some(7410), ..three() };
+        let layout = Layout::avoiding(&shape, |port| port == 7410).unwrap();
+        assert_eq!(layout.entries()[0].member, loopback(7410));
+    }
+
+    #[test]
+    fn ports_end_at_65535() {
+        let shape = Shape { offset: u16::MAX - ADMIN_PORT - 1, ..three() };
+        assert!(Layout::avoiding(&shape, |_| false).is_none());
+        assert!(Layout::avoiding(&three(), |_| true).is_none());
+    }
+}
