@@ -6,7 +6,7 @@ use quorate_contracts::{
     Wire, WriteMark,
 };
 use quorate_node::{Environment, Group, Probe};
-use quorate_raft::{ChangeOutcome, Replica, ReplicaMessage, TransferOutcome};
+use quorate_raft::{ChangeOutcome, Raft, Replica, ReplicaMessage, TransferOutcome};
 use quorate_storage::{Storage, StorageEvent};
 use tokio::sync::oneshot;
 
@@ -15,8 +15,8 @@ pub(crate) use quorate_node::{Event, Front};
 use crate::admin::{Backups, NodeStatus};
 use crate::dashboard::{Looking, Reigns};
 use crate::disk::RealDisk;
-use crate::members;
 use crate::traces::{Stamp, Tracer};
+use crate::{idle, members};
 
 /// What the groups of a node share.
 pub(crate) struct Shared {
@@ -137,6 +137,8 @@ pub(crate) struct Overseer {
     /// Waits to hear what came of a transfer.
     transfer: Option<oneshot::Sender<TransferOutcome>>,
     reigns: Reigns,
+    /// Whether this node was the leader after the previous step.
+    was_leader: bool,
     /// The new member that the list asks for and that has not caught up: leaders try again many times a second.
     awaited: Option<NodeId>,
     /// Follows the group's writes, if somebody wants to know their way; and when the step under way began.
@@ -151,13 +153,14 @@ impl Overseer {
             stranded: false,
             transfer: None,
             reigns: Reigns::default(),
+            was_leader: false,
             awaited: None,
             tracer: tracer.map(|tracer| Box::new((tracer, 0))),
         }
     }
 
     /// Whether operators have not heard this yet.
-    fn is_news(&mut self, outcome: &ChangeOutcome) -> bool {
+    fn record_change(&mut self, outcome: &ChangeOutcome) -> bool {
         let awaited = match outcome {
             ChangeOutcome::NotCaughtUp { node, .. } => Some(*node),
             ChangeOutcome::Busy => return false,
@@ -165,6 +168,26 @@ impl Overseer {
         };
         let before = std::mem::replace(&mut self.awaited, awaited);
         awaited.is_none() || awaited != before
+    }
+
+    /// Records the current leader, and logs changes of leadership.
+    fn record_leader(&mut self, now: Time, raft: &Raft) {
+        let known = self.reigns.heard_of;
+        self.reigns.note(now, raft);
+        let was_leader = std::mem::replace(&mut self.was_leader, raft.is_leader());
+        let (group, term) = (self.id, raft.term().0);
+        // A benchmark's thousands of idle groups would flood the log.
+        if group.0 >= idle::FIRST_GROUP {
+            return;
+        }
+        if was_leader && !raft.is_leader() {
+            tracing::info!(%group, term, "stepped down as leader");
+        }
+        match raft.leader().filter(|_| self.reigns.heard_of > known) {
+            Some(_) if raft.is_leader() => tracing::info!(%group, term, "became leader"),
+            Some(leader) => tracing::info!(%group, term, %leader, "following a new leader"),
+            None => {}
+        }
     }
 
     /// Says that nobody can send again what is missing here, or that somebody can.
@@ -229,7 +252,7 @@ impl<S: Service> Probe<S, Shared> for Overseer {
     }
 
     fn members_changed(&mut self, outcome: &ChangeOutcome, _: &mut Shared) {
-        if !self.is_news(outcome) {
+        if !self.record_change(outcome) {
             return;
         }
         match self.awaited {
@@ -246,7 +269,7 @@ impl<S: Service> Probe<S, Shared> for Overseer {
             tracer.0.reached(tracer.1, raft.commit(), replica.applied().index);
         }
         shared.is_catching_up |= replica.is_catching_up();
-        self.reigns.note(now, raft);
+        self.record_leader(now, raft);
         if self.stranded != raft.is_stranded() {
             self.tell_stranded(replica);
         }
@@ -321,7 +344,7 @@ mod tests {
         let done = ChangeOutcome::Done { at: LogIndex(9) };
         let told =
             [behind(4, 7), ChangeOutcome::Busy, behind(4, 8), behind(5, 8), done, behind(4, 9)]
-                .map(|outcome| overseer.is_news(&outcome));
+                .map(|outcome| overseer.record_change(&outcome));
         assert_eq!(told, [true, false, false, true, true, true]);
     }
 

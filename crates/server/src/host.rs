@@ -296,6 +296,8 @@ impl Host {
             id: self.id.0,
             pid: std::process::id(),
             cluster: format!("{:x}", self.shared.members.cluster().0),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            rejections: self.shared.members.rejections(),
             unix_ms: unix_ms(),
             uptime_ms: self.start.elapsed().as_millis() as u64,
             roster_version: self.node.following().roster().version.0,

@@ -156,7 +156,10 @@ fn remarks(rows: &[Row]) -> Vec<String> {
         let why = "not serving: a node serves clients once it has caught up with the leader of every group";
         remarks.push(why.to_string());
     }
-    remarks.extend(strangers(rows));
+    match strangers(rows) {
+        Some(remark) => remarks.push(remark),
+        None => remarks.extend(answers.clone().filter_map(rejected)),
+    }
     let members = rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref());
     remarks.extend(members.filter(|status| status.serves_all()).filter_map(leaderless));
     remarks.extend(alarms(answers));
@@ -177,6 +180,12 @@ fn strangers(rows: &[Row]) -> Option<String> {
     let each: Vec<String> = each.collect();
     let next = "they refuse each other. Make the directory of a new node with `quorate format --cluster ID` and the id of the others' cluster";
     differ.then(|| format!("{}: {next}", each.join(", ")))
+}
+
+/// Why other members reject a node's connections.
+fn rejected(status: &NodeStatus) -> Option<String> {
+    let (by, reason) = status.rejections.first()?;
+    Some(format!("n{} is rejected by n{by}: {reason}", status.id))
 }
 
 /// What waits at a node for want of a leader.

@@ -19,6 +19,11 @@ pub struct NodeStatus {
     pub pid: u32,
     /// The id of its cluster, in hexadecimal as `quorate format` takes it; empty from builds that did not tell.
     pub cluster: String,
+    /// The version of the binary; empty from older builds.
+    pub version: String,
+    /// The members that reject this node's connections: id and reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rejections: Vec<(u64, String)>,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
     /// fdatasyncs of the log since the start.

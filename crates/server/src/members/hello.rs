@@ -27,6 +27,7 @@ use ring::hmac;
 use thiserror::Error;
 
 use super::Known;
+use super::rejection::Rejection;
 use crate::channel::Channel;
 use crate::data_dir::DataDir;
 
@@ -167,7 +168,14 @@ pub(super) async fn hear(
         (WITH_SECRET, Some(secret)) => exchange_proofs(channel, &hello, secret).await?,
         (other, _) => return Err(Refused::Version(other)),
     }
-    check_identity(&hello, joined, data_dir, members)
+    let checked = check_identity(&hello, joined, data_dir, members);
+    let rejection = match checked {
+        Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
+        Err(Refused::Reborn(..)) => Rejection::OtherDirectory,
+        _ => return checked,
+    };
+    let _ = channel.write_all(&[rejection as u8]).await; // the dialler may have closed already
+    checked
 }
 
 async fn exchange_proofs(channel: &Channel, hello: &Hello, secret: &Secret) -> Result<(), Refused> {

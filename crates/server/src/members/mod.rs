@@ -15,13 +15,15 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | here | the ways to other members, and what waits on them |
-//! | `hello` | who is let in: identity, shared secret |
-//! | `line` | what other members say |
-//! | `traffic` | how much it was |
+//! | here | outgoing connections and their send queues |
+//! | `hello` | the handshake: identity and shared secret |
+//! | `line` | incoming connections |
+//! | `rejection` | tells a node why its connection is rejected |
+//! | `traffic` | byte counters |
 
 mod hello;
 mod line;
+mod rejection;
 mod traffic;
 
 use std::cell::{Cell, RefCell};
@@ -43,6 +45,7 @@ use crate::outbox::Outbox;
 use crate::tls::renewal::Renewed;
 pub(crate) use hello::{Introduction, Secret};
 pub(crate) use line::{Acceptor, Line};
+use rejection::{LastRejection, Rejection};
 pub(crate) use traffic::{MemberTraffic, Traffic};
 
 /// What may wait for a member that does not read; beyond, messages are lost, as they may be.
@@ -123,6 +126,7 @@ struct Way {
     used: Cell<bool>,
     /// Nobody is to be found there any more.
     closed: Notify,
+    rejection: LastRejection,
 }
 
 impl Members {
@@ -162,6 +166,7 @@ impl Members {
             outbox: RefCell::default(),
             used: Cell::default(),
             closed: Notify::new(),
+            rejection: LastRejection::default(),
         });
         let (own, trust) = (self.own, self.trust.clone());
         let dialler = Dialler { own, to, address, trust };
@@ -193,6 +198,14 @@ impl Members {
         let ways = self.ways.borrow();
         let open = ways.iter().filter(|(_, way)| way.outbox.borrow().is_some());
         open.map(|(to, _)| *to).collect()
+    }
+
+    /// The members that currently reject this node, each with its reason.
+    pub(crate) fn rejections(&self) -> Vec<(u64, String)> {
+        let ways = self.ways.borrow();
+        ways.iter()
+            .filter_map(|(by, way)| Some((by.0, way.rejection.current()?.to_string())))
+            .collect()
     }
 
     /// Adds a message to the batch for a member. It is lost if there is no connection: returns whether there is one.
@@ -288,7 +301,9 @@ impl Dialler {
                 Ok(channel) => {
                     said = None;
                     let begun = Instant::now();
-                    use_until_closed(Rc::new(channel), way).await;
+                    if let Some(reason) = use_until_closed(Rc::new(channel), way).await {
+                        self.report(way, reason);
+                    }
                     let at_once = begun.elapsed() < REFUSED_WITHIN;
                     refused = if at_once { refused + 1 } else { 0 };
                 }
@@ -304,6 +319,14 @@ impl Dialler {
             let patience = 1 << refused.min(REFUSALS_MAX);
             tokio::time::sleep(Duration::from_millis(patience * random.between(20, 100))).await;
         }
+    }
+
+    /// Records a rejection, and logs it unless it repeats the last one.
+    fn report(&self, way: &Way, reason: Rejection) {
+        if way.rejection.current() != Some(reason) {
+            tracing::error!(member = %self.to, address = self.address, %reason, "rejected by a member");
+        }
+        way.rejection.record(reason);
     }
 
     async fn dial(&self) -> io::Result<Channel> {
@@ -323,28 +346,18 @@ impl Dialler {
     }
 }
 
-async fn use_until_closed(channel: Rc<Channel>, way: &Way) {
+/// Sends on a connection until it ends. Returns the member's reason if it rejected this node.
+async fn use_until_closed(channel: Rc<Channel>, way: &Way) -> Option<Rejection> {
     let outbox = Outbox::start(channel.clone(), BACKLOG_BYTES_MAX);
     *way.outbox.borrow_mut() = Some(outbox.clone());
-    tokio::select! {
-        () = outbox.ended() => {}
-        () = closed(&channel) => {}
-    }
+    // After the handshake, the other end sends nothing but a rejection.
+    let mut byte = [0];
+    let rejection = tokio::select! {
+        biased;
+        read = channel.read_exact(&mut byte) => read.ok().and(Rejection::decode(byte[0])),
+        () = outbox.ended() => None,
+    };
     outbox.give_up();
     *way.outbox.borrow_mut() = None;
-}
-
-/// Returns when the other end has closed; it says nothing after the hello.
-async fn closed(channel: &Channel) {
-    loop {
-        let mut nothing = BytesMut::with_capacity(1);
-        match channel.try_read(&mut nothing) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                if channel.readable().await.is_err() {
-                    return;
-                }
-            }
-            _ => return,
-        }
-    }
+    rejection
 }

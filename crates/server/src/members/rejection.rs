@@ -1,0 +1,49 @@
+//! Tells a node why a member rejects its connection, so that the cause shows up on the node that must be fixed.
+//!
+//! The reason is one byte, sent after the TLS handshake and the proof of the secret. A build that does not know the
+//! byte closes the connection.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use thiserror::Error;
+
+/// A rejected node dials again within a second, so a rejection that is not repeated for this long has ended.
+const EXPIRY: Duration = Duration::from_secs(5);
+
+/// Why a member rejects this node. The discriminant is the byte on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub(super) enum Rejection {
+    #[error(
+        "the two nodes belong to different clusters. Check the addresses in `members`, and format all nodes with the \
+         same `--cluster`"
+    )]
+    OtherCluster = 1,
+    #[error(
+        "this node id is known with another data directory. If two nodes have the same id, give the new one its own. \
+         If the disk was replaced, run `quorate member remove` and `quorate member add`, and start the node on a \
+         newly formatted directory with `join = true`"
+    )]
+    OtherDirectory = 2,
+}
+
+impl Rejection {
+    pub(super) fn decode(byte: u8) -> Option<Self> {
+        [Self::OtherCluster, Self::OtherDirectory].into_iter().find(|known| *known as u8 == byte)
+    }
+}
+
+/// The latest rejection by one member.
+#[derive(Debug, Default)]
+pub(super) struct LastRejection(Cell<Option<(Rejection, Instant)>>);
+
+impl LastRejection {
+    pub(super) fn record(&self, rejection: Rejection) {
+        self.0.set(Some((rejection, Instant::now())));
+    }
+
+    /// The rejection, unless it has expired.
+    pub(super) fn current(&self) -> Option<Rejection> {
+        self.0.get().filter(|(_, at)| at.elapsed() < EXPIRY).map(|(rejection, _)| rejection)
+    }
+}
