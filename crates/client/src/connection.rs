@@ -59,8 +59,12 @@ impl Connection {
     }
 
     fn connect_to(server: &str, tls: Option<&Tls>, session_timeout: Duration) -> io::Result<Self> {
-        let address = server.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
-        let socket = TcpStream::connect_timeout(&address, Duration::from_secs(3))?;
+        let mut socket = Err(io::Error::from(io::ErrorKind::NotFound));
+        for address in server.to_socket_addrs()? {
+            socket =
+                socket.or_else(|_| TcpStream::connect_timeout(&address, Duration::from_secs(3)));
+        }
+        let socket = socket?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(session_timeout))?;
         let mut stream = through(tls, server, socket.try_clone()?)?;
@@ -148,6 +152,17 @@ impl Connection {
         mode: CreateMode,
     ) -> Result<String, ClientError> {
         let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
+        self.create_with_acl(path, data, mode, acl)
+    }
+
+    /// Creates a znode with this access control list, and returns its path.
+    pub fn create_with_acl(
+        &mut self,
+        path: &str,
+        data: &[u8],
+        mode: CreateMode,
+        acl: Vec<AclEntry>,
+    ) -> Result<String, ClientError> {
         let op = Op::Create { path, data: Some(data), acl, mode };
         let code =
             if mode == CreateMode::Container { opcode::CREATE_CONTAINER } else { opcode::CREATE };
@@ -166,6 +181,33 @@ impl Connection {
     pub fn delete(&mut self, path: &str, version: i32) -> Result<(), ClientError> {
         let op = Op::Delete { path, version };
         self.call(opcode::DELETE, |out| op.encode_request(out)).map(drop)
+    }
+
+    /// Returns a znode's access control list and Stat.
+    pub fn acl(&mut self, path: &str) -> Result<(Vec<AclEntry>, Stat), ClientError> {
+        crate::reply::acl(&self.call(opcode::GET_ACL, |out| out.str(path))?).map_err(malformed)
+    }
+
+    /// Replaces a znode's access control list. `version` is the expected `aversion`, or -1 for any.
+    pub fn set_acl(
+        &mut self,
+        path: &str,
+        acl: Vec<AclEntry>,
+        version: i32,
+    ) -> Result<Stat, ClientError> {
+        let op = Op::SetAcl { path, acl, version };
+        let reply = self.call(opcode::SET_ACL, |out| op.encode_request(out))?;
+        JuteReader::new(&reply).stat().map_err(malformed)
+    }
+
+    /// Adds credentials to the connection. The scheme `digest` takes `name:password`.
+    pub fn authenticate(&mut self, scheme: &str, credentials: &[u8]) -> Result<(), ClientError> {
+        let reply = self.call_with_xid(xid::AUTH, opcode::AUTH, |out| {
+            out.int(0);
+            out.str(scheme);
+            out.buffer(Some(credentials));
+        });
+        reply.map(drop)
     }
 
     /// Waits for the next event of a watch, and keeps the session alive meanwhile.
@@ -215,6 +257,15 @@ impl Connection {
     ) -> Result<Bytes, ClientError> {
         let xid = self.next_xid;
         self.next_xid = xid.checked_add(1).unwrap_or(1);
+        self.call_with_xid(xid, opcode, body)
+    }
+
+    fn call_with_xid(
+        &mut self,
+        xid: i32,
+        opcode: i32,
+        body: impl FnOnce(&mut JuteWriter),
+    ) -> Result<Bytes, ClientError> {
         self.send(xid, opcode, body).map_err(ClientError::Unknown)?;
         self.socket.set_read_timeout(Some(self.session_timeout)).map_err(ClientError::Unknown)?;
         loop {

@@ -41,6 +41,9 @@ fn error_text(code: i32) -> String {
         -114 => "the access control list is not valid",
         -115 => "the credentials are not valid",
         -118 => "the session was attached to another server",
+        -119 => "the server is read-only",
+        -125 => "the znode's quota is exceeded",
+        -127 => "the write was throttled: a server's disk is full, or the server is overloaded",
         _ => return format!("the server refused with code {code}"),
     };
     text.to_string()

@@ -10,6 +10,7 @@
 //!
 //! A token is in a file because what a process was started with is there for others to see.
 
+mod address;
 pub(crate) mod token;
 
 use std::env;
@@ -20,11 +21,12 @@ use std::path::PathBuf;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use quorate_client::{Tls, Wire, through};
+use quorate_client::{Tls, Wire, is_distrust, through};
 use quorate_server::dialler;
 use rustls::pki_types::ServerName;
 
 use crate::failure::{Failure, Kind, say};
+pub(crate) use address::{Address, INSTALLED_CONFIG, local_addresses};
 
 const CA: &str = "QUORATE_ADMIN_CA";
 const CERTIFICATE: &str = "QUORATE_ADMIN_CERTIFICATE";
@@ -151,13 +153,26 @@ impl Answer {
 
 /// Sends a request without a body, `GET /status` say. A node that does not let us in is told of on stderr, once: most
 /// callers try another one.
-pub(crate) fn request(admin: SocketAddr, request: &str, patience: Duration) -> io::Result<Answer> {
+pub(crate) fn request(
+    admin: impl Into<Address>,
+    request: &str,
+    patience: Duration,
+) -> io::Result<Answer> {
     let manner = Manner::of_environment().inspect_err(|error| tell_once(&error.to_string()))?;
-    let stream = TcpStream::connect_timeout(&admin, patience.min(Duration::from_secs(5)))?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(patience))?;
-    let answer = through(manner.tls.as_ref(), &admin.to_string(), stream)
-        .and_then(|stream| manner.ask(admin, request, stream));
+    let Address { socket, written: admin } = admin.into();
+    let attempt = |name: &str| {
+        let stream = TcpStream::connect_timeout(&socket, patience.min(Duration::from_secs(5)))?;
+        stream.set_read_timeout(Some(patience))?;
+        stream.set_write_timeout(Some(patience))?;
+        manner.ask(socket, request, through(manner.tls.as_ref(), name, stream)?)
+    };
+    // The certificate may be for the host name, or for the IP address behind it.
+    let answer = match attempt(&admin) {
+        Err(error) if is_distrust(&error) && admin != socket.to_string() => {
+            attempt(&socket.to_string()).or(Err(error))
+        }
+        answer => answer,
+    };
     match &answer {
         Ok(answer) if answer.status.starts_with("401") => tell_once(&format!(
             "{admin} requires authentication: set {TOKEN_FILE} to a file with a token; `quorate token` makes one"

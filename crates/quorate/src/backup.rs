@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
-use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,7 +13,7 @@ use quorate_server::{SnapshotContent, absolute};
 use quorate_zk::tree::{Founding, Tree};
 use serde_json::json;
 
-use crate::admin;
+use crate::admin::{self, Address};
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::import::{Founded, found_cluster};
 
@@ -29,7 +28,7 @@ not contain configurations, certificates or the list of members.")]
 pub(crate) struct Backup {
     /// Admin address of any running node
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
-    admin: SocketAddr,
+    admin: String,
 
     /// File to write
     #[arg(long, value_name = "FILE")]
@@ -70,7 +69,7 @@ impl Backup {
     pub(crate) fn run(self) -> Result<Done, Failure> {
         let what = format!("back up {}", self.admin);
         let aside = self.to.with_extension("unfinished");
-        let written = fetch(self.admin, &aside);
+        let written = fetch(Address::resolve(&self.admin)?, &aside);
         written.map_err(|error| {
             let _ = std::fs::remove_file(&aside);
             let help =
@@ -91,7 +90,7 @@ impl Backup {
 }
 
 /// Asks a node for a backup, and writes it to a file, durably. Only its owner reads it: it holds what lists keep from others.
-fn fetch(admin: SocketAddr, path: &Path) -> io::Result<()> {
+fn fetch(admin: Address, path: &Path) -> io::Result<()> {
     let answer = admin::request(admin, "GET /backup", PATIENCE)?;
     if !answer.is_good() {
         return Err(io::Error::other(reason(&answer.text()?)));

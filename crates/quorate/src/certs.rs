@@ -12,6 +12,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
 use serde_json::json;
 
 use crate::failure::{Done, Failure, Kind, tell};
@@ -68,6 +71,7 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 impl Certs {
     pub(crate) fn run(self) -> Result<Done, Failure> {
+        self.check_existing()?;
         let made = self.make().map_err(|error| {
             let what = format!("make certificates in {}", self.dir.display());
             let help =
@@ -80,6 +84,27 @@ impl Certs {
             tell(&self.explain(&made));
         }
         Ok(Done::Yes)
+    }
+
+    /// Existing certificates are kept, so they must be valid for the hosts that were asked for.
+    fn check_existing(&self) -> Result<(), Failure> {
+        let mut wrong = Vec::new();
+        for (node, host) in
+            (1..).zip(&self.hosts).filter(|(_, host)| !LOOPBACK.contains(&host.as_str()))
+        {
+            for file in [format!("n{node}.pem"), format!("n{node}-member.pem")] {
+                if is_valid_for(&self.dir.join(&file), host) == Some(false) {
+                    wrong.push(format!("{file} is not valid for {host}"));
+                }
+            }
+        }
+        if wrong.is_empty() {
+            return Ok(());
+        }
+        let what = format!("make certificates in {}", self.dir.display());
+        let cause = format!("it holds certificates for other hosts: {}", wrong.join(", "));
+        let help = "nothing was changed: remove these files and run the command again, or use another --dir";
+        Err(Failure::new(Kind::Usage, what, cause, help))
     }
 
     /// Makes what is not there, and says which files these are.
@@ -124,6 +149,13 @@ impl Certs {
             names.join("\n")
         )
     }
+}
+
+/// Whether a certificate names this host; `None` if the file or the name cannot be read.
+fn is_valid_for(certificate: &Path, host: &str) -> Option<bool> {
+    let der = CertificateDer::from_pem_file(certificate).ok()?;
+    let parsed = ParsedCertificate::try_from(&der).ok()?;
+    Some(rustls::client::verify_server_name(&parsed, &ServerName::try_from(host).ok()?).is_ok())
 }
 
 const SERVER: ExtendedKeyUsagePurpose = ExtendedKeyUsagePurpose::ServerAuth;

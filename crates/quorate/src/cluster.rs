@@ -11,8 +11,11 @@ use std::time::Duration;
 use quorate_server::{ClusterStatus, MemberAddress, NodeStatus, ServeConfig, write_aside};
 use serde::{Deserialize, Serialize};
 
-use crate::admin;
+use crate::admin::{self, Address};
 use crate::failure::{Failure, Kind};
+
+/// Where `quorate up` keeps a cluster unless `--dir` is given.
+pub(crate) const DEFAULT_DIRECTORY: &str = "quorate-data";
 
 /// `cluster.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -60,6 +63,13 @@ impl NodeEntry {
 impl ClusterFile {
     pub(crate) fn path(directory: &Path) -> PathBuf {
         directory.join("cluster.json")
+    }
+
+    /// The directory given with `--dir`, or else the default one if it holds a cluster.
+    pub(crate) fn locate(given: Option<&Path>) -> Option<&Path> {
+        given.or_else(|| {
+            Some(Path::new(DEFAULT_DIRECTORY)).filter(|default| Self::path(default).exists())
+        })
     }
 
     pub(crate) fn read(directory: &Path) -> Result<Self, Failure> {
@@ -141,7 +151,7 @@ pub(crate) fn ask_status(admin: SocketAddr) -> std::io::Result<NodeStatus> {
 
 /// The same, for who cannot wait so long.
 pub(crate) fn ask_status_within(
-    admin: SocketAddr,
+    admin: impl Into<Address>,
     patience: Duration,
 ) -> std::io::Result<NodeStatus> {
     let answer = admin::request(admin, "GET /status", patience)?;
@@ -152,14 +162,14 @@ pub(crate) fn ask_status_within(
 }
 
 /// Asks a node how it and all the others are.
-pub(crate) fn ask_cluster(admin: SocketAddr) -> std::io::Result<ClusterStatus> {
+pub(crate) fn ask_cluster(admin: impl Into<Address>) -> std::io::Result<ClusterStatus> {
     let (_, body) = ask_admin(admin, "GET /cluster", Duration::from_secs(4))?;
     serde_json::from_str(&body).map_err(std::io::Error::other)
 }
 
 /// One request at an admin port: whether the answer is a good one, and its body.
 pub(crate) fn ask_admin(
-    admin: SocketAddr,
+    admin: impl Into<Address>,
     request: &str,
     patience: Duration,
 ) -> std::io::Result<(bool, String)> {

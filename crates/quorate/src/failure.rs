@@ -3,6 +3,17 @@
 use std::fmt::{self, Display, Formatter};
 use std::process::ExitCode;
 
+/// The exit codes, for `--help`.
+pub(crate) const EXIT_CODES: &str = "Exit codes:
+   0  success
+   1  the answer is no: the request was refused, the cluster is unhealthy, or a check failed
+   2  the outcome is unknown: a change may have taken effect, or a check reached its limit
+  64  invalid command line
+  65  invalid input data
+  69  the cluster is unavailable, or a port is in use
+  74  a file is damaged, or cannot be read or written
+  78  invalid configuration";
+
 /// What a verb came to, if it could do its work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Done {
@@ -68,7 +79,10 @@ impl Failure {
         Self { kind, what: what.to_string(), cause: cause.to_string(), help: help.to_string() }
     }
 
-    /// Why.
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
     pub(crate) fn cause(&self) -> &str {
         &self.cause
     }

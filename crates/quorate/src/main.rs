@@ -41,7 +41,7 @@ use failure::{Done, Failure, Kind};
 
 /// A replicated coordination service and key/value store for the clients of ZooKeeper and etcd.
 #[derive(Parser)]
-#[command(name = "quorate", version, after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{}", admin::HELP))]
+#[command(name = "quorate", version, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
 struct Arguments {
     #[command(subcommand)]
     verb: Verb,
@@ -61,9 +61,14 @@ enum LogFormat {
 }
 
 const EXAMPLES: &str = "Examples:
-  quorate up                 three nodes on this machine; try them with any ZooKeeper client
-  quorate status             how they are
-  quorate sim raft --seed 7  one simulated storm; the same seed gives the same storm";
+  quorate up                 start three nodes on this machine
+  quorate status             show their state
+  quorate sim raft --seed 7  simulate a cluster; the same seed gives the same run";
+
+const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
+  --servers   client ports of the nodes (zk, kv, member, bench, verify)
+  --admin     admin ports of the nodes (status, top, backup)
+  --via       admin port of one node, which asks the others (status)";
 
 #[derive(Subcommand)]
 enum Verb {

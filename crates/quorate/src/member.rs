@@ -37,7 +37,7 @@ enum Act {
     #[command(after_help = "Example:\n  quorate member add 10.0.0.4:7400")]
     Add {
         /// Address at which the other members reach it
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = crate::servers::address)]
         address: String,
         /// Add it as a learner, which does not vote until it is promoted
         #[arg(long)]
@@ -61,7 +61,7 @@ enum Act {
         /// Its id, as `list` shows it
         id: u64,
         /// New address at which the other members reach it
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = crate::servers::address)]
         address: String,
     },
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 
-use crate::cluster::{ClusterFile, ask_admin, ask_status, is_alive};
+use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_admin, ask_status, is_alive};
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::up::{NotStarted, did_not_start, start};
 
@@ -23,7 +23,7 @@ pub(crate) enum Node {
 #[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
 pub(crate) struct Lead {
     /// The cluster's directory
-    #[arg(long, value_name = "DIR", default_value = "quorate-data")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
     /// Which node
@@ -36,7 +36,7 @@ pub(crate) struct Lead {
 #[command(after_help = "Example:\n  quorate node start --dir quorate-data --id 2")]
 pub(crate) struct Start {
     /// The cluster's directory
-    #[arg(long, value_name = "DIR", default_value = "quorate-data")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
     /// Which node

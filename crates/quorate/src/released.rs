@@ -31,6 +31,13 @@ fn exit_codes_are_kept() {
         ("files", Kind::Data),
         ("configuration", Kind::Config),
     ];
+    let help = Arguments::command().render_long_help().to_string();
+    for (name, kind) in kinds {
+        assert!(
+            help.contains(&format!("\n{:4}  ", kind.code())),
+            "--help lacks the code for: {name}"
+        );
+    }
     let line = |(name, kind): (&str, Kind)| format!("{:2} {name}", kind.code());
     list::check("exit-codes.txt", kinds.map(line).into());
 }

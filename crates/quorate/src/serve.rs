@@ -16,7 +16,11 @@ use crate::failure::{Done, Failure, Kind, tell};
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate serve --config /etc/quorate/serve.toml
-  quorate serve --zoo-cfg /etc/zookeeper/conf/zoo.cfg    ZooKeeper's own configuration")]
+  quorate serve --zoo-cfg /etc/zookeeper/conf/zoo.cfg    ZooKeeper's own configuration
+
+Members on different hosts should authenticate each other. Make a secret, copy it to every node, and name the file in
+`member_secret_file`:
+  (umask 077; head -c 32 /dev/urandom | base64 > member.secret)")]
 pub(crate) struct Serve {
     /// Configuration file (TOML; docs/configuration.md lists the keys)
     #[arg(long, value_name = "FILE", required_unless_present = "zoo_cfg")]

@@ -4,6 +4,7 @@ use std::io;
 
 use clap::Args;
 use quorate_client::{ConnectError, Stream, Tls};
+use quorate_server::check_address;
 
 use crate::admin;
 use crate::failure::{Failure, Kind};
@@ -13,12 +14,15 @@ const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:218
 /// Where `quorate up` serves etcd's API, and etcd by itself.
 const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
 
+/// The advice for a write that was refused because of a full disk.
+pub(crate) const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows which disk is full; writes resume once it has free space";
+
 /// `--servers` and `--tls`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Servers {
     /// Servers, separated by commas; a client moves to another one when its server dies [default: those of `quorate up` on this
     /// machine]
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     servers: Vec<String>,
 
     /// Use TLS, with the certificates named in the environment (see `quorate --help`); etcd servers given as https://... imply
@@ -86,8 +90,36 @@ pub(crate) fn next_step(is_distrust: bool, if_down: &'static str) -> &'static st
     }
 }
 
+/// The name and password from `--user`, or else from this environment variable.
+pub(crate) fn credentials(
+    user: Option<&str>,
+    variable: &str,
+) -> Result<Option<(String, String)>, Failure> {
+    let Some(user) = user.map(str::to_owned).or_else(|| std::env::var(variable).ok()) else {
+        return Ok(None);
+    };
+    let (name, password) = user.split_once(':').ok_or_else(|| {
+        let help = format!("--user takes NAME:PASSWORD, and so does {variable}");
+        Failure::new(Kind::Usage, "authenticate", "the password is missing", help)
+    })?;
+    Ok(Some((name.to_owned(), password.to_owned())))
+}
+
+/// Parses an argument that is one address: `HOST:PORT`, or a URL with a port.
+pub(crate) fn address(text: &str) -> Result<String, &'static str> {
+    check_address(&host_and_port(text)).map(|()| text.to_owned())
+}
+
+/// Parses one address of a comma-separated list. An empty one, as after a trailing comma, is tolerated.
+pub(crate) fn listed_address(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Ok(String::new()),
+        text => address(text).map_err(|cause| format!("{cause} (a comma separates two addresses)")),
+    }
+}
+
 /// `HOST:PORT` of a URL, or of itself.
-fn host_and_port(server: &str) -> String {
+pub(crate) fn host_and_port(server: &str) -> String {
     let server = server.trim_start_matches("http://").trim_start_matches("https://");
     server.trim_end_matches('/').to_owned()
 }

@@ -11,17 +11,18 @@ use clap::Args;
 use quorate_server::NodeStatus;
 use serde_json::{Value, json};
 
+use crate::admin::Address;
 use crate::cluster::ask_cluster;
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::terminal::{Pace, View, colours, watch};
-use nodes::{Nodes, Row, resolve};
+use nodes::{Nodes, Row};
 
 /// Show the state of each node; exits with 1 unless a majority serves and every group has a leader
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate status
   quorate status --watch                      updated every second, until q
-  quorate status --servers 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080 --json
+  quorate status --admin 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080 --json
   quorate status --via 10.0.0.1:8080          as that node sees the cluster
 
 See `quorate --help` for TLS and tokens.")]
@@ -30,7 +31,7 @@ pub(crate) struct Status {
     nodes: Nodes,
 
     /// Admin address of one node, which asks the others: shows which of them it can reach
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["dir", "servers"])]
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["dir", "admin"])]
     via: Option<String>,
 
     /// Print JSON
@@ -111,7 +112,7 @@ impl View for Live {
 
 /// What one node hears from every member.
 fn rows_via(server: &str) -> Result<Vec<Row>, Failure> {
-    let cluster = ask_cluster(resolve(server)?).map_err(|error| {
+    let cluster = ask_cluster(Address::resolve(server)?).map_err(|error| {
         let help = "is the node running, and is that its admin address?";
         Failure::new(Kind::Unreachable, format!("ask {server}"), error, help)
     })?;
@@ -145,7 +146,7 @@ fn as_json(rows: &[Row]) -> Value {
                 node
             }
             None => {
-                let admin = row.admin.map(|admin| admin.to_string());
+                let admin = row.admin.as_ref().map(Address::to_string);
                 json!({"id": row.id, "admin": admin, "alive": false})
             }
         })

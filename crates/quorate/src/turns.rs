@@ -53,9 +53,17 @@ pub(crate) struct Elect {
 const GRACE: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
+/// How to open a ZooKeeper session.
+pub(crate) struct Session<'a> {
+    pub(crate) servers: &'a [String],
+    pub(crate) tls: Option<Tls>,
+    /// `name:password` for the digest scheme.
+    pub(crate) digest: Option<String>,
+}
+
 impl Lock {
-    pub(crate) fn run(&self, servers: &[String], tls: Option<Tls>) -> Result<Done, Failure> {
-        with_client(servers, tls, async |client| {
+    pub(crate) fn run(&self, session: Session<'_>) -> Result<Done, Failure> {
+        with_client(session, async |client| {
             let lock = ZkLock::new(client, &self.path);
             let sharing = if self.shared { Sharing::Shared } else { Sharing::Alone };
             let held = if self.at_once {
@@ -75,8 +83,8 @@ impl Lock {
 }
 
 impl Elect {
-    pub(crate) fn run(&self, servers: &[String], tls: Option<Tls>) -> Result<Done, Failure> {
-        with_client(servers, tls, async |client| {
+    pub(crate) fn run(&self, session: Session<'_>) -> Result<Done, Failure> {
+        with_client(session, async |client| {
             let election = Election::new(client, &self.path);
             let lead = election.lead(self.name.as_bytes()).await;
             let held = lead.map_err(|error| failed("stand for election", &error))?;
@@ -88,8 +96,7 @@ impl Elect {
 
 /// Runs with a session of its own.
 fn with_client(
-    servers: &[String],
-    tls: Option<Tls>,
+    Session { servers, tls, digest }: Session<'_>,
     work: impl AsyncFnOnce(&Client) -> Result<Done, Failure>,
 ) -> Result<Done, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -100,6 +107,10 @@ fn with_client(
         let client = Client::connect(servers, Options { tls, ..Options::default() })
             .await
             .map_err(|error| unreached("reach a server", &error, IF_DOWN))?;
+        if let Some(digest) = digest {
+            let added = client.authenticate("digest", digest.as_bytes()).await;
+            added.map_err(|error| failed("authenticate", &error))?;
+        }
         let done = work(&client).await;
         let _ = client.close().await; // the session's end gives up whatever is still held
         done

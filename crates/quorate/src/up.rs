@@ -24,7 +24,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use crate::admin;
 use crate::cluster::ports::{Layout, Shape};
 use crate::cluster::{
-    ClusterFile, ask_status, is_alive, local_config, node_config, node_directory,
+    ClusterFile, DEFAULT_DIRECTORY, ask_status, is_alive, local_config, node_config, node_directory,
 };
 use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::playground::{Nodes, Order, Playground, delay_file};
@@ -39,7 +39,7 @@ use crate::serve::{explain_data_dir, read_config};
   quorate up --dir /tmp/play --playground    to kill nodes and cut links from a page")]
 pub(crate) struct Up {
     /// Directory of the cluster; an existing cluster continues
-    #[arg(long, value_name = "DIR", default_value = "quorate-data")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
     /// How many nodes

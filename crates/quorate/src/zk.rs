@@ -1,15 +1,18 @@
 //! `quorate zk`: a ZooKeeper client on the command line.
 
+mod acl;
+
 use std::io::BufRead;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_client::{ClientError, Connection, CreateMode, Stat, is_distrust};
+use quorate_client::{ClientError, Connection, CreateMode, ErrorCode, Stat, is_distrust};
 use serde_json::json;
 
 use crate::failure::{Done, Failure, Kind, say, tell};
-use crate::servers::next_step;
-use crate::turns;
+use crate::servers::{IF_DISK_FULL, credentials, next_step};
+use crate::turns::{self, Session};
+use acl::Acl;
 
 /// Read and change znodes, on any server that speaks ZooKeeper's protocol
 #[derive(Args)]
@@ -19,6 +22,7 @@ use crate::turns;
   quorate zk lock /locks/nightly -- ./backup.sh
   quorate zk --servers 10.0.0.1:2181,10.0.0.2:2181 ls -r /
   quorate zk --servers zk1.example:2281 --tls ls /       see `quorate --help` for certificates
+  quorate zk --user ann:secret create --acl auth::cdrwa /private hello
   quorate zk shell")]
 pub(crate) struct Zk {
     /// Servers, tried in this order
@@ -27,6 +31,7 @@ pub(crate) struct Zk {
         global = true,
         value_delimiter = ',',
         value_name = "HOST:PORT",
+        value_parser = crate::servers::listed_address,
         default_value = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
     )]
     servers: Vec<String>,
@@ -34,6 +39,10 @@ pub(crate) struct Zk {
     /// Use TLS, with the certificates named in the environment (see `quorate --help`)
     #[arg(long, global = true)]
     tls: bool,
+
+    /// Authenticate with the digest scheme; prefer the variable QUORATE_ZK_USER, which `ps` does not show
+    #[arg(long, global = true, value_name = "NAME:PASSWORD")]
+    user: Option<String>,
 
     /// Print JSON
     #[arg(long, global = true)]
@@ -73,6 +82,7 @@ enum Command {
         version: i32,
     },
     /// Create a znode
+    #[command(after_help = acl::HELP)]
     Create {
         /// The znode
         path: String,
@@ -88,6 +98,26 @@ enum Command {
         /// Delete it once its last child is deleted
         #[arg(short, long, conflicts_with_all = ["ephemeral", "sequential"])]
         container: bool,
+        /// Its access control list
+        #[arg(long, default_value = "world:anyone:cdrwa")]
+        acl: Acl,
+    },
+    /// Print a znode's access control list
+    #[command(after_help = acl::HELP)]
+    GetAcl {
+        /// The znode
+        path: String,
+    },
+    /// Replace a znode's access control list
+    #[command(after_help = acl::HELP)]
+    SetAcl {
+        /// The znode
+        path: String,
+        /// The new list
+        acl: Acl,
+        /// Only if the list has this version (aversion)
+        #[arg(short = 'v', long, default_value_t = -1, allow_negative_numbers = true)]
+        version: i32,
     },
     /// List a znode's children
     Ls {
@@ -137,13 +167,20 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 impl Zk {
     pub(crate) fn run(self) -> Result<Done, Failure> {
         let tls = crate::admin::tls(self.tls)?;
+        let user = credentials(self.user.as_deref(), "QUORATE_ZK_USER")?;
+        let digest = user.map(|(name, password)| format!("{name}:{password}"));
+        let session = Session { servers: &self.servers, tls, digest };
         match &self.act {
-            Act::Lock(lock) => return lock.run(&self.servers, tls),
-            Act::Elect(elect) => return elect.run(&self.servers, tls),
+            Act::Lock(lock) => return lock.run(session),
+            Act::Elect(elect) => return elect.run(session),
             _ => {}
         }
         let mut connection =
-            Connection::connect(&self.servers, tls.as_ref(), SESSION_TIMEOUT).map_err(explain)?;
+            Connection::connect(&self.servers, session.tls.as_ref(), SESSION_TIMEOUT)
+                .map_err(explain)?;
+        if let Some(digest) = session.digest {
+            connection.authenticate("digest", digest.as_bytes()).map_err(explain)?;
+        }
         match &self.act {
             Act::Shell => shell(&mut connection, self.json),
             Act::Lock(_) | Act::Elect(_) => {}
@@ -155,14 +192,14 @@ impl Zk {
 }
 
 fn explain(error: ClientError) -> Failure {
-    let what = "do that";
+    let what = "complete the request";
     match error {
         ClientError::Unreachable { ref last, .. } => {
-            let help = "is the cluster running? `quorate up` starts one; choose others with --servers, and add --tls if they use TLS";
+            let help = "is a majority of the nodes running? `quorate status` shows them, `quorate up` starts a cluster; choose other servers with --servers, and add --tls if they use TLS";
             let help = next_step(is_distrust(last), help);
             Failure::new(Kind::Unreachable, "reach a server", error, help)
         }
-        ClientError::Refused(_) => Failure::new(Kind::Refused, what, error, "nothing was changed"),
+        ClientError::Refused(code) => Failure::new(Kind::Refused, what, error, advice(code)),
         ClientError::Unknown(_) => Failure::new(
             Kind::Unknown,
             what,
@@ -175,8 +212,22 @@ fn explain(error: ClientError) -> Failure {
     }
 }
 
+/// The next step after the server refused a request with this error code.
+fn advice(code: i32) -> &'static str {
+    let known = [
+        (ErrorCode::Throttled, IF_DISK_FULL),
+        (ErrorCode::NoAuth, "nothing was changed: pass --user, or check its name and password"),
+        (
+            ErrorCode::InvalidAcl,
+            "nothing was changed: check the schemes and ids; `auth` needs --user",
+        ),
+    ];
+    let found = known.into_iter().find(|(known, _)| *known as i32 == code);
+    found.map_or("nothing was changed", |(_, advice)| advice)
+}
+
 fn shell(connection: &mut Connection, json: bool) {
-    say("get, set, create, ls, stat, rm, watch -n; Ctrl-D ends");
+    say("get, set, create, ls, stat, rm, get-acl, set-acl, watch -n; Ctrl-D ends");
     for line in std::io::stdin().lock().lines() {
         let Ok(line) = line else { break };
         if line.trim().is_empty() {
@@ -207,7 +258,7 @@ impl Command {
                 let text = format!("version {}", stat.version);
                 print(json, json!({"path": path, "stat": stat_json(&stat)}), &text);
             }
-            Self::Create { path, data, ephemeral, sequential, container } => {
+            Self::Create { path, data, ephemeral, sequential, container, acl } => {
                 let mode = match (ephemeral, sequential, container) {
                     (false, false, false) => CreateMode::Persistent,
                     (true, false, _) => CreateMode::Ephemeral,
@@ -215,8 +266,20 @@ impl Command {
                     (true, true, _) => CreateMode::EphemeralSequential,
                     (false, false, true) => CreateMode::Container,
                 };
-                let path = connection.create(path, data.as_bytes(), mode)?;
+                let path =
+                    connection.create_with_acl(path, data.as_bytes(), mode, acl.0.clone())?;
                 print(json, json!({"path": path}), &path);
+            }
+            Self::GetAcl { path } => {
+                let (entries, stat) = connection.acl(path)?;
+                let acl = Acl(entries);
+                let value = json!({"path": path, "acl": acl.json(), "stat": stat_json(&stat)});
+                print(json, value, &acl.to_string());
+            }
+            Self::SetAcl { path, acl, version } => {
+                let stat = connection.set_acl(path, acl.0.clone(), *version)?;
+                let text = format!("aversion {}", stat.aversion);
+                print(json, json!({"path": path, "stat": stat_json(&stat)}), &text);
             }
             Self::Ls { path, recursive } => list(connection, path, *recursive, json)?,
             Self::Stat { path } => {

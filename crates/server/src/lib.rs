@@ -71,7 +71,7 @@ pub use admin::{
     RoomName, stranger, token_line,
 };
 pub use clock::unix_ms;
-pub use config::{ConfigError, MemberAddress, ServeConfig, TracingConfig};
+pub use config::{ConfigError, MemberAddress, ServeConfig, TracingConfig, check_address};
 pub use dashboard::{dashboard_file, player_page};
 pub use data_dir::{
     DataDir, DataDirError, LockError, absolute, lock_file, random_u64, write_aside,

@@ -14,6 +14,7 @@
 mod certificates;
 mod clocks;
 mod configuration;
+mod discover;
 mod disk;
 mod limits;
 mod ports;
@@ -26,7 +27,9 @@ use serde::Serialize;
 
 use crate::admin::is_closed;
 use crate::cluster::ports::{Layout, Shape};
-use crate::cluster::{ClusterFile, ask_status, is_alive, local_config, node_config};
+use crate::cluster::{
+    ClusterFile, DEFAULT_DIRECTORY, ask_status, is_alive, local_config, node_config,
+};
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::{read_config, read_zoo_cfg};
 
@@ -34,7 +37,7 @@ use crate::serve::{read_config, read_zoo_cfg};
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate doctor --config /etc/quorate/serve.toml
-  quorate doctor                      the cluster of `quorate up` here, or whether one could start
+  quorate doctor                      the nodes on this machine, or whether `quorate up` could start
 
 Run it as the node's user (`sudo -u quorate`): permissions and limits depend on the user.")]
 pub(crate) struct Doctor {
@@ -47,8 +50,8 @@ pub(crate) struct Doctor {
     zoo_cfg: Option<PathBuf>,
 
     /// Directory of a cluster made by `quorate up`
-    #[arg(long, value_name = "DIR", default_value = "quorate-data", conflicts_with_all = ["config", "zoo_cfg"])]
-    dir: PathBuf,
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "zoo_cfg"])]
+    dir: Option<PathBuf>,
 
     /// Print JSON
     #[arg(long)]
@@ -128,18 +131,18 @@ impl Doctor {
 
     /// What to look at: one file, or every node of a local cluster, or the cluster that `up` would make.
     fn configs(&self) -> Result<Vec<ServeConfig>, Failure> {
-        match (&self.config, &self.zoo_cfg) {
-            (Some(path), _) => Ok(vec![read_config(path)?]),
-            (None, Some(path)) => Ok(vec![read_zoo_cfg(path)?]),
-            (None, None) if ClusterFile::path(&self.dir).exists() => {
-                let cluster = ClusterFile::read(&self.dir)?;
-                cluster
-                    .nodes
-                    .iter()
-                    .map(|node| read_config(&node_config(&self.dir, node.id)))
-                    .collect()
+        match (&self.config, &self.zoo_cfg, ClusterFile::locate(self.dir.as_deref())) {
+            (Some(path), ..) => Ok(vec![read_config(path)?]),
+            (_, Some(path), _) => Ok(vec![read_zoo_cfg(path)?]),
+            (.., Some(directory)) if ClusterFile::path(directory).exists() => {
+                let nodes = ClusterFile::read(directory)?.nodes;
+                nodes.iter().map(|node| read_config(&node_config(directory, node.id))).collect()
             }
-            (None, None) => would_be(&self.dir),
+            (.., Some(directory)) => would_be(directory),
+            (.., None) => match discover::configs()? {
+                found if found.is_empty() => would_be(Path::new(DEFAULT_DIRECTORY)),
+                found => Ok(found),
+            },
         }
     }
 }

@@ -21,6 +21,7 @@ use serde_json::json;
 use crate::admin;
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::explain_data_dir;
+use crate::servers::listed_address;
 use complete::Completeness;
 pub(crate) use report::Founded;
 use report::Report;
@@ -62,7 +63,7 @@ pub(crate) struct Zookeeper {
     zoo_cfg: Option<PathBuf>,
 
     /// Copy a running ensemble instead, over the client protocol
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     live: Vec<String>,
 
     #[command(flatten)]
@@ -77,7 +78,7 @@ pub(crate) struct Zookeeper {
     to: Vec<PathBuf>,
 
     /// Compare the imported data with a running ensemble
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     check: Vec<String>,
 
     /// Use TLS for a running ensemble, with the certificates named in the environment (see `quorate --help`)
@@ -105,11 +106,11 @@ pub(crate) struct Zookeeper {
 Ephemerals, /zookeeper/config and counted quota usage are left out. Exit code 1 if anything differs.")]
 pub(crate) struct Compare {
     /// Ensemble that was imported
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
     source: Vec<String>,
 
     /// Ensemble to compare with it
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
     with: Vec<String>,
 
     /// Use TLS for both, with the certificates named in the environment (see `quorate --help`)

@@ -305,7 +305,10 @@ async fn status((servers, options): (&[String], &Options), json: bool) -> Result
     Ok(if answered > servers.len() / 2 { Done::Yes } else { Done::No })
 }
 
-async fn status_of(server: &str, options: &Options) -> Result<pb::StatusResponse, KvError> {
+pub(super) async fn status_of(
+    server: &str,
+    options: &Options,
+) -> Result<pb::StatusResponse, KvError> {
     let client = Client::new(&[server], options.clone());
     let client = client.map_err(|error| KvError::Unreachable(error.to_string()))?;
     client.once("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await

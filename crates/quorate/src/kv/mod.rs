@@ -4,6 +4,7 @@
 
 mod acts;
 mod alarm;
+mod diagnose;
 mod lock;
 mod text;
 mod txn;
@@ -43,6 +44,7 @@ pub(crate) struct Reach {
         global = true,
         value_delimiter = ',',
         value_name = "HOST:PORT",
+        value_parser = crate::servers::listed_address,
         default_value = "127.0.0.1:2379,127.0.0.1:2380,127.0.0.1:2381"
     )]
     servers: Vec<String>,
@@ -263,21 +265,16 @@ impl Reach {
             Failure::new(Kind::Data, "start", error, "check the limit of open files")
         };
         runtime.map_err(failed)?.block_on(async {
-            act(Client::new(&self.servers, self.options()?).map_err(failed)?).await
+            let options = self.options()?;
+            match act(Client::new(&self.servers, options.clone()).map_err(failed)?).await {
+                Err(failure) => Err(diagnose::diagnose(failure, &self.servers, &options).await),
+                done => done,
+            }
         })
     }
 
     fn options(&self) -> Result<Options, Failure> {
-        let split = |user: &String| {
-            let split = user.split_once(':');
-            let split = split.map(|(name, password)| (name.to_string(), password.to_string()));
-            split.ok_or_else(|| {
-                let help = "--user takes NAME:PASSWORD";
-                Failure::new(Kind::Usage, "authenticate", "the password is missing", help)
-            })
-        };
-        let user = self.user.clone().or_else(|| std::env::var("QUORATE_KV_USER").ok());
-        let user = user.as_ref().map(split).transpose()?;
+        let user = crate::servers::credentials(self.user.as_deref(), "QUORATE_KV_USER")?;
         let patience = Duration::from_secs(self.timeout);
         let secured = self.servers.iter().any(|server| server.starts_with("https://"));
         let tls = crate::admin::tls(self.tls || secured)?;
@@ -286,7 +283,7 @@ impl Reach {
 }
 
 fn explain(error: KvError) -> Failure {
-    let what = "do that";
+    let what = "complete the request";
     match error {
         KvError::Unreachable(_) => {
             let help = "is the cluster running? `quorate up` starts one; choose others with --servers, and add --tls if they use TLS";
@@ -296,7 +293,9 @@ fn explain(error: KvError) -> Failure {
             let help = "nothing was changed; --plain writes like an ordinary etcd client";
             Failure::new(Kind::Refused, what, error, help)
         }
-        KvError::Ended(_) => Failure::new(Kind::Refused, "go on", error, "begin again"),
+        KvError::Ended(_) => {
+            Failure::new(Kind::Refused, "continue", error, "run the command again")
+        }
         KvError::DoneBefore(_) => {
             let help = "nothing is to be repeated; read the keys again";
             Failure::new(Kind::Unknown, "tell all of the answer", error, help)

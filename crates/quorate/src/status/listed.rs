@@ -4,18 +4,22 @@
 use quorate_server::ClusterStatus;
 
 use super::nodes::Row;
+use crate::admin::Address;
 use crate::cluster::ask_cluster;
 
-/// The rows of those who were asked, put right by the node among them that knows the newest list. As long as nothing
-/// was ever changed nobody is asked more.
+/// Corrects the rows by the member list, if the membership has ever changed.
 pub(super) fn complete(rows: Vec<Row>) -> Vec<Row> {
-    let lists =
-        rows.iter().filter_map(|row| Some((row.status.as_ref()?.roster_version, row.admin?)));
-    match lists.max_by_key(|(version, _)| *version) {
-        Some((version, admin)) if version > 0 => match ask_cluster(admin) {
-            Ok(cluster) => put_right(rows, cluster),
-            Err(_) => rows,
-        },
+    let has_changed = rows.iter().flat_map(|row| &row.status).any(|node| node.roster_version > 0);
+    if has_changed { with_all_members(rows) } else { rows }
+}
+
+/// Corrects the rows by the newest member list that one of their nodes has.
+pub(super) fn with_all_members(rows: Vec<Row>) -> Vec<Row> {
+    let lists = rows
+        .iter()
+        .filter_map(|row| Some((row.status.as_ref()?.roster_version, row.admin.clone()?)));
+    match lists.max_by_key(|(version, _)| *version).map(|(_, admin)| ask_cluster(admin)) {
+        Some(Ok(cluster)) => put_right(rows, cluster),
         _ => rows,
     }
 }
@@ -31,7 +35,7 @@ fn put_right(mut rows: Vec<Row>, mut cluster: ClusterStatus) -> Vec<Row> {
             let at = cluster.nodes.iter().position(|node| node.id == *id);
             rows.push(Row {
                 id: Some(*id),
-                admin: listed.admin.as_ref().and_then(|admin| admin.parse().ok()),
+                admin: listed.admin.as_ref().and_then(|admin| Address::resolve(admin).ok()),
                 status: at.map(|at| cluster.nodes.swap_remove(at)),
                 ..Row::default()
             });

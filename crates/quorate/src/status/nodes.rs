@@ -1,6 +1,5 @@
 //! The nodes of a cluster, as they answer at their admin ports: for every verb that shows how they are.
 
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,27 +7,29 @@ use clap::Args;
 use quorate_server::NodeStatus;
 
 use super::listed;
-use crate::admin::is_closed;
-use crate::cluster::{ClusterFile, ask_status_within};
+use crate::admin::{Address, is_closed, local_addresses};
+use crate::cluster::ports::joined;
+use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_status_within};
 use crate::failure::{Failure, Kind};
+use crate::servers::listed_address;
 
-/// `--dir` or `--servers`.
+/// `--dir` or `--admin`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Nodes {
-    /// The cluster's directory
-    #[arg(long, value_name = "DIR", default_value = "quorate-data", conflicts_with = "servers")]
-    dir: PathBuf,
+    /// Directory of a cluster made by `quorate up` [default: quorate-data if it exists, else ask the local admin ports]
+    #[arg(long, value_name = "DIR", conflicts_with = "admin")]
+    dir: Option<PathBuf>,
 
-    /// Admin addresses of the nodes, instead of a directory
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    servers: Vec<String>,
+    /// Admin addresses of the nodes, separated by commas
+    #[arg(long, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
+    admin: Vec<String>,
 }
 
 /// A node, and what it says of itself.
 #[derive(Default)]
 pub(crate) struct Row {
     pub(crate) id: Option<u64>,
-    pub(crate) admin: Option<SocketAddr>,
+    pub(crate) admin: Option<Address>,
     pub(crate) status: Option<NodeStatus>,
     /// It is there, and does not let us look.
     pub(crate) closed: bool,
@@ -44,39 +45,57 @@ impl Row {
 }
 
 impl Nodes {
-    /// Asks every node how it is, all at once; who does not answer within that time is down.
+    /// Asks every node for its status. A node that does not answer in time counts as down.
     pub(crate) fn ask(&self, patience: Duration) -> Result<Vec<Row>, Failure> {
-        let addresses = self.addresses()?;
-        let ask = |(id, admin): (Option<u64>, SocketAddr)| {
-            let answer = ask_status_within(admin, patience);
-            let closed = answer.as_ref().is_err_and(is_closed);
-            let status = answer.ok();
-            let id = status.as_ref().map(|s| s.id).or(id);
-            Row { id, admin: Some(admin), status, closed, removed: false }
+        let nodes = if !self.admin.is_empty() {
+            let given = self.admin.iter().filter(|admin| !admin.is_empty());
+            given
+                .map(|admin| Ok((None, Address::resolve(admin)?)))
+                .collect::<Result<_, Failure>>()?
+        } else if let Some(directory) = ClusterFile::locate(self.dir.as_deref()) {
+            let nodes = ClusterFile::read(directory)?.nodes;
+            nodes.iter().map(|node| (Some(node.id), node.admin.into())).collect()
+        } else {
+            return local_cluster(patience);
         };
-        let rows = std::thread::scope(|scope| {
-            let asked: Vec<_> =
-                addresses.into_iter().map(|node| scope.spawn(move || ask(node))).collect();
-            asked.into_iter().filter_map(|row| row.join().ok()).collect()
-        });
-        Ok(listed::complete(rows))
-    }
-
-    fn addresses(&self) -> Result<Vec<(Option<u64>, SocketAddr)>, Failure> {
-        if self.servers.is_empty() {
-            let cluster = ClusterFile::read(&self.dir)?;
-            return Ok(cluster.nodes.into_iter().map(|node| (Some(node.id), node.admin)).collect());
-        }
-        self.servers.iter().map(|server| Ok((None, resolve(server)?))).collect()
+        Ok(listed::complete(ask_all(nodes, patience)))
     }
 }
 
-/// The address of an admin port.
-pub(super) fn resolve(server: &str) -> Result<SocketAddr, Failure> {
-    let failed = |cause: String| {
-        let what = format!("ask {server}");
-        Failure::new(Kind::Usage, what, cause, "--servers takes host:port of admin ports")
+/// Asks the nodes in parallel.
+fn ask_all(nodes: Vec<(Option<u64>, Address)>, patience: Duration) -> Vec<Row> {
+    let ask = |(id, admin): (Option<u64>, Address)| {
+        let answer = ask_status_within(admin.clone(), patience);
+        let closed = answer.as_ref().is_err_and(is_closed);
+        // Any JSON object parses as a status, but only a node has an id.
+        let status = answer.ok().filter(|status| status.id != 0);
+        let id = status.as_ref().map(|status| status.id).or(id);
+        Row { id, admin: Some(admin), status, closed, removed: false }
     };
-    let mut found = server.to_socket_addrs().map_err(|error| failed(error.to_string()))?;
-    found.next().ok_or_else(|| failed("the name has no address".to_string()))
+    std::thread::scope(|scope| {
+        let asked: Vec<_> = nodes.into_iter().map(|node| scope.spawn(move || ask(node))).collect();
+        asked.into_iter().filter_map(|row| row.join().ok()).collect()
+    })
+}
+
+/// Asks at the usual admin addresses of this machine.
+pub(crate) fn ask_local(patience: Duration) -> Vec<Row> {
+    ask_all(local_addresses().into_iter().map(|admin| (None, admin.into())).collect(), patience)
+}
+
+/// The cluster of the first local node that answers, including its members on other machines.
+fn local_cluster(patience: Duration) -> Result<Vec<Row>, Failure> {
+    let mut rows = ask_local(patience);
+    match rows.iter().find_map(|row| Some(row.status.as_ref()?.cluster.clone())) {
+        Some(id) => rows.retain(|row| row.status.as_ref().is_some_and(|node| node.cluster == id)),
+        None => rows.retain(|row| row.closed),
+    }
+    if rows.is_empty() {
+        let asked = joined(&local_addresses());
+        let cause =
+            format!("there is none in ./{DEFAULT_DIRECTORY}, and no node answers at {asked}");
+        let help = "start one with `quorate up`, or name one with --dir or --admin";
+        return Err(Failure::new(Kind::Unreachable, "find a cluster", cause, help));
+    }
+    Ok(listed::with_all_members(rows))
 }

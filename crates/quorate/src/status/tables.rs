@@ -43,7 +43,7 @@ fn of_nodes(rows: &[Row]) -> Table<10> {
     ]);
     for row in rows {
         let Some(status) = &row.status else {
-            let silence = match row.admin {
+            let silence = match &row.admin {
                 Some(admin) if row.closed => {
                     format!("{admin} requires TLS or authentication; see `quorate --help`")
                 }
@@ -251,6 +251,7 @@ fn room(status: &NodeStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::Address;
 
     fn group(name: &str, role: &str, applied: u64) -> GroupStatus {
         GroupStatus {
@@ -287,10 +288,10 @@ mod tests {
         let rows = [
             row(1, vec![group("coordination", "leader", 20_120), group("kv", "leader", 20_120)]),
             row(2, vec![group("coordination", "follower", 20_118), group("kv", "candidate", 7)]),
-            Row { id: Some(3), admin: "127.0.0.1:8082".parse().ok(), ..Row::default() },
+            Row { id: Some(3), admin: Address::resolve("127.0.0.1:8082").ok(), ..Row::default() },
             Row {
                 id: Some(4),
-                admin: "127.0.0.1:8083".parse().ok(),
+                admin: Address::resolve("127.0.0.1:8083").ok(),
                 closed: true,
                 ..Row::default()
             },

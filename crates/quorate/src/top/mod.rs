@@ -19,7 +19,7 @@ use view::Figures;
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate top                       until q; other keys choose how clients are sorted
-  quorate top --servers 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
+  quorate top --admin 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
   quorate top --rounds 5 | cat      five updates, one below the other
   quorate top --rounds 1 --json
 
@@ -64,7 +64,7 @@ fn look(nodes: &Nodes) -> Result<Vec<Look>, Failure> {
 }
 
 fn with_clients(row: Row) -> Look {
-    let asked = row.admin.filter(|_| row.status.is_some());
+    let asked = row.admin.clone().filter(|_| row.status.is_some());
     let answer = asked.and_then(|at| ask_admin(at, "GET /dashboard/clients", PATIENCE).ok());
     let clients: Option<Clients> =
         answer.filter(|(good, _)| *good).and_then(|(_, body)| serde_json::from_str(&body).ok());

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use quorate_roster::Member;
 use serde::{Deserialize, Serialize};
 
-use super::is_false;
+use super::{ConfigError, check_address, is_false};
 use crate::admin;
 use crate::services::published;
 
@@ -39,6 +39,21 @@ pub struct MemberAddress {
     /// Whether it does not vote: it is sent everything, and serves clients.
     #[serde(default, skip_serializing_if = "is_false")]
     pub observer: bool,
+}
+
+impl MemberAddress {
+    /// Checks the syntax of the addresses that members dial and listen on.
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let listen = self.member_listen.iter().map(|address| ("member_listen", address));
+        listen.chain([("member", &self.member)]).try_for_each(|(key, address)| {
+            check_address(address).map_err(|cause| {
+                ConfigError::Invalid(format!(
+                    "`{key} = {address:?}` of member {}: {cause}",
+                    self.id
+                ))
+            })
+        })
+    }
 }
 
 impl From<&MemberAddress> for Member {

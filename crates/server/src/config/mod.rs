@@ -2,6 +2,7 @@
 //! directory and the members; unknown keys are errors, so that a misspelt one is not silently ignored.
 //! A `zoo.cfg` becomes the same thing (`services::zookeeper::zoo_cfg`).
 
+mod address;
 mod members;
 mod text;
 pub(crate) mod units;
@@ -21,6 +22,7 @@ use crate::services::{self, ServicesConfig};
 use crate::tls::{ClientTls, MemberTls, TlsError};
 use crate::traces;
 use crate::{dashboard, tls};
+pub use address::check_address;
 pub use members::MemberAddress;
 pub(crate) use text::parse;
 
@@ -219,6 +221,7 @@ impl ServeConfig {
         if self.members.iter().all(|member| member.observer) {
             return invalid("`members` needs one that is no `observer`".to_string());
         }
+        self.members.iter().try_for_each(MemberAddress::check)?;
         units::check(units::of_node(self))?;
         self.check_administrators()?;
         self.member_secret()?;

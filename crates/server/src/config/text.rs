@@ -5,7 +5,7 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer, Error};
 
-use super::ServeConfig;
+use super::{ServeConfig, check_address};
 use crate::services::{self, Service, ServicesConfig};
 
 /// Reads a text.
@@ -87,8 +87,36 @@ fn explain(text: &str, error: &Error) -> String {
         services::ALL.iter().flat_map(|service| service.secret_keys()).copied().collect();
     match near.flat_map(|line| secrets.iter().filter(|key| line.contains(**key))).next() {
         Some(key) => format!("line {}: the value of `{key}` does not read", line + 1),
-        None => error.to_string(),
+        None => error.to_string() + &hint(text, error).unwrap_or_default(),
     }
+}
+
+/// A line of advice for an invalid address, or for a misspelt key or value.
+fn hint(text: &str, error: &Error) -> Option<String> {
+    let message = error.message();
+    if message.contains("socket address") {
+        let cause = check_address(text.get(error.span()?)?.trim_matches(['"', '\''])).err();
+        return Some(format!(
+            "{}\n",
+            cause.unwrap_or("this key takes an IP address to listen on, not a host name")
+        ));
+    }
+    // serde writes: unknown field `a`, expected one of `b`, `c`
+    let mut names = message.strip_prefix("unknown ")?.split('`').skip(1).step_by(2);
+    let unknown = names.next()?;
+    let mut known: Vec<&str> = names.collect();
+    // The top level also takes the tables of the services, and some of their keys.
+    if known.contains(&"data_dir") {
+        for service in services::ALL {
+            known.push(service.name());
+            known.extend(service.outside_keys().iter().map(|(outside, _)| *outside));
+        }
+    }
+    let distances = known.into_iter().map(|name| (strsim::osa_distance(unknown, name), name));
+    let (distance, nearest) = distances.min()?;
+    (1..=unknown.len().div_ceil(3))
+        .contains(&distance)
+        .then(|| format!("did you mean `{nearest}`?\n"))
 }
 
 #[cfg(test)]
@@ -154,6 +182,23 @@ mod tests {
             written.contains("quota_bytes = 8\n") && written.contains("ann = \"x\"\n"),
             "{written}"
         );
+    }
+
+    #[test]
+    fn typos_get_a_hint() {
+        for (text, hint) in [
+            ("hartbeat_ms = 1", "did you mean `heartbeat_ms`?"),
+            ("kv_quota_byte = 1", "did you mean `kv_quota_bytes`?"),
+            ("[etcd]\nqouta_bytes = 1", "did you mean `quota_bytes`?"),
+            ("[etcd]\n[zookeper]", "did you mean `zookeeper`?"),
+            ("[[members]]\nadmn = 1", "did you mean `admin`?"),
+            ("dashboard_edits = 'admin'", "did you mean `admins`?"),
+            ("metrics = '10.0.0,1:7000'", "contains a comma"),
+            ("metrics = 'zk1:7000'", "not a host name"),
+        ] {
+            assert!(wrong(text).contains(hint), "{}", wrong(text));
+        }
+        assert!(!wrong("nonsense = 1").contains("did you mean"));
     }
 
     #[test]

@@ -1,0 +1,64 @@
+//! The address of an admin port, and where to look for one on this machine.
+
+use std::fmt;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_server::{ServeConfig, check_address};
+
+use crate::cluster::ports::{ADMIN_PORT, loopback};
+use crate::failure::{Failure, Kind};
+use crate::servers::host_and_port;
+
+/// The configuration file of the Debian package.
+pub(crate) const INSTALLED_CONFIG: &str = "/etc/quorate/serve.toml";
+/// The most nodes that `quorate up` starts.
+const LOCAL_NODES_MAX: u16 = 5;
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A resolved admin address.
+#[derive(Clone, Debug)]
+pub(crate) struct Address {
+    pub(super) socket: SocketAddr,
+    /// `HOST:PORT` as the user wrote it. TLS checks the certificate against this host.
+    pub(super) written: String,
+}
+
+impl Address {
+    /// Resolves `HOST:PORT`. If the name has several addresses, picks the first that accepts a connection.
+    pub(crate) fn resolve(text: &str) -> Result<Self, Failure> {
+        let failed = |cause: &dyn fmt::Display| {
+            let help = "give the HOST:PORT of a node's admin port, such as localhost:8080";
+            Failure::new(Kind::Usage, format!("use the address {text:?}"), cause, help)
+        };
+        let written = host_and_port(text);
+        check_address(&written).map_err(|cause| failed(&cause))?;
+        let found: Vec<_> = written.to_socket_addrs().map_err(|error| failed(&error))?.collect();
+        let accepts = |at: &SocketAddr| TcpStream::connect_timeout(at, CONNECT_TIMEOUT).is_ok();
+        let socket = found.iter().find(|at| found.len() == 1 || accepts(at)).or(found.first());
+        Ok(Self { socket: *socket.ok_or_else(|| failed(&"the name has no address"))?, written })
+    }
+}
+
+impl From<SocketAddr> for Address {
+    fn from(socket: SocketAddr) -> Self {
+        Self { socket, written: socket.to_string() }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.written)
+    }
+}
+
+/// The admin address of the installed node, if there is one, followed by the defaults of `quorate up`.
+pub(crate) fn local_addresses() -> Vec<SocketAddr> {
+    let config = ServeConfig::read(Path::new(INSTALLED_CONFIG)).ok();
+    let installed = config.and_then(|config| Some(config.own_address()?.admin));
+    let installed =
+        installed.map(|at| if at.ip().is_unspecified() { loopback(at.port()) } else { at });
+    let defaults = (ADMIN_PORT..ADMIN_PORT + LOCAL_NODES_MAX).map(loopback);
+    installed.into_iter().chain(defaults.filter(|at| Some(*at) != installed)).collect()
+}
