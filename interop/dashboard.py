@@ -87,9 +87,9 @@ READ = [
     ("look({ kv: { serving: true, alarms: [[2, 1]] } })",
      ["bad: writes refused: Writes to the key/value store are refused: n2 raised the alarm NOSPACE."]),
     ("look({}, { certificates: [{ table: 'client_tls', until_unix_s: 1e9 + 5.5 * 86400 }] }, { serving: false })",
-     ["warn: 2 of 3 members: n3 is catching up.", "warn: certificate ends: n2: the certificate of client_tls ends in 5 days."]),
-    ("look({ certificates: [{ table: 'etcd_tls', until_unix_s: 1e9 - 1 }] })", ["bad: certificate ended: n1: the certificate of etcd_tls has ended."]),
-    ("look({}, { serving: false }, { serving: false })", ["bad: no majority: Only 1 of 3 voting members serve: nothing can be decided."]),
+     ["warn: 2 of 3 members: n3 is catching up.", "warn: certificate expires: n2: the certificate of client_tls expires in 5 days."]),
+    ("look({ certificates: [{ table: 'etcd_tls', until_unix_s: 1e9 - 1 }] })", ["bad: certificate expired: n1: the certificate of etcd_tls has expired."]),
+    ("look({}, { serving: false }, { serving: false })", ["bad: no majority: Only 1 of 3 voting members serve: no write can commit."]),
     # Observers that are down keep nobody from deciding.
     ("look({}, { serving: false, observes: true }, { serving: false, observes: true })", ["warn: 1 of 3 members: n2 and n3 are catching up."]),
 ]

@@ -65,10 +65,10 @@ def watched(cluster):
     view = Terminal([cluster.binary, "status", "--dir", cluster.data, "--watch", "--interval", "0.2"])
     view.shows("n3", "all groups" if len({g["leader"] for g in cluster.status()[1]["groups"]}) == 1 else "coordination", "\x1b[32m")
     cluster.kill(3)
-    view.shows("nobody answers at %s" % cluster.members()[3]["admin"])
+    view.shows("no answer from %s" % cluster.members()[3]["admin"])
     for i in (1, 2):
         cluster.kill(i)
-    view.shows(*["nobody answers at %s" % cluster.members()[i]["admin"] for i in cluster.ids])
+    view.shows(*["no answer from %s" % cluster.members()[i]["admin"] for i in cluster.ids])
     for i in cluster.ids:
         start_alone(cluster, i)
     wait_until("all nodes to serve", lambda: all(node.get("serving") for node in cluster.status().values()))

@@ -1,14 +1,14 @@
-//! Requests at nodes' administrators' ports. Whether these speak TLS, and who asks, says the environment, so that every verb
-//! that asks them does it alike; and so do our own clients of the services, with `--tls`:
+//! Requests to the nodes' admin ports. TLS and credentials come from the environment, so that all commands share them.
+//! With `--tls`, the client commands use them too:
 //!
 //! | variable | what it names |
 //! | --- | --- |
-//! | `QUORATE_ADMIN_CA` | the authority of the nodes' certificates (PEM); with it, TLS |
-//! | `QUORATE_ADMIN_CERTIFICATE`, `QUORATE_ADMIN_KEY` | a certificate to show, and its key (PEM) |
-//! | `QUORATE_ADMIN_NAME` | the name that the nodes' certificates are for, if not the address that is asked |
+//! | `QUORATE_ADMIN_CA` | the authority of the nodes' certificates (PEM); turns on TLS |
+//! | `QUORATE_ADMIN_CERTIFICATE`, `QUORATE_ADMIN_KEY` | a client certificate and its key (PEM) |
+//! | `QUORATE_ADMIN_NAME` | the host name in the nodes' certificates, if it differs from the address |
 //! | `QUORATE_ADMIN_TOKEN_FILE` | a file with a token (`quorate token`) |
 //!
-//! A token is in a file because what a process was started with is there for others to see.
+//! The token is in a file because other users can see a process's arguments.
 
 mod address;
 pub(crate) mod token;
@@ -34,7 +34,7 @@ const KEY: &str = "QUORATE_ADMIN_KEY";
 const NAME: &str = "QUORATE_ADMIN_NAME";
 const TOKEN_FILE: &str = "QUORATE_ADMIN_TOKEN_FILE";
 
-/// For the help of verbs that ask these ports.
+/// The part of `--help` about these variables.
 pub(crate) const HELP: &str = "TLS and authentication at the admin port are set in the environment:
   QUORATE_ADMIN_CA            certificate of the authority that signed the nodes' certificates; turns on TLS
   QUORATE_ADMIN_TOKEN_FILE    file with a token (`quorate token`)
@@ -42,14 +42,14 @@ pub(crate) const HELP: &str = "TLS and authentication at the admin port are set 
   QUORATE_ADMIN_NAME          host name in the nodes' certificates, if they were not issued for the nodes' addresses
 `quorate zk`, `kv`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";
 
-/// How nodes are asked.
+/// TLS settings and credentials for admin requests.
 struct Manner {
     tls: Option<Tls>,
     token: Option<String>,
 }
 
 impl Manner {
-    /// As the environment has it, which is read once.
+    /// Reads the environment on the first call.
     fn of_environment() -> io::Result<&'static Self> {
         static MANNER: OnceLock<Result<Manner, String>> = OnceLock::new();
         MANNER.get_or_init(Self::read).as_ref().map_err(|error| io::Error::other(error.clone()))
@@ -86,7 +86,7 @@ impl Manner {
     }
 }
 
-/// How the services' ports are spoken to: as the environment has it, if `wanted`.
+/// The TLS settings for client ports, from the environment; `None` unless `wanted`.
 pub(crate) fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
     if !wanted {
         return Ok(None);
@@ -95,7 +95,7 @@ pub(crate) fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
         let help = format!(
             "set {CA} to the certificate of the authority that signed the servers' certificates; see `quorate --help`"
         );
-        Failure::new(Kind::Usage, "speak TLS", cause, help)
+        Failure::new(Kind::Usage, "use TLS", cause, help)
     };
     let manner = Manner::of_environment().map_err(|error| failed(error.to_string()))?;
     manner
@@ -105,12 +105,12 @@ pub(crate) fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
         .ok_or_else(|| failed("no authority is set for the servers' certificates".to_string()))
 }
 
-/// Whether nodes can be told who asks.
+/// Whether a token or a client certificate is configured.
 pub(crate) fn can_prove_itself() -> bool {
     env::var_os(TOKEN_FILE).is_some() || env::var_os(CERTIFICATE).is_some()
 }
 
-/// Whether nodes are spoken to through TLS.
+/// Whether admin requests use TLS.
 pub(crate) fn speaks_tls() -> bool {
     env::var_os(CA).is_some()
 }
@@ -123,27 +123,27 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// Whether it was done.
+    /// Whether the request succeeded.
     pub(crate) fn is_good(&self) -> bool {
         self.status.starts_with('2')
     }
 
-    /// Whether the node wants to know who asks.
+    /// Whether the node denied access.
     pub(crate) fn is_refusal(&self) -> bool {
         self.status.starts_with("401") || self.status.starts_with("403")
     }
 
-    /// The bytes of the body, as far as the node told.
+    /// The body's length in bytes, if the node sent it.
     pub(crate) fn length(&self) -> Option<u64> {
         self.length
     }
 
-    /// The body, to be read as it comes.
+    /// The body as a stream.
     pub(crate) fn body(self) -> impl Read {
         self.body.take(self.length.unwrap_or(u64::MAX))
     }
 
-    /// The whole of it.
+    /// Reads the whole body.
     pub(crate) fn text(self) -> io::Result<String> {
         let mut text = String::new();
         self.body().read_to_string(&mut text)?;
@@ -151,8 +151,8 @@ impl Answer {
     }
 }
 
-/// Sends a request without a body, `GET /status` say. A node that does not let us in is told of on stderr, once: most
-/// callers try another one.
+/// Sends a request without a body, such as `GET /status`. TLS and authentication errors are also printed, once, because
+/// most callers just try the next node.
 pub(crate) fn request(
     admin: impl Into<Address>,
     request: &str,
@@ -178,7 +178,7 @@ pub(crate) fn request(
             "{admin} requires authentication: set {TOKEN_FILE} to a file with a token; `quorate token` makes one"
         )),
         Err(error) if error.kind() == ErrorKind::InvalidData && manner.tls.is_some() => {
-            tell_once(&format!("no TLS with {admin}: {error}"));
+            tell_once(&format!("TLS with {admin} failed: {error}"));
         }
         Err(error) if error.kind() == ErrorKind::InvalidData => tell_once(&format!(
             "{admin} does not answer plain HTTP: if it uses TLS, set {CA} to its authority's certificate"
@@ -188,8 +188,8 @@ pub(crate) fn request(
     answer
 }
 
-/// Whether somebody is there who does not let us in: for want of a token, or because one side speaks TLS and the other does not. Then
-/// a connection may also end without a word.
+/// Whether a node is listening but denies access: the token is missing, or only one side uses TLS. In the second case
+/// the connection may simply close.
 pub(crate) fn is_closed(error: &io::Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
     matches!(

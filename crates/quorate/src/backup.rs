@@ -1,4 +1,5 @@
-//! `quorate backup` and `quorate restore`: the state of every service in a file; and a new cluster that begins with it (ZK-19, KV-8).
+//! `quorate backup` saves every service's state to a file, and `quorate restore` makes a new cluster from it (ZK-19,
+//! KV-8).
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -89,7 +90,7 @@ impl Backup {
     }
 }
 
-/// Asks a node for a backup, and writes it to a file, durably. Only its owner reads it: it holds what lists keep from others.
+/// Downloads a backup and syncs it to disk. Only the owner can read the file, since it bypasses access control lists.
 fn fetch(admin: Address, path: &Path) -> io::Result<()> {
     let answer = admin::request(admin, "GET /backup", PATIENCE)?;
     if !answer.is_good() {
@@ -105,7 +106,7 @@ fn fetch(admin: Address, path: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Why a node gives none.
+/// Extracts the error message from a node's response.
 fn reason(text: &str) -> String {
     let told = serde_json::from_str::<serde_json::Value>(text).ok();
     let error = told.as_ref().and_then(|told| told["error"].as_str());
@@ -117,7 +118,7 @@ struct Contents {
     tree: Tree,
     /// `None` in files of builds that left the keys out.
     store: Option<Store>,
-    /// Bytes of the file.
+    /// The file's size.
     bytes: u64,
 }
 
@@ -159,7 +160,7 @@ impl Contents {
     }
 }
 
-/// The state of every service in a backup, which ends with the znodes: whatever is cut off, these are missing.
+/// Reads the state of every service. The znodes come last, so a truncated file always lacks them.
 fn states(mut file: impl BufRead) -> io::Result<(Tree, Option<Store>)> {
     let mut store = None;
     loop {
@@ -170,15 +171,19 @@ fn states(mut file: impl BufRead) -> io::Result<(Tree, Option<Store>)> {
                 let tree = whole(content)?;
                 return match file.fill_buf()? {
                     [] => Ok((tree, store)),
-                    _ => Err(io::Error::other("something follows its end")),
+                    _ => Err(io::Error::other("it has extra data at its end")),
                 };
             }
-            _ => return Err(io::Error::other(format!("it holds a state of group {group}"))),
+            _ => {
+                return Err(io::Error::other(format!(
+                    "it holds the state of an unexpected group, {group}"
+                )));
+            }
         }
     }
 }
 
-/// A state, read to its end, which alone says that it is whole.
+/// Restores a state and reads on to the end of its snapshot, which proves that it is complete.
 fn whole<S: StateMachine>(mut content: impl Read) -> io::Result<S> {
     let state = S::restore(&mut content).map_err(io::Error::other)?;
     io::copy(&mut content, &mut io::sink())?;

@@ -1,5 +1,5 @@
-//! `quorate certs`: an authority for development and small clusters, and what it certifies. Absent: taking certificates back, and
-//! keys kept elsewhere than in files; who needs these has an authority already.
+//! `quorate certs`: a certificate authority for development and small clusters. It cannot revoke certificates, and
+//! keeps its keys in plain files.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -50,7 +50,7 @@ pub(crate) struct Certs {
     json: bool,
 }
 
-/// The name becomes a file's, beside others.
+/// Checks a client's name, which becomes a file name.
 fn client(text: &str) -> Result<String, String> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     let taken = text == "ca"
@@ -64,7 +64,7 @@ fn client(text: &str) -> Result<String, String> {
     }
 }
 
-/// Clocks differ: what was made now is good on a machine that is an hour behind.
+/// Certificates are backdated by this much, to tolerate clock skew.
 const SLACK: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -107,7 +107,7 @@ impl Certs {
         Err(Failure::new(Kind::Usage, what, cause, help))
     }
 
-    /// Makes what is not there, and says which files these are.
+    /// Creates the missing files and returns their paths.
     fn make(&self) -> io::Result<Vec<PathBuf>> {
         std::fs::create_dir_all(&self.dir)?;
         let mut files = Files { directory: &self.dir, days: self.days, made: Vec::new() };
@@ -163,7 +163,7 @@ const CLIENT: ExtendedKeyUsagePurpose = ExtendedKeyUsagePurpose::ClientAuth;
 
 type Authority = Issuer<'static, KeyPair>;
 
-/// The directory, and what was written into it.
+/// The output directory and the files written so far.
 struct Files<'a> {
     directory: &'a Path,
     days: u32,
@@ -171,7 +171,7 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// The authority of that name: the one that is there, or a new one.
+    /// Loads the authority of this name, or creates it.
     fn authority(&mut self, name: &str, common_name: &str) -> io::Result<Authority> {
         let (certificate, key) = (self.path(name, "pem"), self.path(name, "key"));
         if certificate.exists() {
@@ -190,7 +190,7 @@ impl Files<'_> {
         Ok(Issuer::new(params, pair))
     }
 
-    /// A certificate and its key, unless they are there.
+    /// Creates a certificate and its key, unless the certificate exists.
     fn certify(
         &mut self,
         authority: &Authority,
@@ -228,7 +228,7 @@ impl Files<'_> {
         self.directory.join(format!("{name}.{extension}"))
     }
 
-    /// The key goes first: a certificate that is there has its key. One that was left without a certificate is replaced.
+    /// Writes or replaces a file. Callers write the key first, so that every certificate has its key.
     fn write(&mut self, path: &Path, text: &str, mode: u32) -> io::Result<()> {
         let _ = std::fs::remove_file(path);
         let mut file = OpenOptions::new()
@@ -268,7 +268,7 @@ mod tests {
         }
     }
 
-    /// Every pair is one that a server takes; keys are their owner's alone; a second run adds what is new and leaves the rest.
+    /// A server accepts every pair, only the owner can read the keys, and a second run adds only what is missing.
     #[test]
     fn what_is_made_is_usable_secret_and_stays() {
         let directory =

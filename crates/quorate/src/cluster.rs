@@ -1,5 +1,5 @@
-//! A cluster on this machine: one directory, one subdirectory a node, and `cluster.json`, which says who
-//! runs and where.
+//! A cluster on this machine: a directory with one subdirectory per node, and `cluster.json` with the nodes' pids and
+//! addresses.
 
 pub(crate) mod ports;
 
@@ -26,7 +26,7 @@ pub(crate) struct ClusterFile {
     pub(crate) up_pid: Option<u32>,
 }
 
-/// One node of it.
+/// A node's entry in `cluster.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeEntry {
     pub(crate) id: u64,
@@ -38,7 +38,7 @@ pub(crate) struct NodeEntry {
     pub(crate) etcd: Option<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) member: SocketAddr,
-    /// Where it listens for the others, if a relay of `quorate up --playground` is at `member`.
+    /// The node's real member port, if a relay of `quorate up --playground` listens at `member`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) member_listen: Option<SocketAddr>,
 }
@@ -108,17 +108,17 @@ impl ClusterFile {
     }
 }
 
-/// Where a node keeps its data.
+/// The data directory of a node.
 pub(crate) fn node_directory(directory: &Path, id: u64) -> PathBuf {
     directory.join(format!("n{id}"))
 }
 
-/// Where a node's configuration is.
+/// The configuration file of a node.
 pub(crate) fn node_config(directory: &Path, id: u64) -> PathBuf {
     node_directory(directory, id).join("serve.toml")
 }
 
-/// The configuration of one node of a local cluster: what was given, and who and where it is.
+/// The configuration of a local node: `base`, plus its id, its directory and the members.
 pub(crate) fn local_config(
     base: &ServeConfig,
     directory: &Path,
@@ -144,12 +144,12 @@ pub(crate) fn local_config(
     }
 }
 
-/// Asks a node how it is.
+/// Fetches a node's status.
 pub(crate) fn ask_status(admin: SocketAddr) -> std::io::Result<NodeStatus> {
     ask_status_within(admin, Duration::from_secs(2))
 }
 
-/// The same, for who cannot wait so long.
+/// Fetches a node's status with the given timeout.
 pub(crate) fn ask_status_within(
     admin: impl Into<Address>,
     patience: Duration,
@@ -161,13 +161,13 @@ pub(crate) fn ask_status_within(
     serde_json::from_str(&answer.text()?).map_err(std::io::Error::other)
 }
 
-/// Asks a node how it and all the others are.
+/// Fetches the status of all members through one node.
 pub(crate) fn ask_cluster(admin: impl Into<Address>) -> std::io::Result<ClusterStatus> {
     let (_, body) = ask_admin(admin, "GET /cluster", Duration::from_secs(4))?;
     serde_json::from_str(&body).map_err(std::io::Error::other)
 }
 
-/// One request at an admin port: whether the answer is a good one, and its body.
+/// Sends a request to an admin port. Returns whether it succeeded, and the body.
 pub(crate) fn ask_admin(
     admin: impl Into<Address>,
     request: &str,
@@ -177,12 +177,12 @@ pub(crate) fn ask_admin(
     Ok((answer.is_good(), answer.text()?))
 }
 
-/// Whether a process is there.
+/// Whether a process is running.
 pub(crate) fn is_alive(pid: u32) -> bool {
     let Some(process) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) else {
         return false;
     };
-    // A zombie is there for the kernel only.
+    // A zombie still accepts signals, but has exited.
     let state = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let is_zombie = state.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z'));
     rustix::process::test_kill_process(process).is_ok() && !is_zombie

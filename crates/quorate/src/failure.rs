@@ -1,4 +1,4 @@
-//! How a verb ends: exit codes, and messages that name the thing, the cause and the next step.
+//! How a command ends: exit codes, and error messages with the action, the cause and the next step.
 
 use std::fmt::{self, Display, Formatter};
 use std::process::ExitCode;
@@ -14,29 +14,29 @@ pub(crate) const EXIT_CODES: &str = "Exit codes:
   74  a file is damaged, or cannot be read or written
   78  invalid configuration";
 
-/// What a verb came to, if it could do its work.
+/// The result of a command that ran to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Done {
     /// Yes, or done.
     Yes,
     /// No: unhealthy, a property violated.
     No,
-    /// A limit was met before it was known.
+    /// A limit was reached before the answer was known.
     Undecided,
 }
 
-/// What stood in a verb's way.
+/// Why a command failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// The server said no: nothing happened.
+    /// The server refused the request, and nothing changed.
     Refused,
-    /// It may have happened.
+    /// The request may have taken effect.
     Unknown,
-    /// It cannot be asked like that.
+    /// The command line is invalid.
     Usage,
-    /// What it was given makes no sense.
+    /// The input data is invalid.
     BadInput,
-    /// Nobody answers, or a port is taken.
+    /// No server answers, or a port is in use.
     Unreachable,
     /// Files cannot be read or written, or are damaged.
     Data,
@@ -45,7 +45,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The exit code (DESIGN, "What people see"; the numbers are those of `sysexits.h`).
+    /// The exit code. Codes from 64 up are those of `sysexits.h`.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::Refused => 1,
@@ -59,7 +59,7 @@ impl Kind {
     }
 }
 
-/// A verb that could not do its work.
+/// The error of a failed command.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     kind: Kind,
@@ -87,7 +87,7 @@ impl Failure {
         &self.cause
     }
 
-    /// Tells it on stderr, and what the process is to exit with.
+    /// Prints the message to stderr and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         say(&format!("quorate: {self}"));
         ExitCode::from(self.kind.code())
@@ -101,13 +101,13 @@ impl Display for Failure {
     }
 }
 
-/// Talk: to stderr. A reader that went away is no reason to fail.
+/// Prints a message to stderr. Ignores a closed pipe.
 pub(crate) fn say(text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
-/// Data: to stdout.
+/// Prints a result to stdout. Ignores a closed pipe.
 pub(crate) fn tell(text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout(), "{text}");

@@ -1,4 +1,4 @@
-//! The one binary: arguments in, messages and an exit code out. What it does is in the libraries.
+//! The `quorate` binary: parses arguments, calls the libraries, prints messages and sets the exit code.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 mod admin;
@@ -51,12 +51,12 @@ struct Arguments {
     log_format: LogFormat,
 }
 
-/// How events are written.
+/// The format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum LogFormat {
-    /// For people
+    /// Human-readable lines
     Text,
-    /// For programs: one JSON object a line
+    /// One JSON object per line
     Json,
 }
 
@@ -78,7 +78,7 @@ enum Verb {
     Serve(serve::Serve),
     /// Make a data directory for one node, once
     Format(serve::Format),
-    /// Inspect and verify the log of a node; changes nothing
+    /// Inspect a node's log files and check them for damage; changes nothing
     #[command(subcommand)]
     Log(log::Log),
     /// Start a killed node of a local cluster, or choose the leader
@@ -90,7 +90,7 @@ enum Verb {
     Status(status::Status),
     /// Show requests, latencies and the busiest clients of each node, every second
     Top(top::Top),
-    /// Check a node's configuration and machine, and say how to fix problems
+    /// Check a node's configuration and machine, not its data, and say how to fix problems
     Doctor(doctor::Doctor),
     /// Read and change znodes, on any server that speaks ZooKeeper's protocol
     Zk(zk::Zk),
@@ -117,9 +117,9 @@ enum Verb {
     Sim(sim::Sim),
     /// Make a page that plays the trace of a simulated run
     Trace(player::Trace),
-    /// Check whether a recorded history is linearizable
+    /// Check a history file for linearizability, offline; `verify` tests a running cluster
     Check(check::Check),
-    /// Check the consistency of a running cluster, optionally while its nodes are killed
+    /// Test a running cluster's consistency with a workload; `check` takes a history file instead
     Verify(verify::Verify),
     /// Print a completion script for a shell
     Completions(shell::Completions),
@@ -140,7 +140,7 @@ fn main() -> ExitCode {
         }
     };
     match arguments.verb {
-        // A node has nothing else to say there; who runs it keeps its log, and as much of it as is wanted.
+        // A node prints nothing else to stdout. Its service manager stores and rotates the log.
         Verb::Serve(_) => start_log(arguments.log_format, std::io::stdout),
         _ => start_log(arguments.log_format, std::io::stderr),
     }
@@ -178,7 +178,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Where data is told on stdout, talk goes to stderr. `QUORATE_LOG` chooses how much.
+/// Sets up logging. `QUORATE_LOG` selects the level.
 fn start_log<W>(format: LogFormat, to: fn() -> W)
 where
     W: std::io::Write + std::io::IsTerminal + 'static,
@@ -202,19 +202,19 @@ mod tests {
 
     use super::Arguments;
 
-    /// Names that clash are found here rather than when somebody types them.
+    /// Finds clashing argument names before a user does.
     #[test]
     fn the_command_line_is_sound() {
         Arguments::command().debug_assert();
     }
 
-    /// RAFT-25: the line that a report names replays a storm over as many servers as it had.
+    /// RAFT-25: the replay command in a report can set the number of servers.
     #[test]
     fn a_storm_over_a_number_of_servers_is_understood() {
         let understood = |line: &str| Arguments::try_parse_from(line.split(' ')).is_ok();
         assert!(understood("quorate sim raft --nodes 5 --seed 7"));
         assert!(understood("quorate sim raft --seed 7"));
-        assert!(!understood("quorate sim raft --nodes 0"), "nobody is no cluster");
+        assert!(!understood("quorate sim raft --nodes 0"), "a cluster needs a node");
         assert!(!understood("quorate sim zk --nodes 5"), "its clients know three servers");
     }
 }

@@ -1,5 +1,5 @@
-//! `quorate member`: who belongs to the cluster. Members are those of the node, for all its services; they are changed through
-//! etcd's Cluster API, so this works on etcd's own servers too.
+//! `quorate member`: lists and changes the members. All services share one member list. The command uses etcd's Cluster
+//! API, so it also works with etcd.
 
 use clap::{Args, Subcommand};
 use quorate_client::kv::{Kv as Client, KvError};
@@ -31,7 +31,7 @@ pub(crate) struct Member {
 
 #[derive(Subcommand)]
 enum Act {
-    /// All members, and whether they have started
+    /// List the members, and whether they have started
     List,
     /// Add a member; prints the next steps
     #[command(after_help = "Example:\n  quorate member add 10.0.0.4:7400")]
@@ -92,7 +92,7 @@ impl Act {
         }
     }
 
-    /// The members afterwards.
+    /// Sends the request and returns the resulting members.
     async fn ask(self, client: &Client, json: bool) -> Result<Vec<pb::Member>, KvError> {
         const METHOD: &str = "/etcdserverpb.Cluster/Member";
         Ok(match self {
@@ -134,7 +134,7 @@ impl Act {
     }
 }
 
-/// The API wants a scheme; whether there is TLS, the members' configuration says.
+/// The API requires a scheme. It has no effect: the members' configuration decides about TLS.
 fn url(address: &str) -> String {
     if address.contains("://") { address.to_string() } else { format!("http://{address}") }
 }
@@ -145,7 +145,7 @@ fn tell_next_step(reply: &pb::MemberAddResponse) {
     say(&format!(
         "added member {id}. Next, on its machine:
   quorate format --dir DIR --cluster {cluster:x} --node {id}
-  quorate serve --config serve.toml     whose file has `join = true`, the present members and this one"
+  quorate serve --config serve.toml     with `join = true`, and all members including the new one"
     ));
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Lead {
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
-    /// Which node
+    /// The node's id
     #[arg(long, value_name = "ID")]
     id: u64,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Start {
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
-    /// Which node
+    /// The node's id
     #[arg(long, value_name = "ID")]
     id: u64,
 }
@@ -56,7 +56,7 @@ impl Node {
 }
 
 impl Lead {
-    /// Any node that answers passes it on to the leader.
+    /// Any node forwards the request to the leader.
     fn run(self) -> Result<Done, Failure> {
         let what = format!("make node {} the leader", self.id);
         let request = format!("POST /lead/{}", self.id);
@@ -82,7 +82,7 @@ impl Lead {
     }
 }
 
-/// A text in a JSON object, or all of it if it is not there.
+/// A string field of a JSON object, or the whole body if the field is missing.
 fn text_of(body: &str, key: &str) -> String {
     let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
     let text = json.as_ref().and_then(|json| json[key].as_str());

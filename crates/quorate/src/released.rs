@@ -1,5 +1,5 @@
-//! The command line keeps what was released: verbs, flags with the words that they take, and exit codes. `tests/up/released.rs` keeps what a
-//! node is configured with and answers.
+//! Tests that released commands, flags, flag values and exit codes still exist. `tests/up/released.rs` does the same
+//! for configuration keys and HTTP responses.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ mod list;
 #[test]
 fn verbs_and_flags_are_kept() {
     let (mut found, mut command) = (BTreeSet::new(), Arguments::command());
-    // Only now do verbs have the flags of those above them.
+    // This propagates global flags to subcommands.
     command.build();
     add(&mut found, "quorate", &command);
     list::check("command-line.txt", found);
@@ -42,7 +42,7 @@ fn exit_codes_are_kept() {
     list::check("exit-codes.txt", kinds.map(line).into());
 }
 
-/// Adds a verb, those below it, and their arguments by all names, with the words that they take.
+/// Adds a command and its subcommands, with all argument names and possible values.
 fn add(found: &mut BTreeSet<String>, verb: &str, command: &Command) {
     found.insert(verb.to_owned());
     for (place, arg) in (1..).zip(command.get_positionals()) {

@@ -34,7 +34,7 @@ pub(crate) struct Serve {
     #[arg(long)]
     join: bool,
 
-    /// End with the process of this id (used by `quorate up`)
+    /// Exit when this process exits (used by `quorate up`)
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
 
@@ -117,7 +117,7 @@ impl Format {
     }
 }
 
-/// Reads a ZooKeeper's configuration, and warns about what is different.
+/// Reads a zoo.cfg, and warns about settings that behave differently here.
 pub(crate) fn read_zoo_cfg(path: &Path) -> Result<ServeConfig, Failure> {
     let ZooCfg { config, warnings } = ZooCfg::read(path).map_err(|error| {
         let what = format!("use the configuration {}", path.display());
@@ -135,8 +135,8 @@ pub(crate) fn read_config(path: &Path) -> Result<ServeConfig, Failure> {
     })
 }
 
-/// The kernel ends this process when its parent dies, even of -9. The parent may be dead already; and a
-/// node that `quorate node start` started has another parent, which ends at once: it looks for itself.
+/// Has the kernel kill this process when its parent dies, even by SIGKILL. If `parent` is not the actual parent, as
+/// after `quorate node start`, `stop` polls for it instead.
 fn end_with(parent: u32) {
     if rustix::process::getppid()
         .is_none_or(|pid| pid.as_raw_nonzero().get().unsigned_abs() != parent)
@@ -145,11 +145,11 @@ fn end_with(parent: u32) {
     }
     let signal = rustix::process::Signal::KILL;
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(signal)) {
-        tracing::warn!(%error, "cannot ask to end with the parent");
+        tracing::warn!(%error, "cannot set the parent-death signal");
     }
 }
 
-/// Returns when the process is told to stop, or when the one that it lives for is gone.
+/// Returns on SIGTERM or SIGINT, or when `parent` has exited.
 async fn stop(parent: Option<u32>) -> Stop {
     let (Ok(mut terminate), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
@@ -211,7 +211,7 @@ pub(crate) fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
         }
         DataDirError::InUse { .. } => "stop that process first, or use another directory",
         DataDirError::Foreign { .. } => "check `node` and `data_dir` in the configuration",
-        DataDirError::Exists { .. } => "it stays as it is; use another directory",
+        DataDirError::Exists { .. } => "nothing was changed; use another directory",
         DataDirError::Version { .. } => "use a build that reads this format",
         DataDirError::Io { .. } => {
             "does the directory exist, does it belong to this user, and is there free space?"

@@ -1,4 +1,4 @@
-//! The arguments that name the servers of a running cluster and how they are spoken to, for every verb that is a client.
+//! Arguments shared by the client commands: server addresses, TLS and credentials.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use crate::failure::{Failure, Kind};
 
 /// Where `quorate up` serves ZooKeeper's protocol.
 const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:2183"];
-/// Where `quorate up` serves etcd's API, and etcd by itself.
+/// Where `quorate up` serves etcd's API. The first is also etcd's default.
 const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
 
 /// The advice for a write that was refused because of a full disk.
@@ -20,8 +20,8 @@ pub(crate) const IF_DISK_FULL: &str = "nothing was changed: `quorate status` sho
 /// `--servers` and `--tls`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Servers {
-    /// Servers, separated by commas; a client moves to another one when its server dies [default: those of `quorate up` on this
-    /// machine]
+    /// Client addresses of the servers, separated by commas; clients fail over between them [default: those of
+    /// `quorate up`]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     servers: Vec<String>,
 
@@ -31,22 +31,22 @@ pub(crate) struct Servers {
     tls: bool,
 }
 
-/// Servers as they are dialled.
+/// The servers to connect to.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoints {
-    /// `HOST:PORT` of each; there is one at least.
+    /// `HOST:PORT` of each server. Never empty.
     pub(crate) addresses: Vec<String>,
-    /// How they are spoken to through TLS; without it, plainly.
+    /// TLS settings, or `None` for plaintext.
     pub(crate) tls: Option<Tls>,
 }
 
 impl Servers {
-    /// Those that speak ZooKeeper's protocol.
+    /// The endpoints for ZooKeeper's protocol.
     pub(crate) fn zookeeper(&self) -> Result<Endpoints, Failure> {
         Ok(Endpoints { addresses: self.given_or(&ZOOKEEPER), tls: admin::tls(self.tls)? })
     }
 
-    /// Those that speak etcd's API. Addresses may be written as URLs, as etcd's own tools do.
+    /// The endpoints for etcd's API. Addresses may be URLs, as in etcd's own tools.
     pub(crate) fn etcd(&self) -> Result<Endpoints, Failure> {
         let given = self.given_or(&ETCD);
         let is_secured = given.iter().any(|server| server.starts_with("https://"));
@@ -64,24 +64,24 @@ impl Servers {
 }
 
 impl Endpoints {
-    /// The server of the client of this number: clients are dealt out to them in turn.
+    /// The server for this client. Clients are assigned round-robin.
     pub(crate) fn address(&self, client: usize) -> &str {
         &self.addresses[client % self.addresses.len()]
     }
 
-    /// Connects the client of this number to its server.
+    /// Connects a client to its server.
     pub(crate) async fn dial(&self, client: usize) -> io::Result<Stream> {
         Stream::dial(self.address(client).to_owned(), self.tls.clone()).await
     }
 }
 
-/// No session could be had with ZooKeeper's servers. `what` completes "cannot ...".
+/// The failure to open a ZooKeeper session. `what` completes "cannot ...".
 pub(crate) fn unreached(what: &str, error: &ConnectError, if_down: &'static str) -> Failure {
     let help = next_step(matches!(error, ConnectError::Distrusted { .. }), if_down);
     Failure::new(Kind::Unreachable, what, error, help)
 }
 
-/// The next step where a server could not be had: what helps if it is down is no help if a certificate is not accepted.
+/// The advice after a failed connection: about certificates if one was rejected, otherwise `if_down`.
 pub(crate) fn next_step(is_distrust: bool, if_down: &'static str) -> &'static str {
     if is_distrust {
         "set QUORATE_ADMIN_CA to the authority of the servers' certificates, and QUORATE_ADMIN_CERTIFICATE to one that they accept; see `quorate --help`"
@@ -118,7 +118,7 @@ pub(crate) fn listed_address(text: &str) -> Result<String, String> {
     }
 }
 
-/// `HOST:PORT` of a URL, or of itself.
+/// Strips the scheme and a trailing slash from an address.
 pub(crate) fn host_and_port(server: &str) -> String {
     let server = server.trim_start_matches("http://").trim_start_matches("https://");
     server.trim_end_matches('/').to_owned()

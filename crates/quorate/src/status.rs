@@ -1,4 +1,4 @@
-//! `quorate status`: how each node is.
+//! `quorate status`: shows the state of each node.
 
 mod listed;
 pub(crate) mod nodes;
@@ -46,9 +46,9 @@ pub(crate) struct Status {
     pace: Pace,
 }
 
-/// How long a node may take to say how it is.
+/// The timeout of a status request.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The same where somebody looks on.
+/// The shorter timeout for `--watch`.
 const PATIENCE_LIVE: Duration = Duration::from_secs(1);
 
 impl Status {
@@ -71,8 +71,8 @@ impl Status {
     }
 }
 
-/// Whether a majority of the members serves the clients of every service, and knows who leads each group. Observers count only where
-/// nobody else was asked.
+/// Whether a majority of the voters serves all services and knows every group's leader. Observers count only if no
+/// voter was asked.
 fn is_well(rows: &[Row]) -> bool {
     let members = || rows.iter().filter(|row| !row.removed);
     let groups = members().filter_map(|row| row.status.as_ref()).flat_map(|status| &status.groups);
@@ -104,13 +104,13 @@ impl View for Live {
         match &self.rows {
             Ok(rows) if self.json => as_json(rows).to_string(),
             Ok(rows) => tables::text(rows, colours),
-            // Whoever was asked for the others may come back.
+            // Keep watching: the node may come back.
             Err(failure) => failure.to_string(),
         }
     }
 }
 
-/// What one node hears from every member.
+/// The status of every member, fetched through one node.
 fn rows_via(server: &str) -> Result<Vec<Row>, Failure> {
     let cluster = ask_cluster(Address::resolve(server)?).map_err(|error| {
         let help = "is the node running, and is that its admin address?";
@@ -168,7 +168,8 @@ mod tests {
         Row { status: Some(status), ..Row::default() }
     }
 
-    /// Whoever waits for the exit code waits for both services, and for somebody to lead: nodes go on serving while nobody does.
+    /// Exit code 0 requires both services and a leader. Serving is not enough, since nodes keep serving without a
+    /// leader.
     #[test]
     fn a_cluster_is_well_when_clients_of_every_service_get_answers() {
         let (good, down) = (|| row(true, Some(1)), Row::default);

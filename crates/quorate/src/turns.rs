@@ -11,22 +11,22 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::failure::{Done, Failure, Kind, say};
 use crate::servers::unreached;
 
-/// Run a command while holding a lock; QUORATE_TOKEN has the fencing token, which grows from holder to holder
+/// Run a command while holding a lock; QUORATE_TOKEN has the fencing token, which increases with each holder
 #[derive(Args)]
 #[command(after_help = "Example:\n  quorate zk lock /locks/nightly -- ./backup.sh")]
 pub(crate) struct Lock {
-    /// The znode that stands for the lock; it is made if it is not there
+    /// The lock's znode; created if missing
     path: String,
 
     /// Take a shared lock
     #[arg(long)]
     shared: bool,
 
-    /// Do not wait: exit with 1 if somebody holds the lock
+    /// Do not wait: exit with 1 if the lock is held
     #[arg(long = "try", conflicts_with = "shared")]
     at_once: bool,
 
-    /// What to run
+    /// The command to run
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -37,14 +37,14 @@ pub(crate) struct Lock {
     after_help = "Example:\n  quorate zk elect /elections/scheduler --name host7 -- ./scheduler"
 )]
 pub(crate) struct Elect {
-    /// The znode below which the election is held; it is made if it is not there
+    /// The election's znode; created if missing
     path: String,
 
     /// Name of this candidate, for others to read
     #[arg(long, default_value = "")]
     name: String,
 
-    /// What to run
+    /// The command to run
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -73,7 +73,7 @@ impl Lock {
             };
             match held.map_err(|error| failed("get the lock", &error))? {
                 None => {
-                    say("somebody else holds it");
+                    say("another client holds the lock");
                     Ok(Done::No)
                 }
                 Some(held) => hold(held, &self.command).await,
@@ -94,7 +94,7 @@ impl Elect {
     }
 }
 
-/// Runs with a session of its own.
+/// Opens a session, runs `work` and closes the session.
 fn with_client(
     Session { servers, tls, digest }: Session<'_>,
     work: impl AsyncFnOnce(&Client) -> Result<Done, Failure>,
@@ -102,7 +102,7 @@ fn with_client(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| failed("begin", &error))?;
+        .map_err(|error| failed("start", &error))?;
     runtime.block_on(async {
         let client = Client::connect(servers, Options { tls, ..Options::default() })
             .await
@@ -112,22 +112,22 @@ fn with_client(
             added.map_err(|error| failed("authenticate", &error))?;
         }
         let done = work(&client).await;
-        let _ = client.close().await; // the session's end gives up whatever is still held
+        let _ = client.close().await; // closing the session releases any remaining lock
         done
     })
 }
 
-/// Runs the command, or waits for Ctrl-C, for as long as it is held. Who has lost it must not go on: the command is told to
-/// end, and what it did is of unknown worth.
+/// Runs the command, or waits for Ctrl-C, while the lock is held. If the lock is lost, the command is interrupted and
+/// the outcome is unknown.
 async fn hold(held: Held, command: &[String]) -> Result<Done, Failure> {
     let done = tokio::select! {
         done = run(command, &held) => done?,
         () = held.lost() => {
-            say("it is lost: the session is over");
+            say("the lock is lost: the session has ended");
             return Ok(Done::Undecided);
         }
     };
-    held.release().await.map_err(|error| failed("give it up", &error))?;
+    held.release().await.map_err(|error| failed("release the lock", &error))?;
     Ok(done)
 }
 
@@ -150,7 +150,7 @@ async fn interrupted() -> Result<Done, Failure> {
     Ok(Done::Yes)
 }
 
-/// A command that does not outlive what it was run for: dropped, it is told to end, and killed if it does not within two seconds.
+/// A child process that is interrupted on drop, and killed if it does not exit within two seconds.
 pub(crate) struct Running(std::process::Child);
 
 impl Running {
@@ -167,7 +167,7 @@ impl Running {
         })
     }
 
-    /// Waits until it has ended; whether it says that all is well.
+    /// Waits for the process to exit, and returns whether it succeeded.
     pub(crate) async fn done(&mut self) -> Done {
         loop {
             if let Some(status) = self.ended() {

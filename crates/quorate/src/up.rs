@@ -1,4 +1,4 @@
-//! `quorate up`: a cluster on this machine, one child process a node.
+//! `quorate up`: runs a cluster on this machine, with one child process per node.
 
 mod announce;
 
@@ -38,15 +38,15 @@ use crate::serve::{explain_data_dir, read_config};
   quorate up --edit                          to change znodes and keys on the dashboard
   quorate up --dir /tmp/play --playground    to kill nodes and cut links from a page")]
 pub(crate) struct Up {
-    /// Directory of the cluster; an existing cluster continues
+    /// Directory of the cluster; an existing cluster restarts with its data
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
-    /// How many nodes
+    /// Number of nodes: 1, 3 or 5
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     nodes: u16,
 
-    /// Added to every port
+    /// Add this to every port; a port that is in use moves to a free one
     #[arg(long, value_name = "K", default_value_t = 0)]
     port_offset: u16,
 
@@ -54,11 +54,11 @@ pub(crate) struct Up {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Also serve the playground: a page to stop nodes, cut links and slow disks, while clients work and are checked
+    /// Also serve the fault-injection playground: stop nodes, cut links and slow disks under a checked workload
     #[arg(long)]
     playground: bool,
 
-    /// Let everybody who opens the dashboard change znodes and keys
+    /// Let anyone who opens the dashboard change znodes and keys
     #[arg(long)]
     edit: bool,
 }
@@ -72,7 +72,7 @@ fn nodes(text: &str) -> Result<u16, String> {
 
 use NotStarted::{Ended, Late};
 
-/// How long nodes may take until they serve.
+/// How long nodes may take to start serving.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
@@ -130,7 +130,8 @@ impl Up {
         directory.canonicalize().map_err(failed)
     }
 
-    /// The page and the relays, which must be there before the nodes are; without them, nothing that would slow a disk.
+    /// Opens the playground's page and relays, which must exist before the nodes start. Without a playground, removes
+    /// leftover disk delays.
     fn open_playground(
         &self,
         directory: &Path,
@@ -201,7 +202,7 @@ impl Up {
         })?;
         for entry in &entries {
             let node = node_directory(directory, entry.id);
-            // The configuration of a node that runs without `up` is not ours to write.
+            // Opening fails if the node runs without `up`, which protects its configuration from being overwritten.
             let usable = match there {
                 0 => DataDir::format(&node, ClusterId(id), NodeId(entry.id)),
                 _ => DataDir::open(&node, NodeId(entry.id)).map(drop),
@@ -228,14 +229,14 @@ fn stored_member_port(directory: &Path) -> Option<u16> {
     nodes.first().filter(|_| is_stored).map(|node| node.member.port())
 }
 
-/// What was given with --config may hold passwords.
+/// Writes a file that only its owner can read: the settings from --config may contain passwords.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(text.as_bytes())
 }
 
-/// One `up` a directory.
+/// Ensures that only one `up` runs in a directory.
 fn lock(directory: &Path) -> Result<File, Failure> {
     let what = format!("start a cluster in {}", directory.display());
     lock_file(&directory.join("up.lock")).map_err(|error| match error {
@@ -249,8 +250,8 @@ fn lock(directory: &Path) -> Result<File, Failure> {
     })
 }
 
-/// Starts a node's process. Without a process that it lives for, it is a child of this one and dies with
-/// it; its log goes to a file beside its data.
+/// Starts a node's process, which logs to a file in its data directory. It exits with the process `lives_for`: by
+/// default this one, and none if that is 0.
 pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result<Child, Failure> {
     let what = format!("start node {id}");
     let failed = |error: io::Error| {
@@ -272,7 +273,7 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
         .arg("serve")
         .arg("--config")
         .arg(node_config(directory, id))
-        // Ctrl-C is for `up`, which then tells its nodes.
+        // Only `up` receives Ctrl-C, and then stops its nodes.
         .process_group(0)
         .stdin(Stdio::null())
         .stdout(log.try_clone().map_err(failed)?)
@@ -291,16 +292,16 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
     command.spawn().map_err(failed)
 }
 
-/// Whether somebody wants it to end, by Ctrl-C or SIGTERM.
+/// Set by Ctrl-C or SIGTERM.
 struct Stop(Arc<AtomicBool>);
 
 impl Stop {
-    /// From here on signals end nothing by themselves.
+    /// Installs the handlers. After that, the signals only set the flag.
     fn heed() -> Result<Self, Failure> {
         let stop = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, stop.clone()).map_err(|error| {
-                Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there memory?")
+                Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there enough memory?")
             })?;
         }
         Ok(Self(stop))
@@ -316,7 +317,7 @@ impl Stop {
 struct Children(Vec<(u64, Child)>);
 
 impl Children {
-    /// Whether they serve; they may not when somebody wants them to stop before.
+    /// Waits until all nodes serve. Returns false if a signal arrives first.
     fn wait_until_serving(
         &mut self,
         directory: &Path,
@@ -325,7 +326,7 @@ impl Children {
     ) -> Result<bool, Failure> {
         let end = Instant::now() + PATIENCE;
         for entry in &cluster.nodes {
-            // Another cluster may answer on this port: only the child's own word counts.
+            // Another cluster may answer on this port, so check the pid.
             while !ask_status(entry.admin)
                 .is_ok_and(|status| status.serves_all() && status.pid == entry.pid)
             {
@@ -344,7 +345,7 @@ impl Children {
         Ok(true)
     }
 
-    /// Starts a node again; says which process it is.
+    /// Restarts a node and returns its pid.
     fn start(&mut self, directory: &Path, id: u64) -> Result<u32, String> {
         let in_words = |failure: Failure| failure.cause().to_owned();
         let child = start(directory, id, None).map_err(in_words)?;
@@ -356,7 +357,7 @@ impl Children {
         Ok(pid)
     }
 
-    /// A node that has ended since the last look.
+    /// Removes and returns a node that has exited.
     fn ended(&mut self) -> Option<(u64, ExitStatus)> {
         let found = self.0.iter_mut().enumerate().find_map(|(at, (id, child))| {
             child.try_wait().ok().flatten().map(|status| (at, *id, status))
@@ -367,12 +368,12 @@ impl Children {
     }
 }
 
-/// Whatever ends `up`, its nodes end too, in order where there is time for it.
+/// Stops the nodes however `up` exits, and kills those that take too long.
 impl Drop for Children {
     fn drop(&mut self) {
         for (_, child) in &self.0 {
             interrupt(child.id());
-            // Who is paused would not hear of it.
+            // A paused process would not handle the signal.
             send(child.id(), Signal::CONT);
         }
         let end = Instant::now() + Duration::from_secs(5);
@@ -387,7 +388,7 @@ impl Drop for Children {
     }
 }
 
-/// Nodes that `quorate node start` started again: watched over like the others.
+/// Nodes restarted by `quorate node start`. `up` monitors them like its own children.
 #[derive(Default)]
 struct Adopted(BTreeMap<u64, u32>);
 
@@ -410,7 +411,7 @@ impl Adopted {
     }
 }
 
-/// Asks a process to stop, without handing anything over: where all nodes stop there is nobody to take it.
+/// Sends SIGINT. A node then stops without a leadership transfer, which is pointless when all nodes stop.
 pub(crate) fn interrupt(pid: u32) {
     send(pid, Signal::INT);
 }
@@ -429,7 +430,7 @@ pub(crate) enum NotStarted {
     Late,
 }
 
-/// The last words of a node that did not come up; the exit code is its own, where it has one of ours.
+/// Builds a failure from the end of the node's log. Data and configuration errors keep the node's exit code.
 pub(crate) fn did_not_start(directory: &Path, id: u64, why: NotStarted) -> Failure {
     let (kind, cause) = match why {
         Ended(status) => {
@@ -446,12 +447,12 @@ pub(crate) fn did_not_start(directory: &Path, id: u64, why: NotStarted) -> Failu
     let text = std::fs::read_to_string(&log).unwrap_or_default();
     let last: Vec<&str> = text.lines().rev().take(4).collect();
     let last: Vec<&str> = last.into_iter().rev().collect();
-    let cause = format!("{cause}; its last words:\n    {}", last.join("\n    "));
+    let cause = format!("{cause}; its log ends with:\n    {}", last.join("\n    "));
     let help = format!("the whole log is {}", log.display());
     Failure::new(kind, format!("start node {id}"), cause, help)
 }
 
-/// `up` asks its nodes how they are, at their administrators' ports.
+/// Checks that `up` has the credentials to poll the nodes' admin ports.
 fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
     let guarded = base.admin_access.as_ref().is_some_and(|access| !access.anyone_may_look);
     let missing = match () {
@@ -460,10 +461,10 @@ fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
         () => return Ok(()),
     };
     let help = "see `quorate --help` for TLS and tokens";
-    Err(Failure::new(Kind::Usage, "ask the nodes how they are", missing, help))
+    Err(Failure::new(Kind::Usage, "read the nodes' status", missing, help))
 }
 
-/// What somebody wants done in the playground; for ever nothing if there is none.
+/// Waits for the next order from the playground. Never returns if there is no playground.
 async fn next(playground: &mut Option<Playground>) -> Option<Order> {
     match playground {
         Some(playground) => playground.order().await,
@@ -480,7 +481,7 @@ fn watch_over(
 ) -> Result<(), Failure> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-            Failure::new(Kind::Data, "watch over the nodes", error, "check the limit of open files")
+            Failure::new(Kind::Data, "monitor the nodes", error, "check the limit of open files")
         })?;
     runtime.block_on(async {
         let mut tick = tokio::time::interval(Duration::from_millis(100));
@@ -505,7 +506,7 @@ fn watch_over(
     Ok(())
 }
 
-/// Stops the nodes, those too that `quorate node start` started again.
+/// Stops all nodes, including those that `quorate node start` restarted.
 fn stop_all(directory: &Path, children: Children) -> Result<(), Failure> {
     say("stopping");
     let own: Vec<u32> = children.0.iter().map(|(_, child)| child.id()).collect();

@@ -25,7 +25,7 @@ use acl::Acl;
   quorate zk --user ann:secret create --acl auth::cdrwa /private hello
   quorate zk shell")]
 pub(crate) struct Zk {
-    /// Servers, tried in this order
+    /// Client addresses of the servers, tried in this order
     #[arg(
         long,
         global = true,
@@ -54,7 +54,7 @@ pub(crate) struct Zk {
 
 #[derive(Subcommand)]
 enum Act {
-    /// Type the same commands one after the other, in one session
+    /// Run commands interactively, in one session
     Shell,
     /// Run a command while holding a lock
     Lock(turns::Lock),
@@ -92,7 +92,7 @@ enum Command {
         /// Delete it when the session ends (for the shell)
         #[arg(short, long)]
         ephemeral: bool,
-        /// Append a number that grows
+        /// Append a sequence number to the name
         #[arg(short, long)]
         sequential: bool,
         /// Delete it once its last child is deleted
@@ -148,7 +148,7 @@ enum Command {
     Watch {
         /// The znode
         path: String,
-        /// End after this many events
+        /// Exit after this many events
         #[arg(short = 'n', long)]
         events: Option<u64>,
     },
@@ -335,7 +335,7 @@ fn remove(
     Ok(removed + 1)
 }
 
-/// Sets the watches again before it looks, so that nothing between two events goes unseen in the end.
+/// Prints events. Watches fire once, so each round sets them again.
 fn watch(
     c: &mut Connection,
     path: &str,

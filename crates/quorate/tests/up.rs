@@ -1,7 +1,7 @@
-//! `quorate up` as a person meets it: real processes on free ports of the loopback, in a directory of the test's own.
+//! Tests of `quorate up` with real processes, on free loopback ports and in temporary directories.
 //!
-//! What clients see while nodes die is tested end to end with real clients (`interop/`); here it is the command itself: what
-//! it writes, what it refuses, what becomes of its children.
+//! They cover the command itself: its files, its errors and its child processes. `interop/` tests what real clients see
+//! while nodes die.
 
 #[path = "up/cluster.rs"]
 mod cluster;
@@ -34,7 +34,7 @@ mod zoo_cfg;
 
 use cluster::{Cluster, Directory, ended, until};
 
-/// The first command of the README: three nodes serve, `cluster.json` says where, `status` says how, a client is served.
+/// The README's first command: three nodes start, `cluster.json` and `status` describe them, and a client is served.
 #[test]
 fn three_nodes_serve_and_stop_cleanly() {
     let mut cluster = Cluster::start(3);
@@ -72,7 +72,7 @@ fn three_nodes_serve_and_stop_cleanly() {
     }
 }
 
-/// Whoever thinks better of it need not wait until the nodes serve: they end with `up`, and it ends in order.
+/// Ctrl-C during startup stops the nodes, and `up` exits cleanly.
 #[test]
 fn ctrl_c_stops_nodes_that_are_still_starting() {
     let (directory, offset) = (Directory::new(), cluster::free_offset(3));
@@ -87,7 +87,7 @@ fn ctrl_c_stops_nodes_that_are_still_starting() {
     }
 }
 
-/// A child that is killed is reported and left dead; `node start` brings it back and writes its pid; what was written stays.
+/// A killed node is reported and stays down. `node start` restarts it and records its new pid.
 #[test]
 fn a_killed_node_is_left_dead_until_it_is_started_again() {
     let mut cluster = Cluster::start(3);
@@ -112,7 +112,7 @@ fn a_killed_node_is_left_dead_until_it_is_started_again() {
     until("the adopted node ends too", || ended(new));
 }
 
-/// RAFT-23: a cluster that nobody uses falls asleep; when its leader is killed then, another one leads and clients are served.
+/// RAFT-23: an idle cluster hibernates. If its leader is then killed, another node takes over and serves clients.
 #[test]
 fn the_leader_of_a_sleeping_cluster_is_replaced() {
     let cluster = Cluster::start(3);
@@ -132,7 +132,7 @@ fn the_leader_of_a_sleeping_cluster_is_replaced() {
     assert_eq!(made.code, 0, "{made:?}");
 }
 
-/// Children die with `up`, also when it has no time to tell them; and the next `up` goes on with the data.
+/// The nodes die with `up`, even after SIGKILL. The next `up` finds their data.
 #[test]
 fn nodes_die_with_up_and_the_data_goes_on() {
     let mut cluster = Cluster::start(1);
@@ -148,7 +148,7 @@ fn nodes_die_with_up_and_the_data_goes_on() {
     assert_eq!((got.code, got.stdout.trim()), (0, "data"), "{got:?}");
 }
 
-/// A second `up` or node on the same directory is refused in words.
+/// A second `up` or node on the same directory fails with an explanation.
 #[test]
 fn a_second_one_on_the_same_directory_is_refused() {
     let cluster = Cluster::start(1);
@@ -162,7 +162,7 @@ fn a_second_one_on_the_same_directory_is_refused() {
     assert!(node.stderr.contains("in use"), "{node:?}");
 }
 
-/// A node's own directory is no place for a cluster, and the configuration of a node that runs without `up` is left alone.
+/// `up` refuses to create a cluster inside a node's data directory.
 #[test]
 fn a_nodes_own_directory_is_refused() {
     let cluster = Cluster::start(1);
@@ -209,7 +209,7 @@ fn a_damaged_log_is_refused_and_left_as_it_is() {
     assert_eq!(std::fs::read(&segment).unwrap(), bytes, "the damaged file was changed");
 }
 
-/// Damages the data of the entry that made a znode: there are valid batches behind it. Gives back what the file holds then.
+/// Corrupts the entry that created a znode, leaving valid batches after it. Returns the file's new content.
 fn damage_entry(segment: &std::path::Path, znode: &str) -> Vec<u8> {
     let mut bytes = std::fs::read(segment).unwrap();
     let found = bytes.windows(znode.len()).position(|window| window == znode.as_bytes());
@@ -218,8 +218,8 @@ fn damage_entry(segment: &std::path::Path, znode: &str) -> Vec<u8> {
     bytes
 }
 
-/// RAFT-16: the same entry is damaged on every node, so that nobody can send it again: none leads, none serves, and
-/// `quorate status` says why, and what to do.
+/// RAFT-16: if the same entry is damaged on every node, none can repair it. No node leads or serves, and
+/// `quorate status` gives the cause and the remedy.
 #[test]
 fn without_a_whole_majority_nobody_serves_and_status_says_so() {
     let mut cluster = Cluster::start(3);
@@ -247,7 +247,7 @@ fn without_a_whole_majority_nobody_serves_and_status_says_so() {
     assert!(told.contains("quorate restore"), "no way out: {told}");
 }
 
-/// Words that make no sense, a configuration that makes none, a directory that cannot be used: each its exit code and a next step.
+/// Bad arguments, a bad configuration and an unusable directory each have their own exit code and advice.
 #[test]
 fn what_cannot_be_done_is_told_with_its_own_exit_code() {
     let directory = Directory::new();

@@ -1,17 +1,17 @@
-//! What the log says of strangers at a port: each kind of refusal once, and a minute later how often it came again. Whoever
-//! knocks a thousand times a second must not fill a disk.
+//! Rate-limits log lines about refused connections, so that a peer cannot fill the disk. Each kind is logged once a
+//! minute, with a count of the repeats.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// So long the same is not said again.
+/// How long repeats are suppressed.
 const QUIET: Duration = Duration::from_secs(60);
-/// Addresses and reasons that are kept in mind; beyond, nothing is said of others until some are forgotten.
+/// The most pairs of address and reason to track. Further ones are not logged until some expire.
 const KNOWN_MAX: usize = 1_000;
 
-/// What was said lately of whom, and what kind of refusal it was.
+/// The recently logged refusals, by peer and kind.
 #[derive(Debug)]
 pub(crate) struct Complaints<Kind>(HashMap<(IpAddr, Kind), Said>);
 
@@ -24,12 +24,12 @@ impl<Kind> Default for Complaints<Kind> {
 #[derive(Debug)]
 struct Said {
     at: Instant,
-    /// How many came since, of which nothing was said.
+    /// Repeats suppressed since then.
     unsaid: u64,
 }
 
 impl<Kind: Eq + Hash> Complaints<Kind> {
-    /// Whether to say it now; and if so, how often it came before without a word.
+    /// Records a refusal. If it should be logged, returns the number of suppressed repeats.
     pub(crate) fn hear(&mut self, now: Instant, peer: IpAddr, kind: Kind) -> Option<u64> {
         let key = (peer, kind);
         if let Some(said) = self.0.get_mut(&key).filter(|said| now < said.at + QUIET) {
@@ -54,7 +54,7 @@ mod tests {
     const SECRET: u8 = 1;
     const STRANGER: u8 = 2;
 
-    /// RPC-8: a stranger is told of, and cannot fill the log.
+    /// RPC-8: refusals are logged, but cannot flood the log.
     #[test]
     fn each_refusal_is_told_once_a_minute() {
         let (mut complaints, began) = (Complaints::default(), Instant::now());

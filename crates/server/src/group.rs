@@ -1,5 +1,4 @@
-//! The real world around a node's groups (`quorate_node`): their log is on the disk, their messages go over sockets, and people want to
-//! know how they are.
+//! Connects a node's groups (`quorate_node`) to the disk, the network and monitoring.
 
 use quorate_contracts::{
     EntryId, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput, SnapshotOutput, Time, When,
@@ -24,11 +23,11 @@ pub(crate) struct Shared {
     pub(crate) storage: Storage<RealDisk>,
     /// The connections to the other members.
     pub(crate) members: members::Members,
-    /// What the storage has to tell the groups.
+    /// Storage events that the groups have yet to receive.
     pub(crate) news: Vec<StorageEvent>,
-    /// How much the groups have said in this round.
+    /// The groups' output in this round.
     pub(crate) said: Said,
-    /// A group did a part of a long work that no client waits for.
+    /// Whether a group did background work that no client waits for.
     pub(crate) is_catching_up: bool,
 }
 
@@ -45,7 +44,7 @@ impl Environment for Shared {
         self.storage.snapshot(group, work, &mut self.news);
     }
 
-    /// Raft sends again what was lost.
+    /// Raft retransmits lost messages.
     fn send<M: Wire>(&mut self, group: GroupId, _: When, to: NodeId, message: ReplicaMessage<M>) {
         let Said { heartbeats, messages, .. } = &mut self.said;
         *(if message.is_heartbeat() { heartbeats } else { messages }) += 1;
@@ -57,25 +56,24 @@ impl Environment for Shared {
     }
 }
 
-/// What groups say in a round.
+/// Counts of the groups' output in one round.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Said {
     /// Replies to clients of this node.
     replies: usize,
-    /// Heartbeats: they only tell members that this node leads, and how far is committed.
+    /// Heartbeats, which carry only the leader and the commit index.
     heartbeats: usize,
-    /// All others.
+    /// All other messages to members.
     messages: usize,
 }
 
-/// What leaves first at the end of a round.
+/// What is sent first at the end of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Leaving {
-    /// First the messages to members, who write them to their disks while this node answers its clients, of whom there may be
-    /// thousands.
+    /// Messages to members go first, so that their disk writes overlap with this node's replies to clients.
     MembersFirst,
-    /// First the answer, if it is the only one and members are only sent heartbeats: they have nothing to write, and sending
-    /// those takes longer than answering.
+    /// A single reply goes first if members get only heartbeats. They have nothing to write, and the reply is quicker
+    /// to send.
     AnswerFirst,
 }
 
@@ -92,18 +90,18 @@ impl Said {
     }
 }
 
-/// What a node hosts, with what operators want of it.
+/// A hosted group, with the operations that administrators need.
 pub(crate) trait Hosted: quorate_node::Hosted<Shared> {
-    /// Adds how it is.
+    /// Adds the group's status.
     fn report(&self, status: &mut NodeStatus);
 
-    /// Shows somebody a part of its state.
+    /// Answers a dashboard query about its state.
     fn look(&mut self, _looking: Looking) {}
 
-    /// Takes a snapshot of the state as it is now; `taken` hears which one once it is durable.
+    /// Takes a snapshot. `taken` receives its last entry once it is durable.
     fn take_snapshot(&mut self, _now: Time, _taken: oneshot::Sender<EntryId>, _: &mut Shared) {}
 
-    /// Hands leadership over to that member; `answer` hears what came of it.
+    /// Transfers leadership to a member. `answer` receives the outcome.
     fn lead(
         &mut self,
         _now: Time,
@@ -114,12 +112,12 @@ pub(crate) trait Hosted: quorate_node::Hosted<Shared> {
     }
 }
 
-/// What a group's front shows to people.
+/// The monitoring interface of a group's front.
 pub(crate) trait Inspect<S: Service>: Front<S> {
-    /// Adds what people want to know of the group.
+    /// Adds the status of the group and its service.
     fn report(&self, replica: &Replica<S>, status: &mut NodeStatus);
 
-    /// Shows what somebody wants to see of the state; nothing, unless it has something to show.
+    /// Answers a dashboard query. By default there is nothing to show.
     fn look(&mut self, _replica: &Replica<S>, _looking: Looking) {}
 }
 
@@ -128,20 +126,20 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
     other members; `quorate status` shows which of them lack data. If the disks of a majority are damaged for good, make a new \
     cluster from the newest backup (`quorate restore`)";
 
-/// What operators know and want of a group: who led it, backups and transfers under way, the way of its writes.
+/// Observes a group for operators: leader history, pending backups and transfers, and write traces.
 pub(crate) struct Overseer {
     id: GroupId,
     backups: Backups,
     /// The group is known to be stranded.
     stranded: bool,
-    /// Waits to hear what came of a transfer.
+    /// Receives the outcome of the pending leadership transfer.
     transfer: Option<oneshot::Sender<TransferOutcome>>,
     reigns: Reigns,
     /// Whether this node was the leader after the previous step.
     was_leader: bool,
-    /// The new member that the list asks for and that has not caught up: leaders try again many times a second.
+    /// The new member that has not caught up yet. Leaders retry many times a second, but it is logged once.
     awaited: Option<NodeId>,
-    /// Follows the group's writes, if somebody wants to know their way; and when the step under way began.
+    /// The tracer, if tracing is on, and the start of the current step.
     tracer: Option<Box<(Tracer, Stamp)>>,
 }
 
@@ -159,7 +157,7 @@ impl Overseer {
         }
     }
 
-    /// Whether operators have not heard this yet.
+    /// Records the outcome of a membership change. Returns whether it should be logged.
     fn record_change(&mut self, outcome: &ChangeOutcome) -> bool {
         let awaited = match outcome {
             ChangeOutcome::NotCaughtUp { node, .. } => Some(*node),
@@ -190,7 +188,7 @@ impl Overseer {
         }
     }
 
-    /// Says that nobody can send again what is missing here, or that somebody can.
+    /// Logs that no member can repair this node's log, or that one can again.
     fn tell_stranded<S: Service>(&mut self, replica: &Replica<S>) {
         self.stranded = !self.stranded;
         let (group, missing) = (self.id, replica.raft().missing());
@@ -282,7 +280,7 @@ impl<S: Service> Probe<S, Shared> for Overseer {
     }
 }
 
-/// A group without its clients' sockets: what the loop hosts.
+/// A group as the event loop sees it.
 impl<S: Service, F: Inspect<S>> Hosted for Group<S, F, Overseer> {
     fn report(&self, status: &mut NodeStatus) {
         let (own, overseer) = (status.groups.len(), self.probe());
@@ -318,7 +316,7 @@ impl<S: Service, F: Inspect<S>> Hosted for Group<S, F, Overseer> {
         shared: &mut Shared,
     ) {
         if self.probe().transfer.is_some() {
-            let _ = answer.send(TransferOutcome::Busy); // whoever asked may have gone
+            let _ = answer.send(TransferOutcome::Busy); // the caller may have gone
             return;
         }
         self.probe_mut().transfer = Some(answer);
@@ -332,7 +330,7 @@ mod tests {
 
     use super::*;
 
-    /// Leaders try again every 50 ms for as long as a new member is not there.
+    /// Leaders retry every 50 ms while a new member is absent.
     #[test]
     fn a_new_member_that_does_not_come_is_told_of_once() {
         let mut overseer = Overseer::new(GroupId(1), None);

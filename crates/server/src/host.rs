@@ -1,11 +1,10 @@
-//! The loop of a node: drives its groups (`quorate_node`), which share one log, one connection to each member, and one
-//! structure of deadlines (RAFT-23). It keeps the rules of `contracts::Process`.
+//! A node's event loop. It drives the groups (`quorate_node`) by the rules of `contracts::Process`. The groups share
+//! one log, one connection per member and one timer queue (RAFT-23).
 //!
-//! One round: let the sockets be read; take everything that arrived; read the clock; step; wake what is
-//! due; then one log write, one packet a member, one flush a client. A round costs what happened in it,
-//! however many groups there are.
+//! Each round drains the inbox, reads the clock, steps the groups and fires due timers. It ends with one log write, one
+//! packet per member and one flush per client. Its cost depends on the work done, not on the number of groups.
 //!
-//! Not here: what a group's messages and requests mean, and who is due.
+//! The groups decode their own messages, and `quorate_node` tracks their deadlines.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,12 +24,12 @@ use crate::group::{Event, Hosted, Leaving, Shared};
 use crate::inbox::{Completions, Inbox, Incoming};
 use crate::neighbours::Neighbours;
 
-/// Steps of one round after which sockets get their turn again.
+/// The most timer passes in one round, so that sockets are not starved.
 const WAKES_MAX: usize = 64;
 const SECOND: Duration = Duration::from_secs(1);
-/// How many rounds an average is about.
+/// The window of the moving average, in rounds.
 const ROUNDS: usize = 4;
-/// With so many answers in an average round, a round is worth putting off for those who have something to say.
+/// From this many replies per round on average, the loop yields first to build larger batches.
 const CROWD: usize = 4;
 
 /// The host of a node's groups.
@@ -47,7 +46,7 @@ pub(crate) struct Host {
     now: Time,
     second_at: Time,
     pace: Pace,
-    /// Answers in the last rounds, the newest counting most: [`ROUNDS`] times the average.
+    /// The moving average of replies per round, multiplied by [`ROUNDS`].
     answers: usize,
     failure: Option<String>,
 }
@@ -80,7 +79,7 @@ impl Host {
         }
     }
 
-    /// Runs until the disk fails; the reason comes back. It may be given up at any time, and another one begun.
+    /// Runs until the disk fails, and returns the reason. Cancel-safe: it can be dropped and called again.
     pub(crate) async fn run(&mut self) -> String {
         loop {
             self.next_round().await;
@@ -90,8 +89,7 @@ impl Host {
         }
     }
 
-    /// Prepares the end: hands leadership over to other nodes, and answers the requests that were taken from clients. This may
-    /// take long; the caller sets a limit.
+    /// Transfers leadership and answers pending requests before a shutdown. The caller must set a time limit.
     pub(crate) async fn wind_up(&mut self) {
         for event in [|| Event::HandOver, || Event::Drain] {
             self.tell_all(event);
@@ -106,24 +104,23 @@ impl Host {
         self.wait().await;
         let is_catching_up = std::mem::take(&mut self.shared.is_catching_up);
         if self.answers >= ROUNDS * CROWD {
-            // Where threads wait for a processor, they have their turn first: clients and members, whose messages then share a round. With
-            // a processor of its own this thread goes on at once, so that it costs nobody time. Once only: whoever never waits would
-            // take the processor for long each time.
+            // If CPUs are scarce, let waiting clients and members run first, so that their messages share a round.
+            // Otherwise this returns at once. Yield only once: a CPU-bound thread would take a full time slice each
+            // time.
             std::thread::yield_now();
         } else if is_catching_up {
             self.pace.pause();
         }
-        // The driver of the sockets gets its turn, and their tasks after it: what has arrived is stepped
-        // before any timer.
+        // Let the I/O driver and the socket tasks run, so that received messages are handled before any timer.
         tokio::task::yield_now().await;
         if self.round() == Leaving::AnswerFirst {
-            // The task of the client's connection has its turn.
+            // Let the client's connection task send the reply.
             tokio::task::yield_now().await;
             self.shared.members.flush();
         }
     }
 
-    /// The next round does not wait for anything to happen.
+    /// Makes the next round start without waiting.
     fn wake_at_once(&self) {
         self.bell.notify_one();
     }
@@ -135,8 +132,7 @@ impl Host {
         if until <= self.now() {
             return;
         }
-        // Setting the alarm takes system calls. So it is left as it is if it will ring too early, and set anew only after it
-        // has rung or if it would ring too late.
+        // Resetting the timer costs system calls. Reset it only if it has fired or would fire too late.
         let due = (self.start + until.since(Time::ZERO)).into();
         if self.alarm.is_elapsed() || due < self.alarm.deadline() {
             self.alarm.as_mut().reset(due);
@@ -233,7 +229,7 @@ impl Host {
         self.neighbours.take(taken, self.node.following(), &self.shared.members);
     }
 
-    /// How far the groups are with the list of members.
+    /// Moves the groups' memberships towards the member list, and reports their progress.
     fn follow(&mut self) {
         if !self.node.following().is_due(self.now) && !self.neighbours.is_busy() {
             return;
@@ -252,7 +248,7 @@ impl Host {
         self.node.step_all(self.now, event, &mut self.shared);
     }
 
-    /// Wakes who is due, until nobody is: work that waited for the end of the batch is due at once.
+    /// Wakes due groups until none is left. Work that was deferred to the end of the batch is due at once.
     fn wake_due(&mut self) {
         for _ in 0..WAKES_MAX {
             if !self.node.wake_due(self.now, &mut self.shared) {
@@ -261,7 +257,7 @@ impl Host {
         }
     }
 
-    /// What the storage has to tell; telling it may give it more to tell.
+    /// Delivers storage events to the groups. Handling one may produce more.
     fn tell_news(&mut self) {
         while !self.shared.news.is_empty() {
             for event in std::mem::take(&mut self.shared.news) {
@@ -324,17 +320,17 @@ impl Host {
     }
 }
 
-/// Time that all threads of this process had a processor, in milliseconds; 0 where the kernel does not tell.
+/// The CPU time of all threads in milliseconds, or 0 if it is unavailable.
 fn cpu_ms() -> u64 {
-    // A tick of the kernel's accounts; a hundred a second wherever Linux runs on ordinary machines.
+    // Linux reports CPU time in ticks, 100 per second on all common machines.
     const TICK_MS: u64 = 10;
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // Behind the name, which may hold anything: utime and stime are the 12th and 13th.
+    // The process name may contain anything. utime and stime are the 12th and 13th fields after it.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split_whitespace();
     fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * TICK_MS
 }
 
-/// An operator is to make room before writes are refused, and to know when they are.
+/// Logs a change in disk space: a warning before writes are refused, and an error once they are.
 fn say_room(room: Room, lack: Option<&str>) {
     let Some(lack) = lack else {
         return tracing::info!("there is room for the log again: writes continue");
@@ -352,7 +348,7 @@ fn say_room(room: Room, lack: Option<&str>) {
     }
 }
 
-/// Resident memory of this process, as the kernel counts it; 0 where it does not tell.
+/// The resident memory of this process, or 0 if it is unavailable.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok());

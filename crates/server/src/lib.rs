@@ -1,31 +1,31 @@
-//! The real world: sockets, files, clocks. Everything that decides is in the pure crates; this one drives
-//! them, by the rules of `contracts::Process`.
+//! The I/O layer: sockets, files and clocks. All protocol logic is in the pure crates, which this crate drives by the
+//! rules of `contracts::Process`.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `node` | one node: opens its data, listens, and runs until told to stop |
-//! | `ports` | what it listens on, and what must be shown there |
-//! | `host` | the loop that drives `quorate_node`: drains the inbox, steps the groups, one log write and one packet a member a round |
-//! | `group` | the real world around a Raft group: its log, its connections, and what operators want to know |
+//! | `ports` | listeners and their credentials |
+//! | `host` | the event loop that drives `quorate_node` |
+//! | `group` | connects a Raft group to the log, the network and monitoring |
 //! | `services` | the list of services, and a folder for each with everything about it |
-//! | `restored` | what the log has of each group: groups are made from it |
-//! | `registry`, `neighbours` | who belongs to the cluster: the way to change the list, and what the node does about it |
+//! | `restored` | creates groups from their recovered state |
+//! | `registry`, `neighbours` | changes to the member list, and the node's reaction to them |
 //! | `calls` | calls between members, hosted beside the groups |
 //! | `idle` | groups that hold nothing, to measure what a group costs |
-//! | `inbox` | what has arrived |
+//! | `inbox` | the event loop's input queue |
 //! | `disk` | files, on threads of their own |
-//! | `data_dir` | whose data a directory holds, and the lock on it |
-//! | `found`, `recover`, `offline` | directories made or mended while no node runs on them |
+//! | `data_dir` | the data directory's identity and lock |
+//! | `found`, `recover`, `offline` | creates and repairs data directories offline |
 //! | `members` | connections between members |
 //! | `channel`, `tls` | the bytes of a connection, plain or through TLS; certificates |
 //! | `clock` | the time of day |
-//! | `complaints` | what the log says of strangers, and how often |
-//! | `service` | a word to the service manager: listening, winding up |
-//! | `outbox` | bytes on their way out of a socket |
+//! | `complaints` | rate-limits log lines about refused connections |
+//! | `service` | notifies the service manager of readiness and shutdown |
+//! | `outbox` | a socket's send queue |
 //! | `admin` | HTTP for `quorate status` and for probes |
-//! | `figures` | what a node did between two looks at it |
-//! | `traces` | the way of writes, for OpenTelemetry's collectors |
-//! | `dashboard` | pages for people, and the player of simulated runs |
+//! | `figures` | rates and latencies between two status samples |
+//! | `traces` | OpenTelemetry traces of writes |
+//! | `dashboard` | the web dashboard, and the player for simulated runs |
 //! | `config` | the configuration file, and ZooKeeper's |
 //!
 //! One thread runs a node's sockets and its groups, since on few cores hand-offs cost more than they

@@ -34,7 +34,7 @@ use crate::service::tell_service_manager;
 use crate::services::{self, Opening, Services, Start, Starting};
 use crate::tls::renewal::{Certificates, Renewal};
 
-/// Why a node does not run, or no longer does.
+/// Why a node failed to start, or stopped.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum ServeError {
@@ -52,19 +52,19 @@ pub enum ServeError {
     Io(#[from] io::Error),
 }
 
-/// How a node is to stop.
+/// How a node shuts down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stop {
-    /// First others lead what it led, and its clients' requests are answered; a second or two.
+    /// Graceful shutdown: transfers leadership and answers pending requests. Takes a second or two.
     InOrder,
-    /// At once; as safe as a crash, and others notice as soon.
+    /// Immediate exit. It is as safe as a crash, and the other members notice it as quickly.
     AtOnce,
 }
 
-/// How long a node that stops in order waits for others to lead and for its requests to be answered.
+/// The time limit for a graceful shutdown.
 const WIND_UP_PATIENCE: Duration = Duration::from_millis(2_500);
 
-/// Runs a node until `stop` is over.
+/// Runs a node until `stop` completes.
 pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<(), ServeError> {
     config.check()?;
     let mut data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
@@ -107,7 +107,7 @@ async fn run(
     Ok(())
 }
 
-/// Opens the data, and hosts the groups that it is of.
+/// Opens the log and starts the groups in it.
 fn host_groups(
     config: &ServeConfig,
     own: &MemberAddress,
@@ -154,7 +154,7 @@ fn host_groups(
     Ok((host, Doors { inbox, known, traffic, teller, services, certificates }))
 }
 
-/// The group that holds the list of members, and those that are only measured.
+/// Starts the system group, which holds the member list, and any idle groups for benchmarks.
 fn host_own_groups(
     config: &ServeConfig,
     enrolment: &Enrolment,
@@ -171,12 +171,12 @@ fn host_own_groups(
     Ok(())
 }
 
-/// A member that says nothing for so long is taken for lost.
+/// A member that is silent for this long counts as lost.
 fn silence(config: &ServeConfig) -> Duration {
     Duration::from_millis(config.election_timeout_min_ms)
 }
 
-/// The ways from the node's own ports to its groups and services.
+/// The handles through which the member and admin ports reach the groups and services.
 struct Doors {
     inbox: Inbox,
     known: Known,
@@ -187,7 +187,7 @@ struct Doors {
 }
 
 impl Doors {
-    /// Lets in members and administrators.
+    /// Starts accepting connections on the member, admin and metrics ports.
     fn open(
         self,
         config: &ServeConfig,
@@ -218,7 +218,7 @@ impl Doors {
     }
 }
 
-/// Accepts no more clients, has others lead what this node led, and answers the requests of its clients.
+/// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.
 async fn wind_up(services: &Services, host: &mut Host) {
     services.close();
     if tokio::time::timeout(WIND_UP_PATIENCE, host.wind_up()).await.is_err() {
@@ -229,10 +229,9 @@ async fn wind_up(services: &Services, host: &mut Host) {
     services.flush().await;
 }
 
-/// Runs the loop until `stop` is over, and gives it back; a disk that fails ends it too.
+/// Runs the event loop until `stop` completes or the disk fails.
 ///
-/// The loop is a task like all others: to wake the future that the runtime itself waits for takes a system call, and another one
-/// to hear of it, with every packet.
+/// The loop runs as a spawned task. Waking the runtime's main future instead would cost two system calls per packet.
 async fn run_host(
     mut host: Host,
     stop: impl Future<Output = Stop>,
@@ -284,10 +283,10 @@ fn open_log(
     Ok((storage, recovered))
 }
 
-/// What is damaged comes back from other members: a node alone was refused already.
+/// Logs damage that other members will repair. A single node with such damage has already failed to open its log.
 fn tell_damage(damage: &[Damage], recovered: &AllRecovered) {
     for Damage { file, byte, what, .. } in damage {
-        tracing::warn!(%file, byte, %what, "damaged");
+        tracing::warn!(%file, byte, %what, "found damaged data");
     }
     if damage.is_empty() {
         return;
@@ -301,7 +300,7 @@ fn tell_damage(damage: &[Damage], recovered: &AllRecovered) {
     }
 }
 
-/// Raises the soft limit of open files to the hard one: each client is one.
+/// Raises the soft limit of open files to the hard limit, since each client needs a descriptor.
 pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

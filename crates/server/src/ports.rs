@@ -1,4 +1,4 @@
-//! What a node listens on, and what must be shown there.
+//! A node's listeners and their credentials.
 
 use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -13,17 +13,17 @@ use crate::members::{Secret, Trust};
 use crate::node::ServeError;
 use crate::tls::renewal::{Renewal, Renewed};
 
-/// What members, administrators and scrapers are shown, and must show. The files are read again when they change.
+/// The credentials of the member, admin and metrics ports. The files are reloaded when they change.
 pub(crate) struct Credentials {
     pub(crate) members: Trust,
     pub(crate) admin_tls: Option<Renewed<ServerConfig>>,
     pub(crate) metrics_tls: Option<Renewed<ServerConfig>>,
-    /// Who may ask the administrators' port what.
+    /// Access control for the admin port.
     pub(crate) access: Arc<Access>,
 }
 
 impl Credentials {
-    /// What the configuration names.
+    /// Loads the files that the configuration names.
     pub(crate) fn read(config: &ServeConfig, renewal: &mut Renewal) -> Result<Self, ConfigError> {
         let members = trust(config, renewal)?;
         let http = |server: &mut ServerConfig| server.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -47,7 +47,7 @@ fn trust(config: &ServeConfig, renewal: &mut Renewal) -> Result<Trust, ConfigErr
     Ok(Trust { secret, tls })
 }
 
-/// The node's own ports, open.
+/// The listeners that belong to no service.
 pub(crate) struct Ports {
     pub(crate) members: TcpListener,
     pub(crate) admin: TcpListener,
@@ -66,11 +66,11 @@ impl Ports {
         })
     }
 
-    /// Says where anybody may come in, or listen.
+    /// Warns about exposed ports without authentication or encryption.
     pub(crate) fn warn_if_open(&self, credentials: &Credentials) {
         if !credentials.access.is_guarded() {
             let text =
-                "the administrators' port is open beyond loopback, to anybody: see `admin_access`";
+                "the admin port is open beyond loopback without authentication: see `admin_access`";
             warn_if_open(&self.admin, text);
         } else if credentials.admin_tls.is_none() {
             let text = "administrators' tokens travel unencrypted beyond loopback: see `admin_tls`";
@@ -83,15 +83,15 @@ impl Ports {
     }
 }
 
-/// Warns of a port that others than this machine can reach.
+/// Logs a warning if other machines can reach the port.
 fn warn_if_open(listener: &TcpListener, text: &str) {
     if let Some(address) = listener.local_addr().ok().filter(|at| !at.ip().is_loopback()) {
         tracing::warn!(%address, "{text}");
     }
 }
 
-/// Connections that may wait to be accepted; the system's own limit (`net.core.somaxconn`) is the lower one. Who finds the queue
-/// full asks again after one second, then three, then seven: after a leader's death thousands of clients come at once.
+/// The listen backlog, capped by `net.core.somaxconn`. When a leader dies, thousands of clients reconnect at once. With
+/// a full queue they would retry only after one, three and seven seconds.
 const BACKLOG: i32 = 65_535;
 
 /// Listens for `who` at an address.
@@ -107,7 +107,7 @@ pub(crate) fn listen(
     bound.map_err(|error| ServeError::Listen { address: address.to_string(), what: who, error })
 }
 
-/// The same for clients of a service who come without TLS: warns if others than this machine can reach the port.
+/// Listens for plaintext clients, and warns if other machines can reach the port.
 pub(crate) fn listen_in_plain(
     address: SocketAddr,
     who: &'static str,
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
     use crate::raise_open_files;
 
-    /// ZK-11: the clients of a leader that died knock at once; none is kept out for seconds because the queue was short.
+    /// ZK-11: the backlog holds all the clients that reconnect when a leader dies.
     #[tokio::test]
     async fn more_clients_may_knock_than_the_default_queue_holds() {
         const CLIENTS: usize = 1_500;

@@ -1,15 +1,15 @@
-//! `quorate doctor`: looks at a configuration and its machine before they fail, and says in words what is wrong and how to mend it.
+//! `quorate doctor`: checks a configuration and its machine, and says how to fix each problem.
 //!
-//! | file | what it looks at |
+//! | file | what it checks |
 //! | --- | --- |
-//! | `configuration` | the file, its directory, who may reach what |
-//! | `disk` | where the log is: how fast it makes things durable, what room it has |
-//! | `ports` | ours or somebody else's; whether the other members answer |
-//! | `limits` | files that the process may open, and other bounds of the kernel |
-//! | `certificates` | that they read, fit, hold, and are trusted |
-//! | `clocks` | the time of day here and at the other members, and whether they are of this cluster |
+//! | `configuration` | the file, the data directory, exposed ports |
+//! | `disk` | sync latency and free space of the log's disk |
+//! | `ports` | whether the node's ports are free, and whether the other members answer |
+//! | `limits` | the open-file limit and other kernel limits |
+//! | `certificates` | whether they parse, match their keys, are valid and are trusted |
+//! | `clocks` | the other members' clock skew and cluster id |
 //!
-//! It writes one scratch file, beside the log, and removes it. Not here: whether the cluster is well (`quorate status`).
+//! It writes one scratch file next to the log, and removes it. `quorate status` reports the cluster's health.
 
 mod certificates;
 mod clocks;
@@ -33,13 +33,13 @@ use crate::cluster::{
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::{read_config, read_zoo_cfg};
 
-/// Check a node's configuration and machine, and say how to fix problems; exits with 1 if something will not work
+/// Check a node's configuration and machine, not its data, and say how to fix problems
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate doctor --config /etc/quorate/serve.toml
   quorate doctor                      the nodes on this machine, or whether `quorate up` could start
 
-Run it as the node's user (`sudo -u quorate`): permissions and limits depend on the user.")]
+Run it as the node's user (`sudo -u quorate`): permissions and limits depend on the user.\nThe exit code is 1 if something will not work.")]
 pub(crate) struct Doctor {
     /// Configuration file of a node
     #[arg(long, value_name = "FILE")]
@@ -58,22 +58,22 @@ pub(crate) struct Doctor {
     json: bool,
 }
 
-/// What to do about files that are closed to who looks.
+/// The advice for files that the current user cannot access.
 const AS_THE_NODE: &str = "run this as the node's user (`sudo -u quorate quorate doctor ...`); if you did, make that user the owner of the directory";
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Level {
-    /// As it should be.
+    /// No problem.
     Ok,
-    /// It works, and somebody should know.
+    /// It works, but needs attention.
     Warn,
     /// It will not work.
     Bad,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, Serialize)]
 struct Finding {
     level: Level,
@@ -83,7 +83,7 @@ struct Finding {
     mend: Option<String>,
 }
 
-/// What was found so far, about one topic at a time.
+/// The findings about one topic.
 #[derive(Debug)]
 struct Findings {
     topic: &'static str,
@@ -129,7 +129,7 @@ impl Doctor {
         Ok(if healthy { Done::Yes } else { Done::No })
     }
 
-    /// What to look at: one file, or every node of a local cluster, or the cluster that `up` would make.
+    /// The configurations to check: one file, the local nodes, or the cluster that `up` would create.
     fn configs(&self) -> Result<Vec<ServeConfig>, Failure> {
         match (&self.config, &self.zoo_cfg, ClusterFile::locate(self.dir.as_deref())) {
             (Some(path), ..) => Ok(vec![read_config(path)?]),
@@ -169,8 +169,8 @@ fn examine(config: &ServeConfig) -> Vec<Finding> {
     checks.iter().flat_map(|check| check(config).all).collect()
 }
 
-/// The node's own process, if it runs: not another one that has its number and its port. One that does not let us look is taken at its
-/// lock's word.
+/// The node's pid, if it is running. The pid in the lock file must match the node's status, unless the admin port
+/// denies access.
 fn running(config: &ServeConfig) -> Option<u32> {
     let lock = std::fs::read_to_string(config.data_dir.join("lock")).ok()?;
     let pid = lock.trim().parse().ok()?;
@@ -191,14 +191,13 @@ fn in_words(findings: &[Finding]) -> String {
         };
         text += &format!("{mark:<5}{topic:<14}{what}\n");
         if let Some(mend) = mend {
-            text += &format!("{:19}mend: {mend}\n", "");
+            text += &format!("{:19}fix: {mend}\n", "");
         }
     }
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
     text + &format!("errors: {}, warnings: {}", count(Level::Bad), count(Level::Warn))
 }
 
-/// What the tests of the checks look at.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,7 +208,7 @@ mod tests {
         findings.ok("fast");
         findings.bad("full", "make room");
         let text = in_words(&findings.all);
-        let told = "ok   disk          fast\nBAD  disk          full\n                   mend: make room\nerrors: 1, warnings: 0";
+        let told = "ok   disk          fast\nBAD  disk          full\n                   fix: make room\nerrors: 1, warnings: 0";
         assert_eq!(text, told);
     }
 
@@ -217,7 +216,7 @@ mod tests {
         findings.all.iter().find(|finding| finding.what.contains(word)).map(|found| found.level)
     }
 
-    /// Each mistake is found under its own words.
+    /// Each mistake has its own message.
     #[test]
     fn mistakes_of_a_configuration_are_told() {
         let directory = std::env::temp_dir().join("quorate-doctor-nowhere");
@@ -258,7 +257,7 @@ mod tests {
         assert_eq!(level_of(&found, "member.pem"), Some(Level::Bad), "{found:?}");
     }
 
-    /// A port that asks for clients' certificates needs to know who vouches for them: `serve` refuses to start without.
+    /// A port that requires client certificates needs a CA, or `serve` refuses to start.
     #[test]
     fn a_missing_authority_of_clients_is_told() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);

@@ -58,7 +58,7 @@ fn mend(error: &io::Error, address: &str) -> String {
     }
 }
 
-/// Whether another member's port is to be had from here. That it is down is no fault of this node's.
+/// Checks that another member's port is reachable. A member that is down is only a warning.
 fn reach(found: &mut Findings, member: &MemberAddress) {
     let who = format!("member {} at {}", member.id, member.member);
     let mut addresses = match member.member.to_socket_addrs() {

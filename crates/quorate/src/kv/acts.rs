@@ -1,4 +1,4 @@
-//! What each verb of `quorate kv` does.
+//! The subcommands of `quorate kv`.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl Act {
                         tell_txn(&reply, json);
                         reply.succeeded
                     }
-                    // What it read is lost with the first answer; how it came out is not.
+                    // The values that it read were lost with the first reply, but its outcome is known.
                     Err(KvError::DoneBefore(
                         known @ DoneBefore { succeeded: Some(succeeded), .. },
                     )) => {
@@ -81,7 +81,7 @@ impl Act {
             }
             Self::Compact { revision } => {
                 let header = client.compact(revision).await.map_err(explain)?;
-                let text = format!("revisions before {revision} are forgotten");
+                let text = format!("compacted the revisions before {revision}");
                 print(json, &json!({ "compacted": revision, "revision": header.revision }), &text);
             }
             Self::Alarm(alarm) => alarm.run(client, json).await.map_err(explain)?,
@@ -107,7 +107,7 @@ impl Get {
     }
 }
 
-/// The API's name for the empty key is a zero byte.
+/// The API encodes the empty key as a zero byte.
 fn key_of(key: String) -> Bytes {
     if key.is_empty() { Bytes::from_static(&[0]) } else { key.into() }
 }
@@ -187,7 +187,7 @@ fn did(response: &pb::ResponseOp) -> Value {
     }
 }
 
-/// Goes on elsewhere when a server is lost: after the last revision that was told.
+/// Prints events. If the server is lost, resumes on another one after the last revision received.
 async fn watch(
     client: &Client,
     mut create: pb::WatchCreateRequest,
@@ -218,7 +218,7 @@ async fn watch(
 fn ended(response: &pb::WatchResponse) -> KvError {
     let cause = match response.compact_revision {
         0 => response.cancel_reason.clone(),
-        revision => format!("what comes next was forgotten: revisions begin at {revision}"),
+        revision => format!("the requested revision was compacted: revisions begin at {revision}"),
     };
     KvError::Ended(cause)
 }
@@ -280,7 +280,7 @@ async fn keep_alive(client: &Client, id: i64, once: bool, json: bool) -> Result<
     Ok(Done::No)
 }
 
-/// Each server is asked for itself; exits with 1 unless a majority answers.
+/// Asks each server for its own status. Exits with 1 unless a majority answers.
 async fn status((servers, options): (&[String], &Options), json: bool) -> Result<Done, Failure> {
     let mut told = Vec::new();
     let mut answered = 0;

@@ -1,6 +1,6 @@
-//! `quorate kv`: a client of the key/value service on the command line, and of etcd's servers as far as their API goes.
+//! `quorate kv`: a command-line client for the key/value service. It also works with etcd.
 //!
-//! Writes are the Clerk's: they take effect once, however often they had to be sent.
+//! Writes go through the Clerk, so they take effect once even if they are retried.
 
 mod acts;
 mod alarm;
@@ -23,9 +23,9 @@ use crate::failure::{Done, Failure, Kind};
   quorate kv get --prefix \"\"                 everything
   quorate kv txn --if 'version(counter) = 3' --then 'put counter 4' --else 'get counter'
   quorate kv watch --prefix jobs/ --rev 1    from the beginning
-  quorate kv lock backup -- ./backup.sh      one at a time, over all machines
+  quorate kv lock backup -- ./backup.sh      on one machine at a time
   quorate kv --servers 10.0.0.1:2379,10.0.0.2:2379 status
-  quorate kv --servers etcd1:2379 --plain put greeting hello    to a server of etcd's
+  quorate kv --servers etcd1:2379 --plain put greeting hello    to an etcd server
   quorate kv --servers zk1.example:2379 --tls status            see `quorate --help` for certificates")]
 pub(crate) struct Kv {
     #[command(flatten)]
@@ -35,10 +35,10 @@ pub(crate) struct Kv {
     act: Act,
 }
 
-/// How servers are reached, and how they are to be shown.
+/// Connection and output options.
 #[derive(Args)]
 pub(crate) struct Reach {
-    /// Servers, tried in this order
+    /// Client addresses of the servers, tried in this order
     #[arg(
         long,
         global = true,
@@ -53,15 +53,15 @@ pub(crate) struct Reach {
     #[arg(long, global = true)]
     tls: bool,
 
-    /// NAME:PASSWORD, if the cluster requires authentication; better set QUORATE_KV_USER, which `ps` does not show
+    /// Authenticate as this user; prefer the variable QUORATE_KV_USER, which `ps` does not show
     #[arg(long, global = true, value_name = "NAME:PASSWORD")]
     user: Option<String>,
 
-    /// Time limit for a call, with all its attempts
+    /// Time limit for a request in seconds, including retries
     #[arg(long, global = true, value_name = "S", default_value_t = 10)]
     timeout: u64,
 
-    /// Send each write once and without a number, for servers that are not Quorate's; its outcome is unknown if the answer is lost
+    /// Send each write once, without deduplication, as etcd servers need; if the reply is lost, the outcome is unknown
     #[arg(long, global = true)]
     plain: bool,
 
@@ -128,21 +128,21 @@ enum Act {
         /// Print the previous value
         #[arg(long)]
         prev: bool,
-        /// End after this many events
+        /// Exit after this many events
         #[arg(short = 'n', long)]
         events: Option<u64>,
     },
-    /// Leases: when one ends, its keys are deleted
+    /// Manage leases; when a lease expires, its keys are deleted
     #[command(subcommand)]
     Lease(Lease),
     /// Hold a lock while a command runs, or until Ctrl-C
     #[command(
-        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe command finds the lock's key and revision in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION: whatever it\nwrites should be conditional on that key still having that create revision.\nIf the lock is lost the command is told to end, and the exit code is 2."
+        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe command finds the lock's key and revision in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION: whatever it\nwrites should be conditional on that key still having that create revision.\nIf the lock is lost the command is interrupted, and the exit code is 2."
     )]
     Lock {
         /// The lock
         name: String,
-        /// Seconds after which the lock is free if this process vanishes
+        /// Seconds until the lock is released if this process dies
         #[arg(long, value_name = "S", default_value_t = 10)]
         ttl: i64,
         /// The command
@@ -156,16 +156,16 @@ enum Act {
     Elect {
         /// The election
         election: String,
-        /// What the others are told of the leader
+        /// The value to publish while this process is the leader
         value: String,
-        /// Seconds after which another one leads if this process vanishes
+        /// Seconds until another candidate takes over if this process dies
         #[arg(long, value_name = "S", default_value_t = 10)]
         ttl: i64,
         /// The command
         #[arg(last = true)]
         command: Vec<String>,
     },
-    /// Print who leads
+    /// Print the leader of an election
     #[command(after_help = "Example:\n  quorate kv leader --follow controller")]
     Leader {
         /// The election
@@ -174,17 +174,17 @@ enum Act {
         #[arg(long)]
         follow: bool,
     },
-    /// Forget revisions before this one
+    /// Discard the history before a revision
     Compact {
         /// The oldest revision that is kept
         revision: i64,
     },
-    /// Alarms: while NOSPACE is raised, puts are refused
+    /// List and disarm alarms; while NOSPACE is raised, puts are refused
     #[command(subcommand)]
     Alarm(alarm::Alarm),
-    /// How each server is
+    /// Show the status of each server
     Status,
-    /// The members, as one of the servers knows them
+    /// List the members, as one server knows them
     Members,
 }
 
@@ -195,10 +195,10 @@ struct Get {
     /// All keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// Largest number of keys
+    /// Print at most this many keys
     #[arg(long, value_name = "N", default_value_t = 0)]
     limit: i64,
-    /// As it was at this revision
+    /// Read at this revision
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     rev: i64,
     /// Print keys without values
@@ -214,33 +214,33 @@ struct Get {
 
 #[derive(Subcommand)]
 enum Lease {
-    /// Make one
+    /// Create a lease
     Grant {
-        /// Seconds it lives unless it is kept alive
+        /// Time to live, in seconds
         ttl: i64,
     },
-    /// End one, and its keys
+    /// Revoke a lease and delete its keys
     Revoke {
         /// Its id
         #[arg(value_parser = text::lease)]
         id: i64,
     },
-    /// Keep one alive until Ctrl-C
+    /// Keep a lease alive until Ctrl-C
     KeepAlive {
         /// Its id
         #[arg(value_parser = text::lease)]
         id: i64,
-        /// Only once
+        /// Renew it once and exit
         #[arg(long)]
         once: bool,
     },
-    /// How long one has left, and its keys
+    /// Show a lease's remaining time and its keys
     Show {
         /// Its id
         #[arg(value_parser = text::lease)]
         id: i64,
     },
-    /// All of them
+    /// List all leases
     Ls,
 }
 
@@ -255,7 +255,7 @@ impl Kv {
 }
 
 impl Reach {
-    /// Runs this with a client.
+    /// Runs `act` with a client, and looks for the cause if it fails.
     pub(crate) fn with_client(
         &self,
         act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
@@ -297,8 +297,8 @@ fn explain(error: KvError) -> Failure {
             Failure::new(Kind::Refused, "continue", error, "run the command again")
         }
         KvError::DoneBefore(_) => {
-            let help = "nothing is to be repeated; read the keys again";
-            Failure::new(Kind::Unknown, "tell all of the answer", error, help)
+            let help = "do not repeat the change; read the keys again";
+            Failure::new(Kind::Unknown, "show the full reply", error, help)
         }
         KvError::Refused(_) | KvError::Failed(_) => {
             Failure::new(Kind::Refused, what, error, "nothing was changed")

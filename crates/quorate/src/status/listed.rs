@@ -1,5 +1,4 @@
-//! Who belongs to the cluster may have changed since somebody wrote down where its nodes are: the list of the members,
-//! which the nodes hold, has the last word.
+//! Corrects the nodes that the user named by the cluster's own member list, which may have changed.
 
 use quorate_server::ClusterStatus;
 
@@ -24,7 +23,7 @@ pub(super) fn with_all_members(rows: Vec<Row>) -> Vec<Row> {
     }
 }
 
-/// Members that nobody named are added, as that node heard of them; who was removed is shown only while it runs.
+/// Adds the members that are missing from the rows. Keeps a removed member only while it runs.
 fn put_right(mut rows: Vec<Row>, mut cluster: ClusterStatus) -> Vec<Row> {
     for row in &mut rows {
         row.removed = row.id.is_some_and(|id| !cluster.members.contains_key(&id));

@@ -1,4 +1,4 @@
-//! The nodes of a cluster, as they answer at their admin ports: for every verb that shows how they are.
+//! Finds the nodes of a cluster and fetches their status from their admin ports.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,20 +25,20 @@ pub(crate) struct Nodes {
     admin: Vec<String>,
 }
 
-/// A node, and what it says of itself.
+/// A node and its status.
 #[derive(Default)]
 pub(crate) struct Row {
     pub(crate) id: Option<u64>,
     pub(crate) admin: Option<Address>,
     pub(crate) status: Option<NodeStatus>,
-    /// It is there, and does not let us look.
+    /// The node is listening, but denies access.
     pub(crate) closed: bool,
-    /// It does not belong to the cluster any more.
+    /// The node was removed from the cluster.
     pub(crate) removed: bool,
 }
 
 impl Row {
-    /// `n1`, or a question mark for a node that never said who it is.
+    /// `n1`, or a question mark if the id is unknown.
     pub(crate) fn name(&self) -> String {
         self.id.map_or("?".to_string(), |id| format!("n{id}"))
     }

@@ -1,4 +1,4 @@
-//! How the nodes are, for people: a table of the nodes, one of their groups, and below them what somebody must know.
+//! The text output of `quorate status`: a table of nodes, a table of groups, and warnings.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use quorate_server::{GroupStatus, NodeStatus, RoomName, ServicesStatus};
 use super::nodes::Row;
 use crate::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 
-/// Entries behind which a follower is worth a look: more than what is under way in a busy cluster.
+/// A lag above this many entries is highlighted. It exceeds what a busy cluster has in flight.
 const LAG_ODD: u64 = 10_000;
 
-/// All there is to say.
+/// Renders both tables and the warnings.
 pub(super) fn text(rows: &[Row], colours: bool) -> String {
     let mut text = of_nodes(rows).text(colours);
     let groups = of_groups(rows).text(colours);
@@ -47,7 +47,7 @@ fn of_nodes(rows: &[Row]) -> Table<10> {
                 Some(admin) if row.closed => {
                     format!("{admin} requires TLS or authentication; see `quorate --help`")
                 }
-                Some(admin) => format!("nobody answers at {admin}"),
+                Some(admin) => format!("no answer from {admin}"),
                 None => "does not answer the node given by --via".to_string(),
             };
             table.remark(vec![row.name().into(), without_status(row.closed), silence.into()]);
@@ -70,7 +70,7 @@ fn of_nodes(rows: &[Row]) -> Table<10> {
     table
 }
 
-/// The state of a node that did not say how it is.
+/// The state of a node that returned no status.
 pub(crate) fn without_status(closed: bool) -> Cell {
     if closed { Cell::new("closed", Tone::Odd) } else { Cell::new("down", Tone::Bad) }
 }
@@ -96,7 +96,7 @@ fn leads(status: &NodeStatus) -> String {
     }
 }
 
-/// Group by group, so that its members stand below each other.
+/// The table of groups, with one row per member.
 fn of_groups(rows: &[Row]) -> Table<8> {
     let mut table = Table::new([
         left("group"),
@@ -170,7 +170,7 @@ fn remarks(rows: &[Row]) -> Vec<String> {
     remarks
 }
 
-/// Nodes whose directories were made one by one, each with an id that it drew, are of as many clusters.
+/// Warns if the nodes have different cluster ids, which happens if each was formatted without `--cluster`.
 fn strangers(rows: &[Row]) -> Option<String> {
     let told = rows.iter().filter_map(|row| Some((row, row.status.as_ref()?.cluster.as_str())));
     let told: Vec<_> = told.filter(|(_, cluster)| !cluster.is_empty()).collect();
@@ -188,7 +188,7 @@ fn rejected(status: &NodeStatus) -> Option<String> {
     Some(format!("n{} is rejected by n{by}: {reason}", status.id))
 }
 
-/// What waits at a node for want of a leader.
+/// Warns about the groups for which a node knows no leader.
 fn leaderless(status: &NodeStatus) -> Option<String> {
     let groups: Vec<&str> = status.leaderless().map(|group| group.name.as_str()).collect();
     let why = "writes wait until a majority of the members is up and connected";
@@ -196,7 +196,7 @@ fn leaderless(status: &NodeStatus) -> Option<String> {
         .then(|| format!("n{} knows no leader for {}: {why}", status.id, groups.join(", ")))
 }
 
-/// Why the key/value store refuses writes. All members know of an alarm, so each is told once.
+/// Explains the key/value store's alarms. Every member reports them, so duplicates are dropped.
 fn alarms<'a>(answers: impl Iterator<Item = &'a NodeStatus>) -> Vec<String> {
     let raised = answers.flat_map(|status| &status.services.etcd.alarms).map(|(_, kind)| *kind);
     let raised: BTreeSet<i32> = raised.collect();
@@ -213,7 +213,7 @@ fn alarms<'a>(answers: impl Iterator<Item = &'a NodeStatus>) -> Vec<String> {
     raised.into_iter().map(|kind| explained(kind).to_string()).collect()
 }
 
-/// What the disks of nodes have lost of what was acknowledged, and whether anybody can send it again.
+/// Warns about acknowledged data that disks have lost, and says if no member can resend it.
 fn missing(rows: &[Row]) -> Vec<String> {
     let mut told = Vec::new();
     let mut stranded = false;
@@ -234,7 +234,7 @@ fn missing(rows: &[Row]) -> Vec<String> {
     told
 }
 
-/// What an operator must know of a node whose disk is full.
+/// Warns about a full disk.
 fn room(status: &NodeStatus) -> Option<String> {
     let what = match status.room {
         RoomName::Enough => return None,
@@ -282,7 +282,7 @@ mod tests {
         Row { id: Some(id), status: Some(status), ..Row::default() }
     }
 
-    /// Who leads, who lags and who is gone is seen at a glance.
+    /// The tables show the leader, lagging members and members that are down.
     #[test]
     fn nodes_and_groups_have_a_table_each() {
         let rows = [
@@ -300,7 +300,7 @@ mod tests {
 node  state      leads       zxid    sessions  clients  znodes  keys  memory         up
 n1    serves     all groups  0x4e98        12        0       0     0    23 M  2 h 0 min
 n2    no leader  -           0x4e98        12        0       0     0    23 M  2 h 0 min
-n3    down       nobody answers at 127.0.0.1:8082
+n3    down       no answer from 127.0.0.1:8082
 n4    closed     127.0.0.1:8083 requires TLS or authentication; see `quorate --help`
 
 group         node  role       term  commit  applied    lag  leader
@@ -331,7 +331,7 @@ n2 knows no leader for kv: writes wait until a majority of the members is up and
         assert!(table.contains("n2    disk full"), "{table}");
     }
 
-    /// Each was given `quorate format` without the id of the first.
+    /// Each node was formatted without the first node's cluster id.
     #[test]
     fn nodes_of_different_clusters_are_told_so() {
         let mut rows = [row(1, vec![]), row(2, vec![])];
@@ -348,7 +348,7 @@ n2 knows no leader for kv: writes wait until a majority of the members is up and
         );
     }
 
-    /// KV-8: a store that refuses writes says so where one looks first, and what to do.
+    /// KV-8: `quorate status` shows why the store refuses writes, and the remedy.
     #[test]
     fn an_alarm_of_the_key_value_store_is_told_once() {
         let mut rows = [row(1, vec![]), row(2, vec![])];

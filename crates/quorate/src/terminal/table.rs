@@ -103,14 +103,14 @@ mod tests {
     fn example() -> Table<3> {
         let mut table = Table::new([left("node"), left("role"), right("term")]);
         table.row(["n1".into(), Cell::new("leader", Tone::Good), 12_345.into()]);
-        table.remark(vec!["n2".into(), "nobody answers at 127.0.0.1:8081".into()]);
+        table.remark(vec!["n2".into(), "no answer from 127.0.0.1:8081".into()]);
         table
     }
 
     #[test]
     fn columns_are_as_wide_as_their_cells_and_remarks_take_no_part() {
         let expected =
-            "node  role     term\nn1    leader  12345\nn2    nobody answers at 127.0.0.1:8081";
+            "node  role     term\nn1    leader  12345\nn2    no answer from 127.0.0.1:8081";
         assert_eq!(example().text(false), expected);
     }
 

@@ -1,5 +1,5 @@
-//! `quorate top`: what each node and its busiest clients do, second by second. The nodes count, and tell their counts at the
-//! admin port; what happened between two looks is their difference (`figures`), which is then drawn (`view`).
+//! `quorate top`: a live view of each node and its busiest clients. It polls counters at the admin ports; `figures`
+//! turns two samples into rates, and `view` draws them.
 
 mod figures;
 mod view;
@@ -36,9 +36,9 @@ pub(crate) struct Top {
     pace: Pace,
 }
 
-/// How long a node may take to say how it is.
+/// The timeout of a status request.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// From the first look, which shows nothing yet, to the second.
+/// The delay before the second sample. The first alone gives no rates.
 const FIRST: Duration = Duration::from_millis(300);
 
 impl Top {
@@ -54,7 +54,7 @@ impl Top {
     }
 }
 
-/// How every node is, and what its clients did so far.
+/// Samples every node's status and client counters.
 fn look(nodes: &Nodes) -> Result<Vec<Look>, Failure> {
     let rows = nodes.ask(PATIENCE)?;
     Ok(std::thread::scope(|scope| {

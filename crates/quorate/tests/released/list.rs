@@ -1,10 +1,10 @@
-//! Lists of names that scripts, configurations and dashboards of users rest on, as text files, one name a line. A name that is in a list is
-//! never taken away. New names need nothing: `UPDATE_GOLDENFILES=1 cargo test -p quorate released` adds them before a release.
+//! Lists of the names that users' scripts, configurations and dashboards depend on, one per line. A listed name must
+//! never be removed. Before a release, `UPDATE_GOLDENFILES=1 cargo test -p quorate released` adds the new ones.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Checks that everything in a list of this folder is still found.
+/// Checks that every name in a list still exists.
 pub(crate) fn check(file: &str, found: BTreeSet<String>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(file);
     let text = std::fs::read_to_string(&path).unwrap_or_default();
@@ -12,7 +12,7 @@ pub(crate) fn check(file: &str, found: BTreeSet<String>) {
     let gone: Vec<&str> = released.difference(&found).map(String::as_str).collect();
     assert!(
         gone.is_empty(),
-        "users rest on what {} lists; give these back, as aliases of new names if need be:\n{}",
+        "users depend on the names in {}; restore these, as aliases if necessary:\n{}",
         path.display(),
         gone.join("\n")
     );

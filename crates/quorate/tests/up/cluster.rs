@@ -1,4 +1,4 @@
-//! A cluster of real processes for tests: in a directory of its own, on free ports, gone when dropped.
+//! A test cluster of real processes, with its own directory and free ports. Dropping it cleans up.
 
 use std::collections::BTreeMap;
 use std::fs::{DirEntry, File};
@@ -12,10 +12,10 @@ use serde_json::Value;
 
 /// Machines are shared and noisy.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The ports of node 1 (DESIGN, "Decisions already made"); node i adds i - 1.
+/// The default ports of node 1; node i adds i - 1.
 const FIRST_PORTS: [u16; 4] = [2181, 2379, 8080, 7400];
 
-/// What a command came to.
+/// The exit code and output of a command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: i32,
@@ -23,7 +23,7 @@ pub(crate) struct Ran {
     pub(crate) stderr: String,
 }
 
-/// A directory that goes with the test.
+/// A temporary directory, removed on drop.
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
 }
@@ -39,7 +39,7 @@ impl Directory {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        // Beside the directory: what `up` finds in it is only its own.
+        // Outside the directory, so that `up` finds only its own files there.
         self.path.with_extension(name)
     }
 
@@ -90,7 +90,7 @@ pub(crate) struct Up {
 }
 
 impl Up {
-    /// Ctrl-C, and the exit code.
+    /// Sends Ctrl-C and returns the exit code.
     pub(crate) fn interrupt(&mut self) -> Option<i32> {
         signal(u64::from(self.child.id()), rustix::process::Signal::INT);
         let mut status = None;
@@ -132,12 +132,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts one and waits until it serves. Another test may take a port in between: then on other ports.
+    /// Starts a cluster and waits until it serves. Retries with another offset if another test took a port.
     pub(crate) fn start(size: u64) -> Self {
         Self::start_with(size, &[])
     }
 
-    /// Likewise, with more words for `up`.
+    /// Like `start`, with extra arguments for `up`.
     pub(crate) fn start_with(size: u64, more: &[&str]) -> Self {
         for _ in 0..5 {
             let (directory, offset) = (Directory::new(), free_offset(size));
@@ -163,7 +163,7 @@ impl Cluster {
         cluster
     }
 
-    /// The same directory and ports once more, after `up` ended.
+    /// Restarts `up` with the same directory and ports.
     pub(crate) fn start_again(self) -> Self {
         let Self { up, directory, offset, size } = self;
         drop(up);
@@ -182,14 +182,14 @@ impl Cluster {
         came
     }
 
-    /// What `cluster.json` says of the nodes.
+    /// The nodes in `cluster.json`.
     pub(crate) fn nodes(&self) -> Vec<Value> {
         let text = std::fs::read(self.directory.path.join("cluster.json")).unwrap();
         let file: Value = serde_json::from_slice(&text).unwrap();
         file["nodes"].as_array().unwrap().clone()
     }
 
-    /// What `quorate status --json` says of them.
+    /// The nodes in `quorate status --json`.
     pub(crate) fn status(&self) -> Vec<Value> {
         let directory = self.directory.path.display().to_string();
         let ran = self.directory.run(&["status", "--dir", &directory, "--json"]);
@@ -205,17 +205,17 @@ impl Cluster {
         servers.join(",")
     }
 
-    /// What `up` said so far.
+    /// The output of `up` so far.
     pub(crate) fn stdout(&self) -> String {
         read(&self.up.stdout)
     }
 
-    /// What it complained of.
+    /// The error output of `up` so far.
     pub(crate) fn stderr(&self) -> String {
         read(&self.up.stderr)
     }
 
-    /// Ctrl-C, and the exit code.
+    /// Sends Ctrl-C and returns the exit code.
     pub(crate) fn interrupt(&mut self) -> Option<i32> {
         self.up.interrupt()
     }
@@ -241,13 +241,13 @@ pub(crate) fn kill(pid: u64) {
     signal(pid, rustix::process::Signal::KILL);
 }
 
-/// Whether a process is gone, or waits only for its parent to look.
+/// Whether a process is gone or a zombie.
 pub(crate) fn ended(pid: u64) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit(") ").next().is_none_or(|rest| rest.is_empty() || rest.starts_with('Z'))
 }
 
-/// Waits for a condition; says what did not come.
+/// Waits for a condition, and panics with `what` on timeout.
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !condition() {
@@ -272,7 +272,7 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// An offset at which every port of a cluster is free just now. Tests of one process draw different ones.
+/// An offset at which all ports of a cluster are currently free. Tests in one process get different offsets.
 pub(crate) fn free_offset(size: u64) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = 10_000 + (std::process::id() % 1_000) as u16 * 30;

@@ -1,4 +1,4 @@
-//! Nodes that call themselves `0.0.0.0` in their own configuration, as ZooKeeper's image shows it.
+//! Nodes that list themselves as `0.0.0.0`, as the documentation of ZooKeeper's container image does.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::cluster::until;
 use super::served::Served;
 
-/// The configuration of a node. The others know it as `localhost`; it listens on loopback all the same.
+/// A node's configuration. The others dial it as `localhost`, and it listens on loopback.
 fn config(served: &Served, node: u16) -> String {
     let mut text = format!("node = {node}\ndata_dir = \"{}\"\n", served.data_dir(node));
     for id in 1..=3 {
@@ -29,8 +29,8 @@ fn config(served: &Served, node: u16) -> String {
     text
 }
 
-/// ZK-18: the first change of members makes one list for all. It has the address under which the others know the node that
-/// was asked, and nobody gets one that means something on its own host only.
+/// ZK-18: the first membership change creates the shared list. It must contain addresses that other hosts can dial, not
+/// the wildcard of the node that was asked.
 #[test]
 fn the_list_has_addresses_that_others_can_use() {
     let mut served = Served::new(4);

@@ -1,4 +1,4 @@
-//! Nodes that a test starts one by one, each by `quorate serve` with a configuration of its own; gone when dropped.
+//! Nodes that a test starts individually with `quorate serve`. They are killed on drop.
 
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
@@ -15,7 +15,7 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    /// None yet; there are ports for so many.
+    /// Finds ports for up to `most` nodes, without starting any.
     pub(crate) fn new(most: u64) -> Self {
         Self { directory: Directory::new(), offset: free_offset(most), running: BTreeMap::new() }
     }
@@ -54,13 +54,13 @@ impl Served {
         }
     }
 
-    /// `quorate member`, by way of that node.
+    /// Runs `quorate member` against a node.
     pub(crate) fn member(&self, by: u16, words: &[&str]) -> Ran {
         let server = format!("127.0.0.1:{}", self.port(2379, by));
         self.directory.run(&[&["member", "--servers", &server, "--json"], words].concat())
     }
 
-    /// How a node is, by its own word; nothing if it does not answer.
+    /// A node's status, or null if it does not answer.
     pub(crate) fn status(&self, node: u16) -> Value {
         let admin = format!("127.0.0.1:{}", self.port(8080, node));
         let ran = self.directory.run(&["status", "--servers", &admin, "--json"]);

@@ -1,4 +1,4 @@
-//! What an administrator asks of one node about the whole cluster: it asks the others in turn.
+//! Admin requests about the whole cluster. The node that receives one asks the other members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,35 +15,34 @@ use crate::calls::{self, Answered, Ask};
 use crate::inbox::{Door, Inbox};
 use crate::members::Known;
 
-/// How long another member may take.
-/// A page must show within two seconds that a member is gone.
+/// The timeout for another member's status. The dashboard must show a dead member within two seconds.
 pub(crate) const STATUS_PATIENCE: Duration = Duration::from_millis(700);
 const LEAD_PATIENCE: Duration = Duration::from_secs(4);
 
-/// How a cluster is, as one of its nodes finds out.
+/// The status of a cluster, as one node sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterStatus {
     /// The nodes that answer.
     pub nodes: Vec<NodeStatus>,
-    /// The others.
+    /// The members that do not answer.
     pub unreachable: Vec<u64>,
-    /// How long the questions and their answers took, in microseconds, by member.
+    /// The round-trip time to each member, in microseconds.
     #[serde(default)]
     pub round_trips_us: BTreeMap<u64, u64>,
-    /// Who belongs to the cluster, as the node knows that was asked: this list is what changes of members change.
+    /// The member list of the node that was asked.
     #[serde(default)]
     pub members: BTreeMap<u64, MemberListed>,
 }
 
-/// A member, as the list has it.
+/// An entry of the member list.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberListed {
-    /// Where the other members find it: `host:port`.
+    /// The `host:port` that the other members dial.
     pub address: String,
-    /// Whether it is to vote.
+    /// Whether it is listed as a voter.
     pub votes: bool,
-    /// Where it answers administrators; `None` until it has started once.
+    /// Its admin address; `None` until it has started once.
     pub admin: Option<String>,
 }
 
@@ -58,7 +57,7 @@ impl From<&Member> for MemberListed {
     }
 }
 
-/// Where others find what a member listens at: one that listens everywhere is found at the host that the members know.
+/// Makes a listen address reachable from other hosts, by replacing a wildcard IP with the member's host.
 pub(crate) fn reachable(listens: &str, member: &str) -> String {
     let everywhere = listens.parse().ok().filter(|at: &SocketAddr| at.ip().is_unspecified());
     match (everywhere, member.rsplit_once(':')) {
@@ -67,7 +66,7 @@ pub(crate) fn reachable(listens: &str, member: &str) -> String {
     }
 }
 
-/// This node's way to the others.
+/// Sends calls to the other members.
 #[derive(Clone)]
 pub(crate) struct Others {
     pub(crate) own: NodeId,
@@ -77,7 +76,7 @@ pub(crate) struct Others {
 }
 
 impl Others {
-    /// Asks every member how it is, all at once.
+    /// Fetches every member's status in parallel.
     pub(super) async fn cluster(&self) -> ClusterStatus {
         let (began, roster) = (std::time::Instant::now(), self.members.roster());
         let asked: Vec<_> = roster
@@ -94,7 +93,7 @@ impl Others {
             match status.and_then(|json| serde_json::from_slice(&json).ok()) {
                 Some(status) => {
                     cluster.nodes.push(status);
-                    // What waited behind a member that is gone took no such time.
+                    // After waiting for a dead member, the elapsed time is not a round trip.
                     if cluster.unreachable.is_empty() {
                         let took = began.elapsed().as_micros() as u64;
                         cluster.round_trips_us.insert(member.0, took);
@@ -107,11 +106,11 @@ impl Others {
         cluster
     }
 
-    /// Has the leader of every group hand over to that member. Says what came of it.
+    /// Transfers the leadership of every group to a member, and describes the outcome.
     pub(super) async fn lead(&self, to: NodeId) -> Result<String, String> {
         let status = calls::status(&self.inbox).await.ok_or("the node is stopping")?;
         let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to.0));
-        // All at once: none waits for another one's election.
+        // In parallel, so that no group waits for another's election.
         let asked: Vec<_> = led_by_others
             .map(|GroupStatus { id, name, leader, .. }| {
                 let others = self.clone();
@@ -137,7 +136,7 @@ impl Others {
         }
     }
 
-    /// Has a group's leader hand over.
+    /// Asks a group's leader to transfer leadership.
     async fn hand_over(
         &self,
         group: GroupId,
@@ -169,13 +168,17 @@ impl Others {
 
 fn explain(member: NodeId, failure: Failure) -> String {
     match failure {
-        Failure::Refused(reason) => format!("not asked: {reason}"),
-        Failure::RefusedThere => format!("{member} has too much at hand: nothing happened"),
+        Failure::Refused(reason) => format!("the request was not sent: {reason}"),
+        Failure::RefusedThere => format!("{member} is overloaded: nothing was changed"),
         Failure::NotReached => {
-            format!("{member}, which leads, cannot be reached: nothing happened")
+            format!("the leader {member} cannot be reached: nothing was changed")
         }
-        Failure::TimedOut => format!("{member} did not answer in time: it may have happened"),
-        Failure::Restarted => format!("{member} restarted meanwhile: it may have happened"),
+        Failure::TimedOut => {
+            format!("{member} did not answer in time: the transfer may have happened")
+        }
+        Failure::Restarted => {
+            format!("{member} restarted meanwhile: the transfer may have happened")
+        }
         Failure::Failed(error) => error,
     }
 }
@@ -184,7 +187,7 @@ fn explain(member: NodeId, failure: Failure) -> String {
 mod tests {
     use super::*;
 
-    /// What is shown of a member is what the list of members says, and leads there from another host.
+    /// The addresses shown come from the member list, and are reachable from other hosts.
     #[test]
     fn a_member_is_shown_as_the_list_has_it() {
         for (published, shown) in [

@@ -1,8 +1,8 @@
-//! Backups (ZK-19, KV-8): a snapshot of each service's state, taken at once and while writes go on, and sent as the files that they are
-//! on the disk, with their checksums.
+//! Online backups (ZK-19, KV-8). The node takes a snapshot of each service and sends the snapshot files, checksums
+//! included.
 //!
-//! The service that was there first comes last, and each that was added since stands before the others: so a file that was cut can be
-//! told from a whole one that an older build wrote.
+//! The newest service comes first and the oldest last. That distinguishes a truncated file from a complete one written
+//! by an older build.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -24,24 +24,23 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Administrators, Question, Silent, json_type};
 use crate::services;
 
-/// How long a snapshot may take: it is written slowly, so that it leaves the disk to the log.
+/// The snapshot timeout. Snapshots are written slowly, to leave disk bandwidth to the log.
 const PATIENCE: Duration = Duration::from_secs(600);
 const PIECE_BYTES: usize = 256 << 10;
 /// Pieces read ahead of a reader that is slower than the disk.
 const PIECES_AHEAD: usize = 4;
 
-/// Those who wait for a snapshot of a group.
+/// The callers that wait for a snapshot of a group.
 #[derive(Debug, Default)]
 pub(crate) struct Backups(Vec<(LogIndex, oneshot::Sender<EntryId>)>);
 
 impl Backups {
-    /// Notes who waits for a snapshot that covers the log up to `from` at least; `taken` is told its last entry.
+    /// Registers a caller that needs a snapshot up to at least `from`. `taken` receives the snapshot's last entry.
     pub(crate) fn wait(&mut self, from: LogIndex, taken: oneshot::Sender<EntryId>) {
         self.0.push((from, taken));
     }
 
-    /// Tells those who wait that their snapshot is finished. If the one under way was given up, so is all waiting: the senders
-    /// are dropped.
+    /// Notifies the callers when their snapshot is finished. If it was cancelled, drops all senders.
     pub(crate) fn hear(&mut self, news: &SnapshotInput) {
         match news {
             SnapshotInput::Finished { meta, .. } => {
@@ -63,7 +62,7 @@ pub(super) async fn give(State(administrators): State<Administrators>) -> Result
     let running = administrators.status().await?.groups;
     let groups = services::groups().map(|group| group.id).rev();
     let groups = groups.filter(|group| running.iter().any(|running| running.id == group.0));
-    // All at once, so that they are of the same moment, as far as several logs have one.
+    // Start them together, so that they are as close in time as possible.
     let taken: Vec<_> =
         groups.map(|group| tokio::spawn(administrators.clone().snapshot(group))).collect();
     let mut files = Vec::new();
@@ -77,7 +76,7 @@ pub(super) async fn give(State(administrators): State<Administrators>) -> Result
 impl Administrators {
     /// A new snapshot of a group.
     async fn snapshot(self, group: GroupId) -> Result<File, Silent> {
-        // Once it is open it stays readable, also if the next one takes its place.
+        // An open file stays readable even if the next snapshot replaces it.
         File::open(self.take_snapshot(group).await?).map_err(|_| Silent)
     }
 
@@ -88,13 +87,13 @@ impl Administrators {
     }
 }
 
-/// Where anybody could ask.
+/// The response if the port is neither on loopback nor authenticated.
 pub(crate) async fn refuse() -> Response {
-    let text = "{\"error\":\"a backup holds everything, whatever the access control lists say: it is given on loopback, or to an admin of `admin_access`\"}";
+    let text = "{\"error\":\"a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`\"}";
     (StatusCode::FORBIDDEN, json_type(), text).into_response()
 }
 
-/// Files on their way, read on a thread of its own.
+/// A response body that streams files, which a separate thread reads.
 struct Sending {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
     left: u64,
@@ -113,7 +112,7 @@ impl Sending {
     }
 }
 
-/// Reads a file to its end; whether it came so far, and somebody still listens.
+/// Sends a whole file. Returns false if reading failed or the receiver is gone.
 fn read(mut file: File, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
     loop {
         let mut piece = Vec::new();

@@ -1,4 +1,4 @@
-//! How a node is, for `GET /status`, `quorate status` and the metrics.
+//! A node's status, for `GET /status`, `quorate status` and the metrics.
 
 use quorate_contracts::{GroupId, NodeId, Room, Time};
 use quorate_raft::{FollowerView, Raft, RoleName, Status};
@@ -9,15 +9,15 @@ use crate::services::{self, ServicesStatus};
 use crate::tls::renewal::CertificateStatus;
 use crate::traces::SpanCounts;
 
-/// How a node is.
+/// The status of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
     /// Its id.
     pub id: u64,
-    /// Its process.
+    /// Its process id.
     pub pid: u32,
-    /// The id of its cluster, in hexadecimal as `quorate format` takes it; empty from builds that did not tell.
+    /// The cluster's id in hexadecimal, as `quorate format` takes it; empty from older builds.
     pub cluster: String,
     /// The version of the binary; empty from older builds.
     pub version: String,
@@ -32,47 +32,47 @@ pub struct NodeStatus {
     pub log_entries: u64,
     /// Bytes written to the log since the start.
     pub log_bytes: u64,
-    /// What room there is for the log.
+    /// Whether the log has enough disk space.
     pub room: RoomName,
-    /// Free space of the log's disk in bytes, where the system tells.
+    /// Free bytes on the log's disk, if known.
     pub disk_free_bytes: Option<u64>,
     /// Space that the log has reserved and not written to.
     pub log_room_bytes: u64,
     /// Packets written to other members since the start.
     pub member_packets_sent: u64,
-    /// What went to each of them and came from it.
+    /// The traffic with each member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_traffic: Vec<MemberTraffic>,
-    /// Its time of day, in milliseconds since 1970; 0 from builds that did not tell.
+    /// Its clock, in Unix milliseconds; 0 from older builds.
     pub unix_ms: u64,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
-    /// Which list of members it knows: each change makes a higher one, 0 is that of the configuration.
+    /// The version of its member list. The list in the configuration is version 0.
     pub roster_version: u64,
-    /// Milliseconds for which its threads had a processor.
+    /// Its CPU time in milliseconds.
     pub cpu_ms: u64,
-    /// How long its fdatasyncs took since the start: a bucket's end in microseconds, and how many fell into it ...
+    /// The histogram of fdatasync latencies since startup: each bucket's upper bound in microseconds, and its count.
     pub syncs_us: Vec<(u64, u64)>,
-    /// ... and together.
+    /// The sum of these latencies.
     pub syncs_sum_us: u64,
-    /// Files of the log, and their size.
+    /// The number of log segments.
     pub segments: usize,
-    /// See `segments`.
+    /// Their total size.
     pub segment_bytes: u64,
-    /// Files of snapshots, and their size.
+    /// The number of snapshot files.
     pub snapshots: usize,
-    /// See `snapshots`.
+    /// Their total size.
     pub snapshot_bytes: u64,
-    /// Groups hosted only to be measured (`quorate bench groups`) ...
+    /// The number of idle groups for `quorate bench groups`.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups: usize,
-    /// ... and those of them that have a leader.
+    /// How many of them have a leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups_with_leader: usize,
-    /// Its certificates, by what it uses them for.
+    /// Its certificates, by purpose.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateStatus>,
-    /// What became of its traces, where it tells any.
+    /// Counters of exported spans, if tracing is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spans: Option<SpanCounts>,
     /// Its services.
@@ -82,7 +82,7 @@ pub struct NodeStatus {
     pub groups: Vec<GroupStatus>,
 }
 
-/// What room there is for the log, in the words of `/status`.
+/// The state of the log's disk space, as `/status` names it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoomName {
@@ -91,7 +91,7 @@ pub enum RoomName {
     Enough,
     /// New writes are refused.
     Little,
-    /// The node takes no entries; it votes.
+    /// The node accepts no entries, but still votes.
     Reserve,
 }
 
@@ -105,37 +105,37 @@ impl From<Room> for RoomName {
     }
 }
 
-/// What every service says of its clients on a node.
+/// The client statistics of one service on one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClientsStatus {
-    /// It has caught up with its cluster and takes clients.
+    /// Whether the service has caught up and accepts clients.
     pub serving: bool,
-    /// Those that are connected.
+    /// Open connections.
     pub connections: usize,
     /// Watches that they have set.
     pub watches: usize,
     /// Their requests that are not answered yet.
     pub outstanding: usize,
-    /// How long they waited for their answers since the start: a bucket's end in microseconds, and how many fell into it ...
+    /// The histogram of request latencies since startup: each bucket's upper bound in microseconds, and its count.
     pub answers_us: Vec<(u64, u64)>,
-    /// ... and together.
+    /// The sum of these latencies.
     pub answers_sum_us: u64,
 }
 
 impl NodeStatus {
-    /// Whether it takes the clients of every service. Once it does so it goes on, also while nobody leads.
+    /// Whether every service accepts clients. Once true, it stays true even without a leader.
     pub fn serves_all(&self) -> bool {
         self.clients().all(|(_, clients)| clients.serving)
     }
 
-    /// The clients of each service that is on, by its name.
+    /// The client statistics of each enabled service, by name.
     pub fn clients(&self) -> impl Iterator<Item = (&'static str, &ClientsStatus)> {
         let services = services::ALL.iter();
         services.filter_map(|service| Some((service.name(), service.clients(&self.services)?)))
     }
 
-    /// The groups of which it knows no leader: what is written there waits.
+    /// The groups without a known leader. Writes to them wait.
     pub fn leaderless(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().filter(|group| group.leader.is_none())
     }
@@ -145,7 +145,7 @@ fn is_zero(count: &usize) -> bool {
     *count == 0
 }
 
-/// How a group of a node is.
+/// The status of one group on one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupStatus {
@@ -165,13 +165,13 @@ pub struct GroupStatus {
     pub leader: Option<u64>,
     /// The last index of the log.
     pub last: u64,
-    /// It has nothing to do, and sends no heartbeats until it has.
+    /// Whether the group is hibernating: it is idle and sends no heartbeats.
     #[serde(default)]
     pub asleep: bool,
-    /// What the disk lost of what this node had acknowledged, in words, until another member has sent it again.
+    /// Describes acknowledged data that the disk lost, until another member has resent it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
-    /// Nobody has led for long who could send it again: no majority of the members seems to be up and whole.
+    /// No leader has been able to resend it for a long time. Probably no majority with undamaged data is up.
     #[serde(default)]
     pub stranded: bool,
     /// The log begins after this index.
@@ -180,15 +180,15 @@ pub struct GroupStatus {
     pub durable: u64,
     /// The last index that the newest snapshot covers.
     pub snapshot: Option<u64>,
-    /// The runs of one term in the log, the newest few: first index, term.
+    /// The first index and the number of each recent term in the log.
     pub terms: Vec<(u64, u64)>,
-    /// Whose votes count.
+    /// The voting members.
     pub voters: Vec<u64>,
-    /// Who gets the log without a vote.
+    /// The members that receive the log but do not vote.
     pub learners: Vec<u64>,
     /// What the leader knows of the others' logs; empty elsewhere.
     pub followers: Vec<FollowerStatus>,
-    /// Who led, as this node heard of it, the newest last: term, leader, when in milliseconds since 1970.
+    /// Recent leaders, newest last: term, leader, and when this node learned of it in Unix milliseconds.
     pub reigns: Vec<(u64, u64, u64)>,
     /// How many leaders this node has heard of since it started.
     pub leaders_seen: u64,
@@ -200,13 +200,13 @@ pub struct GroupStatus {
 pub struct FollowerStatus {
     /// The member.
     pub id: u64,
-    /// `matchIndex`: so far its log is known to agree, durably.
+    /// `matchIndex`: its log durably matches the leader's up to here.
     pub matched: u64,
-    /// `nextIndex`: what it is to be sent next.
+    /// `nextIndex`: the next entry to send.
     pub next: u64,
     /// `probe`, `replicate`, `snapshot` or `asleep`.
     pub feed: String,
-    /// Milliseconds since it was heard of.
+    /// Milliseconds since its last message.
     pub heard_ms: u64,
 }
 
@@ -222,7 +222,7 @@ impl FollowerStatus {
     }
 }
 
-/// Runs of one term that are told of: as many as a page has room for entries, each of which may be of another term.
+/// The most terms to report. The dashboard shows this many entries, and each may have another term.
 const TERMS_TOLD_MAX: usize = 64;
 
 impl GroupStatus {
@@ -248,7 +248,7 @@ impl GroupStatus {
         }
     }
 
-    /// Adds what there is to see of the group's log.
+    /// Adds details of the group's log.
     pub(crate) fn add_log(&mut self, id: GroupId, now: Time, raft: &Raft, status: &Status) {
         let ids = |nodes: &std::collections::BTreeSet<_>| nodes.iter().map(id_of).collect();
         let starts = raft.term_starts();

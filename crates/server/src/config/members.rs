@@ -1,6 +1,6 @@
-//! The list of members in the configuration. It is the same on every node, and says where each is found.
+//! The member list in the configuration. It is the same on every node.
 //!
-//! The ports of ZooKeeper's and etcd's clients stand here. A service that was added since has `listen` in a table of its own.
+//! It includes the client ports for ZooKeeper and etcd. Other services have `listen` in their own tables.
 
 use std::net::SocketAddr;
 
@@ -17,26 +17,26 @@ use crate::services::published;
 pub struct MemberAddress {
     /// Its id.
     pub id: u64,
-    /// For the other members: `host:port`.
+    /// The `host:port` that the other members dial.
     pub member: String,
-    /// Where this member listens for the others, if not at `member`: a name may lead elsewhere on its own host.
+    /// The address to listen on, if not `member`. A name may resolve differently on its own host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_listen: Option<String>,
-    /// For ZooKeeper clients; without it they are served by TLS alone.
+    /// The plaintext port for ZooKeeper clients. Without it, they must use TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<SocketAddr>,
     /// For ZooKeeper clients that speak TLS (`tls` of `[zookeeper]`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper_tls: Option<SocketAddr>,
-    /// For etcd clients; without it this member serves none, and still holds its part of the data.
+    /// The port for etcd clients. Without it, this member serves none but still replicates the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<SocketAddr>,
-    /// Where etcd clients find it, as `host:port`, if not at `etcd`: what MemberList tells them.
+    /// The `host:port` that MemberList advertises to etcd clients, if not `etcd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_advertise: Option<String>,
-    /// For administrators.
+    /// The admin port.
     pub admin: SocketAddr,
-    /// Whether it does not vote: it is sent everything, and serves clients.
+    /// An observer replicates all data and serves clients, but does not vote.
     #[serde(default, skip_serializing_if = "is_false")]
     pub observer: bool,
 }

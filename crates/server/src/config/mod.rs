@@ -1,6 +1,6 @@
-//! The configuration file of `quorate serve` (TOML). Every key has a default but the node's id, its
-//! directory and the members; unknown keys are errors, so that a misspelt one is not silently ignored.
-//! A `zoo.cfg` becomes the same thing (`services::zookeeper::zoo_cfg`).
+//! The configuration file of `quorate serve` (TOML). Only the node's id, its directory and the members are required.
+//! Unknown keys are errors, so that typos are noticed. `services::zookeeper::zoo_cfg` converts a `zoo.cfg` to the same
+//! type.
 
 mod address;
 mod members;
@@ -30,13 +30,13 @@ const SECRET_BYTES_MIN: usize = 16;
 /// Term and vote of all groups must fit, many times.
 const RESERVE_BYTES_MIN: u64 = 64 << 10;
 
-/// The file.
+/// A node's configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServeConfig {
     /// This node's id.
     pub node: u64,
-    /// Where its data is.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// Every member, this one included.
     pub members: Vec<MemberAddress>,
@@ -46,53 +46,54 @@ pub struct ServeConfig {
     /// File with a secret that all members know, 16 bytes or more.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_secret_file: Option<PathBuf>,
-    /// Serves `/metrics`, and nothing else, to whoever asks.
+    /// An address that serves only `/metrics`, without authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics: Option<SocketAddr>,
     /// TLS for scrapers, on the address `metrics`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics_tls: Option<ClientTls>,
-    /// Tells the way of writes to a collector of OpenTelemetry traces; off without it.
+    /// Sends traces of writes to an OpenTelemetry collector. Off by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tracing: Option<TracingConfig>,
-    /// This node is new to a cluster that runs: it waits to be added.
+    /// This node joins a running cluster, and waits to be added.
     #[serde(skip_serializing_if = "is_false")]
     pub join: bool,
     /// A leader sends a heartbeat this often.
     pub heartbeat_ms: u64,
-    /// Shortest silence after which a follower campaigns.
+    /// The shortest election timeout.
     pub election_timeout_min_ms: u64,
-    /// Longest silence.
+    /// The longest election timeout.
     pub election_timeout_max_ms: u64,
-    /// Leaders answer linearizable reads without asking the others first, as long as no other leader can have been elected, if
-    /// the rates of any two members' clocks differ by at most so many millionths. All members must have the same.
+    /// Enables lease reads: a leader answers linearizable reads locally while no other leader can have been elected.
+    /// The value bounds the clock drift between any two members, in parts per million. It must be the same on all
+    /// members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_lease_drift_ppm: Option<u32>,
-    /// A group that had nothing to do for so long sends no heartbeats until it has; 0: never.
+    /// A group that is idle for this long stops sending heartbeats. 0 disables hibernation.
     pub hibernate_after_ms: u64,
     /// Size of a segment of the log.
     pub segment_bytes: u64,
-    /// Kept for term and vote when the disk is full. Writes are refused while less than one and a half times as much is
-    /// left of what the log has reserved, and no more is to be had.
+    /// Space reserved for term and vote on a full disk. Writes are refused if the log has less than 1.5 times this left
+    /// and cannot allocate more.
     pub log_reserve_bytes: u64,
     /// The disk counts as full when the next segment would leave less than this free.
     pub disk_free_bytes_min: u64,
     /// A snapshot is due after this much log.
     pub snapshot_log_bytes: u64,
-    /// Host names under which the admin port may be asked, besides addresses and `localhost`.
+    /// Host names that the admin port accepts, besides IP addresses and `localhost`.
     pub admin_names: Vec<String>,
     /// TLS for administrators, on the members' `admin` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_tls: Option<ClientTls>,
-    /// Who may ask the administrators' port what; without it, whoever reaches it.
+    /// Access control for the admin port. Without it, anyone who can reach the port has access.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_access: Option<admin::AdminAccess>,
-    /// The dashboard shows what the services hold, as far as everybody may read it.
+    /// Whether the dashboard shows the services' world-readable data.
     pub dashboard_data: bool,
-    /// Who may change what the services hold on the dashboard.
+    /// Who can edit data on the dashboard.
     pub dashboard_edits: dashboard::DashboardEdits,
-    /// A file that says by how many milliseconds each sync of the log takes longer, read at each. No setting: `quorate up
-    /// --playground` asks for it.
+    /// A file with an extra delay in milliseconds, read at each sync of the log. Only `quorate up --playground` sets
+    /// it.
     #[serde(skip)]
     pub disk_delay_file: Option<PathBuf>,
     /// Groups that hold nothing, hosted only to measure what a group costs (`quorate bench groups`).
@@ -103,13 +104,13 @@ pub struct ServeConfig {
     pub services: ServicesConfig,
 }
 
-/// Where traces go, and of how many writes.
+/// The trace collector and the sampling rate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TracingConfig {
     /// The collector: `http://HOST:PORT`, as in OpenTelemetry's `OTEL_EXPORTER_OTLP_ENDPOINT`.
     pub otlp: String,
-    /// Which share of the writes is traced, from 0 to 1. All members are to have the same.
+    /// The share of writes to trace, from 0 to 1. It must be the same on all members.
     #[serde(default = "every_write")]
     pub share: f64,
 }
@@ -187,7 +188,7 @@ impl ServeConfig {
         Ok(config)
     }
 
-    /// Paths of certificates and secrets are meant from where the file is.
+    /// Resolves the paths of certificates and secrets against the configuration file's directory.
     pub(crate) fn resolve(&mut self, directory: &Path) {
         services::ALL.iter().for_each(|service| service.resolve(&mut self.services, directory));
         self.member_tls.iter_mut().for_each(|tls| tls.resolve(directory));
@@ -198,7 +199,7 @@ impl ServeConfig {
         self.member_secret_file.iter_mut().for_each(|file| *file = directory.join(&*file));
     }
 
-    /// Checks what the types cannot.
+    /// Validates the values and their combinations.
     pub fn check(&self) -> Result<(), ConfigError> {
         let invalid = |what: String| Err(ConfigError::Invalid(what));
         if self.node == 0 {
@@ -219,7 +220,9 @@ impl ServeConfig {
             return invalid("`metrics_tls` needs `metrics`, the address to listen on".to_string());
         }
         if self.members.iter().all(|member| member.observer) {
-            return invalid("`members` needs one that is no `observer`".to_string());
+            return invalid(
+                "`members` needs at least one member that is not an `observer`".to_string(),
+            );
         }
         self.members.iter().try_for_each(MemberAddress::check)?;
         units::check(units::of_node(self))?;
@@ -233,7 +236,7 @@ impl ServeConfig {
                 return invalid(format!("`otlp` of `tracing` is {otlp:?}: {cause}"));
             }
             if !(0.0..=1.0).contains(share) {
-                return invalid("`share` of `tracing` goes from 0 to 1".to_string());
+                return invalid("`share` of `tracing` must be between 0 and 1".to_string());
             }
         }
         if self.election_timeout_min_ms < 2 * self.heartbeat_ms
@@ -257,7 +260,7 @@ impl ServeConfig {
                 "`dashboard_edits = \"admins\"` needs `admin_access`, which says who they are"
             }
             dashboard::DashboardEdits::Everybody if !is_local => {
-                "`dashboard_edits = \"everybody\"` is for an `admin` address on loopback"
+                "`dashboard_edits = \"everybody\"` requires an `admin` address on loopback"
             }
             _ => return Ok(()),
         };
@@ -283,9 +286,9 @@ impl ServeConfig {
         Ok(Some(secret.to_vec()))
     }
 
-    /// How a node whom the groups know by `life` takes part in them.
+    /// The Raft configuration for this node in the incarnation `life`.
     pub(crate) fn raft(&self, life: Incarnation) -> quorate_raft::Config {
-        // Who is new to a running cluster learns from the others who its members are.
+        // A joining node learns the membership from the others.
         let founds = !self.join && life == Incarnation::FOUNDER;
         let members = self.members.iter().filter(|_| founds);
         let (learners, voters): (Vec<_>, Vec<_>) = members.partition(|member| member.observer);
@@ -304,7 +307,7 @@ impl ServeConfig {
     }
 }
 
-/// Where a file is, from the root on.
+/// The absolute path of a file's directory.
 pub(crate) fn directory_of(file: &Path) -> PathBuf {
     let file = std::path::absolute(file).unwrap_or_else(|_| file.to_path_buf());
     file.parent().unwrap_or(Path::new("")).to_path_buf()
@@ -314,7 +317,7 @@ pub(crate) fn directory_of(file: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// `quorate up --config base.toml` writes what it names into files that are elsewhere.
+    /// Paths must be absolute: `quorate up --config base.toml` copies them into files in other directories.
     #[test]
     fn a_file_without_a_directory_is_in_the_one_where_we_are() {
         let here = std::env::current_dir().unwrap();
@@ -332,7 +335,7 @@ mod tests {
         assert!(error.to_string().contains("/nonexistent/secret"), "{error}");
     }
 
-    /// KV-2: reads rest on clocks only where somebody says how good they are.
+    /// KV-2: reads depend on clocks only if the configuration bounds their drift.
     #[test]
     fn reads_by_lease_are_asked_for() {
         let raft = |text| parse(text).unwrap().raft(Incarnation::FOUNDER);

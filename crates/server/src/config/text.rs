@@ -1,5 +1,5 @@
-//! The text of a configuration file. Each service has a table of its own, and takes keys of it that stand outside, where older files
-//! have them. What is wrong with a text is told without repeating a password: messages go to logs and screens.
+//! Parses a configuration file. Each service has its own table, and some of its keys have top-level aliases. Error
+//! messages never contain a password.
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue, Deserializer, Error};
 use super::{ServeConfig, check_address};
 use crate::services::{self, Service, ServicesConfig};
 
-/// Reads a text.
+/// Parses the file's text.
 pub(crate) fn parse(text: &str) -> Result<ServeConfig, String> {
     let told = |mut error: Error| {
         error.set_input(Some(text));
@@ -26,7 +26,7 @@ pub(crate) fn parse(text: &str) -> Result<ServeConfig, String> {
     Ok(ServeConfig { services, ..own })
 }
 
-/// Takes the services' tables out of a file, with what belongs there and stands outside.
+/// Extracts the services' tables, and moves top-level aliases into them.
 fn take_services<'i>(text: &str, file: &mut DeTable<'i>) -> Result<Spanned<DeTable<'i>>, String> {
     let mut tables = DeTable::new();
     for service in services::ALL {
@@ -63,30 +63,30 @@ fn take_outside_keys<'i>(
     Ok(())
 }
 
-/// Where services' keys belong, for who misspelt one.
+/// A hint for an unknown key, which may belong in a service's table.
 fn tables() -> String {
     let names: Vec<_> =
         services::ALL.iter().map(|service| format!("`[{}]`", service.name())).collect();
     format!("each service has a table: {}\n", names.join(", "))
 }
 
-/// The number of the line in which this byte is.
+/// The line number of a byte offset.
 fn line_of(text: &str, at: usize) -> usize {
     text.get(..at).unwrap_or(text).matches('\n').count() + 1
 }
 
-/// The parser's own words, which show the line; but for lines with secrets, of which only the place is told.
+/// The parser's message, which quotes the line. Near a secret, gives only the line number.
 fn explain(text: &str, error: &Error) -> String {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let before = text.get(..at).unwrap_or(text);
     let line = line_of(text, at) - 1;
     let table = before.lines().rev().find(|line| line.trim_start().starts_with('['));
-    // What is missing at the end of a line may be missed on the next one.
+    // The parser may report an unterminated value on the next line.
     let near = text.lines().skip(line.saturating_sub(1)).take(2).chain(table);
     let secrets: Vec<&str> =
         services::ALL.iter().flat_map(|service| service.secret_keys()).copied().collect();
     match near.flat_map(|line| secrets.iter().filter(|key| line.contains(**key))).next() {
-        Some(key) => format!("line {}: the value of `{key}` does not read", line + 1),
+        Some(key) => format!("line {}: the value of `{key}` is invalid", line + 1),
         None => error.to_string() + &hint(text, error).unwrap_or_default(),
     }
 }
@@ -127,7 +127,7 @@ mod tests {
         parse(text).expect_err("it does not read")
     }
 
-    /// Both spellings of every key give the same.
+    /// A key and its alias have the same effect.
     #[test]
     fn keys_of_services_may_stand_outside_of_their_tables() {
         let flat = "session_timeout_min_ms = 7\nkv_quota_bytes = 8\nsasl_passwords = { ann = \"x\" }\n\
@@ -153,7 +153,7 @@ mod tests {
         );
     }
 
-    /// Every key that may stand outside is one of the table's, and none is claimed by two services.
+    /// Every alias refers to an existing key, and belongs to only one service.
     #[test]
     fn keys_outside_lead_to_keys_that_exist() {
         let mut seen = std::collections::BTreeSet::new();
@@ -162,7 +162,7 @@ mod tests {
             .flat_map(|service| service.outside_keys().iter().map(move |key| (service, key)))
         {
             assert!(seen.insert(outside), "{outside}");
-            // No key takes a list of lists. An unknown one is told before its value is looked at.
+            // No key takes a list of lists. An unknown key is reported before its value is checked.
             let table = format!("[{}]\n{inside} = [[]]\n", service.name());
             for text in [format!("{outside} = [[]]\n"), table] {
                 let told = wrong(&text);
@@ -171,7 +171,7 @@ mod tests {
         }
     }
 
-    /// What `quorate up` writes is read again.
+    /// The configuration that `quorate up` writes parses back unchanged.
     #[test]
     fn a_configuration_reads_as_it_was_written() {
         let text = "node = 3\nkv_quota_bytes = 8\nsasl_passwords = { ann = \"x\" }\nclient_tls = { certificate = \"c\", key = \"k\" }\n";

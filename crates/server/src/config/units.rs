@@ -1,17 +1,17 @@
-//! Numbers in a unit that cannot be meant: seconds where milliseconds are read, mebibytes where bytes are.
+//! Detects values in the wrong unit: seconds instead of milliseconds, or MiB instead of bytes.
 
 use super::{ConfigError, ServeConfig};
 
 pub(crate) const KIB: u64 = 1 << 10;
 
-/// What a number is read as.
+/// The unit of a setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Unit {
     Milliseconds,
     Bytes,
 }
 
-/// A setting, its value, and the least that makes sense.
+/// A setting with its value and its minimum.
 pub(crate) struct Setting {
     key: &'static str,
     value: u64,
@@ -31,7 +31,7 @@ pub(crate) fn bytes(key: &'static str, value: u64, least: u64) -> Setting {
     Setting { key, value, least, unit: Unit::Bytes, may_be_zero: false }
 }
 
-/// Refuses a value that is so small that its author must have thought of another unit.
+/// Rejects a value so small that it was probably meant in another unit.
 pub(crate) fn check(settings: impl IntoIterator<Item = Setting>) -> Result<(), ConfigError> {
     match settings.into_iter().find(Setting::is_too_small) {
         None => Ok(()),
@@ -41,7 +41,7 @@ pub(crate) fn check(settings: impl IntoIterator<Item = Setting>) -> Result<(), C
                 Unit::Bytes => ("bytes", "MiB"),
             };
             let what = format!(
-                "`{key} = {value}` is {value} {unit}, and at least {least} make sense: were {other} meant?"
+                "`{key} = {value}` is {value} {unit}, but the minimum is {least}: were {other} meant?"
             );
             Err(ConfigError::Invalid(what))
         }
@@ -49,7 +49,7 @@ pub(crate) fn check(settings: impl IntoIterator<Item = Setting>) -> Result<(), C
 }
 
 impl Setting {
-    /// The same, where 0 has a meaning of its own.
+    /// Also allows 0.
     pub(crate) fn or_zero(self) -> Self {
         Self { may_be_zero: true, ..self }
     }
@@ -59,7 +59,7 @@ impl Setting {
     }
 }
 
-/// Those of the node itself.
+/// The settings that belong to no service.
 pub(super) fn of_node(config: &ServeConfig) -> [Setting; 5] {
     [
         ms("heartbeat_ms", config.heartbeat_ms, 5),

@@ -1,7 +1,7 @@
-//! What all open pages show, and how they come to it: a page is told everything once, and from then on what has changed.
+//! The state that all open pages show. A page receives it in full once, and then only patches.
 //!
-//! A step says of a part of what was told: an object names the parts of it that changed, a list of one value has what takes its
-//! place, and null is gone. `patched` in `pages/news.js` takes such steps. Pure: time is an argument.
+//! In a patch ("step"), an object names the parts that changed, a list of one value is a replacement, and null is a
+//! deletion. `patched` in `pages/news.js` applies them. This module is pure: time is an argument.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use super::teller::{Gathered, POINTS_MAX, Seen};
 
-/// What is told of the cluster, and the curves of the last minutes.
+/// The cluster's state, and the time series of the last minutes.
 pub(super) struct Board {
-    /// The node that tells it.
+    /// The node that serves the pages.
     by: u64,
     state: Value,
-    /// When that was, in milliseconds of this node's clock.
+    /// The time of `state`, in milliseconds on this node's clock.
     at_ms: u64,
     nodes: BTreeMap<u64, Curves>,
 }
@@ -31,19 +31,19 @@ impl Board {
         Self { by, state: Value::Null, at_ms: 0, nodes: BTreeMap::new() }
     }
 
-    /// What need not be told again of each node.
+    /// The newest point already received from each node.
     pub(super) fn seen(&self) -> BTreeMap<u64, Seen> {
         self.nodes.iter().map(|(id, curves)| (*id, curves.seen)).collect()
     }
 
-    /// Everything, for a page that has just come.
+    /// The full state, for a newly opened page.
     pub(super) fn whole(&self) -> Value {
         let points: BTreeMap<u64, _> =
             self.nodes.iter().map(|(id, curves)| (*id, &curves.points)).collect();
         json!({ "at": self.at_ms, "whole": self.state, "points": points })
     }
 
-    /// Takes what the members said; gives what has changed, for the pages that had all before.
+    /// Stores the members' answers, and returns the patch for open pages.
     pub(super) fn take(&mut self, at_ms: u64, gathered: Gathered) -> Value {
         let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
         let (mut links, mut points) = (BTreeMap::new(), BTreeMap::new());
@@ -59,7 +59,7 @@ impl Board {
             links.insert(id, news["trips_us"].take());
             nodes.push(news["status"].take());
         }
-        // Who is gone for good is forgotten.
+        // Forget removed members.
         self.nodes.retain(|id, _| gathered.members.contains_key(id) || *id == self.by);
         let state = json!({
             "nodes": nodes, "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
@@ -71,7 +71,7 @@ impl Board {
 }
 
 impl Curves {
-    /// Keeps what is new, and gives it.
+    /// Stores and returns the new points.
     fn take(&mut self, at_ms: u64, news: &mut Value) -> Vec<Value> {
         let now_there = news["status"]["uptime_ms"].as_u64().unwrap_or_default();
         let Value::Array(mut points) = news["points"].take() else { return Vec::new() };
@@ -88,7 +88,7 @@ impl Curves {
     }
 }
 
-/// What makes the new value of the old one; `None` if they are the same.
+/// The patch from `old` to `new`; `None` if they are equal.
 fn step(old: &Value, new: &Value) -> Option<Value> {
     match (old, new) {
         (old, new) if old == new => None,

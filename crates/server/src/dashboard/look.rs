@@ -1,5 +1,5 @@
-//! What people ask to see of a service's state, and the way back to them. Each service answers as far as everybody may see it: whoever
-//! asks at the administrators' port has proven nothing to the service.
+//! Dashboard queries about a service's state. Services show only world-readable data, since a user of the admin port
+//! has not authenticated with them.
 
 use std::any::Any;
 
@@ -8,43 +8,43 @@ use quorate_contracts::{GroupId, Malformed, Wire, WireReader, WireWriter};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-/// Clients that each service lists at a time; it says how many there are.
+/// The most clients that a service lists. It also reports the total.
 pub(crate) const LISTED_MAX: usize = 500;
 
-/// What somebody wants to see of a group's state on this node.
+/// A query about a group's state on this node.
 pub(crate) enum Look {
-    /// Its clients: a list `clients`, their number as `clients_total`, and what else belongs on the page of clients.
+    /// Its clients: the list `clients`, the count `clients_total`, and other data for the clients page.
     Clients,
-    /// Who watches something through this node: see [`Watched`].
+    /// The clients of this node that watch an item: see [`Watched`].
     Watches(Bytes),
-    /// Something that only this service has, and whose type it knows.
+    /// A service-specific query, which the service downcasts.
     Own(Box<dyn Any + Send>),
 }
 
 impl Look {
-    /// Something that only one service has.
+    /// Wraps a service-specific query.
     pub(crate) fn own(what: impl Any + Send) -> Self {
         Self::Own(Box::new(what))
     }
 }
 
-/// Somebody who waits to be shown something. They are told that there is no such thing if this is dropped.
+/// A pending query. Dropping it answers "not found".
 pub(crate) struct Looking {
     pub(crate) look: Look,
     shown: oneshot::Sender<Value>,
 }
 
 impl Looking {
-    /// And where it will be shown.
+    /// Returns the query and the receiver for its answer.
     pub(crate) fn at(look: Look) -> (Self, oneshot::Receiver<Value>) {
         let (shown, answer) = oneshot::channel();
         (Self { look, shown }, answer)
     }
 
-    /// Shows it; `None` is no such thing.
+    /// Sends the answer. `None` means "not found".
     pub(crate) fn answer(self, value: Option<Value>) {
         if let Some(value) = value {
-            let _ = self.shown.send(value); // who asked may have gone
+            let _ = self.shown.send(value); // the caller may have gone
         }
     }
 }
@@ -71,12 +71,12 @@ impl Wire for Watched {
     }
 }
 
-/// Whether this part of what [`Look::Clients`] gives is of the clients of one node; the rest is the same everywhere.
+/// Whether this field of the answer to [`Look::Clients`] differs between nodes.
 pub(super) fn is_of_one_node(key: &str) -> bool {
     key.starts_with("clients")
 }
 
-/// Puts together what several services say: lists are joined, numbers added.
+/// Merges the answers of several services: concatenates lists and adds numbers.
 pub(super) fn put_together(answers: impl IntoIterator<Item = Value>) -> Option<Value> {
     answers.into_iter().reduce(|mut all, more| {
         if let (Value::Object(all), Value::Object(more)) = (&mut all, more) {

@@ -1,4 +1,4 @@
-//! Who led a group, as this node heard of it: for people who want to know since when, and who before.
+//! The recent leaders of a group, as this node saw them.
 
 use std::collections::VecDeque;
 
@@ -10,19 +10,19 @@ use crate::clock::unix_ms;
 /// The last leaders of a group, and when its replica was last stepped.
 #[derive(Debug, Default)]
 pub(crate) struct Reigns {
-    /// Term, leader, and when it was heard of, in milliseconds since 1970; the newest last.
+    /// Term, leader, and when this node learned of it, in Unix milliseconds. The newest is last.
     last: VecDeque<(u64, u64, u64)>,
-    /// How many there were, those that are not kept too.
+    /// The number of leaders since startup, including those dropped from `last`.
     pub(crate) heard_of: u64,
     /// When the replica was last stepped.
     pub(crate) seen: Time,
 }
 
 impl Reigns {
-    /// So many are kept.
+    /// The number of leaders to keep.
     const MOST: usize = 8;
 
-    /// A replica was stepped.
+    /// Records the leader after a step.
     pub(crate) fn note(&mut self, now: Time, raft: &Raft) {
         self.seen = now;
         if let Some(leader) = raft.leader() {
@@ -41,7 +41,7 @@ impl Reigns {
         }
     }
 
-    /// The ones that are kept.
+    /// The recent leaders, oldest first.
     pub(crate) fn told(&self) -> Vec<(u64, u64, u64)> {
         self.last.iter().copied().collect()
     }

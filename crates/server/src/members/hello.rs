@@ -1,4 +1,4 @@
-//! The first words between members: whose data directories they have, and whether they know the cluster's secret.
+//! The handshake between members. It checks the data directory's identity and the cluster's secret.
 //!
 //! ```text
 //! dialled ◀── hello ─── dials        "QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8
@@ -9,12 +9,10 @@
 //! proof    HMAC-SHA-256(secret, who proves 1 | hello | nonce of the dialler | nonce of the dialled)
 //! ```
 //!
-//! A member that was new to a running cluster says so (a bit of the version). Then its incarnation need not be the one that was first met
-//! under its id: Raft tells the two apart, and knows whose voice counts. Of the others one incarnation is let in, the first one
-//! met: what they say counts by the id alone.
+//! A member that joined a running cluster sets a bit in the version. Any incarnation of it is accepted, because Raft
+//! tells incarnations apart. Raft knows founding members by id alone, so only their first incarnation is accepted.
 //!
-//! The secret keeps strangers out. It hides nothing, and does not protect what follows from somebody who sits on the
-//! wire: that is what TLS is for.
+//! The secret only authenticates the handshake. Encryption and protection against tampering require TLS.
 
 use std::fmt;
 use std::io;
@@ -32,10 +30,10 @@ use crate::channel::Channel;
 use crate::data_dir::DataDir;
 
 const MAGIC: &[u8; 4] = b"QRTM";
-/// Of the protocol: the hello alone, or with the secret.
+/// Protocol versions: without and with a secret.
 const PLAIN: u32 = 1;
 const WITH_SECRET: u32 = 2;
-/// Beside the version: the dialler was new to a running cluster.
+/// A flag in the version word: the dialler joined a running cluster.
 const JOINED: u32 = 1 << 16;
 const HELLO_BYTES: usize = 40;
 const NONCE_BYTES: usize = 32;
@@ -48,11 +46,11 @@ type Nonce = [u8; NONCE_BYTES];
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Introduction {
     pub(crate) identity: Identity,
-    /// It was new to a running cluster.
+    /// Whether it joined a running cluster.
     pub(crate) joined: bool,
 }
 
-/// What all members know.
+/// The members' shared secret.
 #[derive(Clone)]
 pub(crate) struct Secret(hmac::Key);
 
@@ -62,7 +60,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Who proves that it knows the secret: neither's proof can be sent back as the other's.
+/// The side that makes a proof. It is part of the signed data, which prevents reflection attacks.
 #[derive(Clone, Copy)]
 enum Prover {
     Dials = 1,
@@ -97,9 +95,9 @@ impl Secret {
 /// Why a member's connection is closed.
 #[derive(Debug, Error)]
 pub(super) enum Refused {
-    #[error("it did not say hello: {0}")]
+    #[error("it did not complete the handshake: {0}")]
     Silent(io::Error),
-    #[error("no TLS: {0}")]
+    #[error("TLS failed: {0}")]
     Tls(io::Error),
     #[error("it does not speak our protocol")]
     Stranger,
@@ -113,7 +111,7 @@ pub(super) enum Refused {
     WrongSecret,
     #[error("it belongs to another cluster ({0:x})")]
     OtherCluster(u64),
-    #[error("it is {0}, which is no other member, or it looks for another one than this")]
+    #[error("it is {0}, which is not another member, or it meant to reach a different node")]
     NotAMember(NodeId),
     #[error(
         "{0} has come back with an empty or foreign data directory ({1}); it must be removed, added again, and started with `join = true`"
@@ -121,13 +119,13 @@ pub(super) enum Refused {
     Reborn(NodeId, Incarnation),
     #[error("its message is damaged: {0}")]
     Malformed(&'static str),
-    #[error("nothing was heard for {} ms", .0.as_millis())]
+    #[error("it sent nothing for {} ms", .0.as_millis())]
     Mute(Duration),
     #[error("cannot write peers.json: {0}")]
     Io(io::Error),
 }
 
-/// Introduces this member to the one that it dialled.
+/// Runs the dialler's side of the handshake.
 pub(super) async fn say(
     channel: &Channel,
     own: Introduction,
@@ -151,7 +149,7 @@ pub(super) async fn say(
     channel.write_all(&secret.prove(Prover::Dials, &hello, &nonce, &theirs)).await
 }
 
-/// Hears who dialled, and lets in members only.
+/// Runs the acceptor's side of the handshake, and returns the member's id.
 pub(super) async fn hear(
     channel: &Channel,
     data_dir: &DataDir,
@@ -185,7 +183,7 @@ async fn exchange_proofs(channel: &Channel, hello: &Hello, secret: &Secret) -> R
     let answer = [&own[..], &secret.prove(Prover::Dialled, hello, &theirs, &own)].concat();
     channel.write_all(&answer).await.map_err(Refused::Silent)?;
     let mut proof = [0; PROOF_BYTES];
-    // Who finds our proof wrong hangs up here: it has another secret.
+    // A dialler with another secret rejects our proof and closes here.
     channel.read_exact(&mut proof).await.map_err(|_| Refused::WrongSecret)?;
     if secret.is_proven(&proof, Prover::Dials, hello, (&theirs, &own)) {
         Ok(())
@@ -261,7 +259,7 @@ mod tests {
     use crate::channel::tests::both;
     use crate::data_dir::random_u64;
 
-    /// A member's data directory, in a place of its own.
+    /// A member's temporary data directory.
     struct Own {
         path: PathBuf,
         data_dir: DataDir,
@@ -276,7 +274,7 @@ mod tests {
             Self { path, data_dir }
         }
 
-        /// What this member makes of one that introduces itself like that, and what that one makes of it.
+        /// Runs a handshake. Returns the acceptor's result, and whether the dialler succeeded.
         fn meets(
             &self,
             identity: Identity,
@@ -319,7 +317,7 @@ mod tests {
         Identity { cluster: ClusterId(7), node: NodeId(2), incarnation: Incarnation(20) }
     }
 
-    /// RPC-8: where members have a secret, only who knows it is let in, and who does not know it is not believed either.
+    /// RPC-8: with a secret, both sides must prove that they know it.
     #[test]
     fn the_secret_keeps_strangers_out() {
         let own = Own::new();
@@ -336,15 +334,15 @@ mod tests {
         assert!(!own.meets(member(), Some("other"), Some("alike")).1, "the dialler is not fooled");
     }
 
-    /// RPC-8: identities decide, with a secret or without.
+    /// RPC-8: identities are checked even without a secret.
     #[test]
     fn only_members_of_this_cluster_in_their_first_life_are_let_in() {
         let own = Own::new();
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
         for (identity, reason) in [
             (Identity { cluster: ClusterId(8), ..member() }, "another cluster (8)"),
-            (Identity { node: NodeId(3), ..member() }, "n3, which is no other member"),
-            (Identity { node: NodeId(1), ..member() }, "n1, which is no other member"),
+            (Identity { node: NodeId(3), ..member() }, "n3, which is not another member"),
+            (Identity { node: NodeId(1), ..member() }, "n1, which is not another member"),
             (Identity { incarnation: Incarnation(21), ..member() }, "n2 has come back"),
         ] {
             let (heard, _) = own.meets(identity, None, None);
@@ -352,8 +350,7 @@ mod tests {
         }
     }
 
-    /// RPC-8, RAFT-22: another server has an id that this member knows. Whether its voice counts is for Raft to say, if it says that it
-    /// joined.
+    /// RPC-8, RAFT-22: a node that joined may reuse a known id. Raft decides whether its vote counts.
     #[test]
     fn who_joined_is_let_in_under_an_id_that_another_one_had() {
         let own = Own::new();
@@ -365,7 +362,7 @@ mod tests {
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)), "nor is the first forgotten");
     }
 
-    /// A proof is good for one side and one conversation.
+    /// A proof is valid for only one side and one handshake.
     #[test]
     fn a_proof_cannot_be_used_again() {
         let secret = Secret::new(b"a secret of sixteen bytes");

@@ -1,4 +1,4 @@
-//! What other members say, on the connections that they dialled.
+//! Incoming connections from other members.
 
 use std::cell::{Cell, RefCell};
 use std::mem::{Discriminant, discriminant};
@@ -23,16 +23,16 @@ const FRAME_HEADER_BYTES: usize = 16;
 /// More than the largest append with the largest entry.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
-/// Connections whose other end has not yet said who it is.
+/// The most connections that may be in the handshake at once.
 const STRANGERS_MAX: usize = 64;
 
-/// A connection that a member dialled, as the loop sees it.
+/// The event loop's handle to an incoming connection.
 #[derive(Debug)]
 pub(crate) struct Line {
     member: NodeId,
     refused: Cell<Option<Malformed>>,
     over: Notify,
-    /// Something was heard since the last look.
+    /// Whether anything arrived since the last check.
     heard: Cell<bool>,
 }
 
@@ -41,25 +41,25 @@ impl Line {
         Self { member, refused: Cell::new(None), over: Notify::new(), heard: Cell::new(false) }
     }
 
-    /// Who is at the other end.
+    /// The member at the other end.
     pub(crate) fn member(&self) -> NodeId {
         self.member
     }
 
-    /// It said what does not read: the connection ends, and nothing else (RPC-7).
+    /// Closes the connection after a malformed message. Nothing else is affected (RPC-7).
     pub(crate) fn refuse(&self, reason: Malformed) {
         self.refused.set(Some(reason));
         self.over.notify_one();
     }
 }
 
-/// Takes connections of other members.
+/// Accepts connections from other members.
 pub(crate) struct Acceptor {
     data_dir: Rc<DataDir>,
     members: Known,
     trust: Trust,
     inbox: Inbox,
-    /// After so much silence a member is taken for lost.
+    /// A member that is silent for this long counts as lost.
     silence: Duration,
     traffic: Traffic,
     complaints: RefCell<Complaints<Discriminant<Refused>>>,
@@ -106,7 +106,7 @@ impl Acceptor {
     }
 
     fn complain(&self, peer: IpAddr, reason: &Refused) {
-        // Who is no member yet, or no more, knocks again and again.
+        // Nodes that wait to be added, or were removed, keep dialling. That is expected.
         if let Refused::NotAMember(_) = reason {
             return tracing::debug!(%peer, %reason, "a member's connection is closed");
         }
@@ -119,7 +119,7 @@ impl Acceptor {
         }
     }
 
-    /// Finds out who dialled.
+    /// Runs the handshakes and identifies the member.
     async fn welcome(&self, stream: TcpStream) -> Result<(Channel, NodeId), Refused> {
         let hello = async {
             let channel = match &self.trust.tls {
@@ -151,8 +151,8 @@ impl Acceptor {
     }
 }
 
-/// Returns once nothing was heard for so long. Counted in looks rather than by the clock: a process that was stopped
-/// and goes on finds one look due, not all of them, and what came meanwhile waits in the socket.
+/// Returns after `silence` without data. It counts ticks instead of elapsed time, so that a process that was paused
+/// reads its socket before it gives up.
 async fn falls_silent(line: &Line, silence: Duration) {
     let mut silent = 0;
     while silent <= SIGNS_OF_LIFE {
@@ -161,7 +161,7 @@ async fn falls_silent(line: &Line, silence: Duration) {
     }
 }
 
-/// Takes what a member says until it closes, or says what does not make sense.
+/// Reads frames until the connection closes or a frame is malformed.
 async fn read_frames(
     channel: &Channel,
     line: &Rc<Line>,
@@ -239,14 +239,14 @@ mod tests {
         })
     }
 
-    /// RAFT-23: silence is a loss, for all groups at once; signs of life are none.
+    /// RAFT-23: a silent connection counts as lost, and keepalives prevent that.
     #[test]
     fn a_line_that_falls_silent_is_over() {
         assert!(!passes(None, 60_000));
         assert!(passes(Some(1), 500));
     }
 
-    /// RPC-7: frames that are damaged, too long or too short end the line; signs of life reach nobody.
+    /// RPC-7: a frame with a bad checksum or length closes the connection. Keepalives reach no group.
     #[test]
     fn frames_are_checked_before_anything_is_made_of_them() {
         let inbox = Inbox::new(Arc::new(Notify::new()));

@@ -1,17 +1,15 @@
 //! Connections between members.
 //!
-//! Each member dials every other one and only writes on that connection; it reads from those that it
-//! accepted. So there is nothing to agree on when two dial each other at once, and a dead process is
-//! noticed by the close of what it had dialled.
+//! Each member dials every other member. It writes on the connections that it dialled, and reads from those that it
+//! accepted. So simultaneous dials need no tie-break, and a dead process is noticed when its connection closes.
 //!
 //! ```text
 //! hello    "QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8        (`hello`, with the secret)
 //! frame    bytes 4 | CRC-32C 4 | group 8 | message
 //! ```
 //!
-//! A connection on which nothing needs to be said says a little now and then, and one on which nothing is heard for
-//! an election timeout is taken for lost: so a member whose host vanished is noticed by groups that sleep, at the cost
-//! of one packet for all of them (RAFT-23).
+//! An idle connection carries keepalives. A connection that is silent for an election timeout counts as lost. So one
+//! packet lets all hibernating groups detect a vanished host (RAFT-23).
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -48,36 +46,36 @@ pub(crate) use line::{Acceptor, Line};
 use rejection::{LastRejection, Rejection};
 pub(crate) use traffic::{MemberTraffic, Traffic};
 
-/// What may wait for a member that does not read; beyond, messages are lost, as they may be.
+/// The send queue's limit for a slow member. Beyond it, messages are dropped, which Raft tolerates.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// A frame for this number says that the sender is there, and nothing else.
+/// The group id of a keepalive frame.
 const SIGN_OF_LIFE: GroupId = GroupId(u64::MAX - 1);
-/// Signs of life in the time after which silence is a loss.
+/// Keepalives per silence timeout.
 const SIGNS_OF_LIFE: u32 = 4;
-/// How long the other end may take to say hello.
+/// The handshake timeout.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
-/// A connection that ends so soon was refused ...
+/// A connection that closes this quickly counts as refused.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
-/// ... and so often the wait until the next one doubles.
+/// The redial delay doubles after each refusal, at most this many times.
 const REFUSALS_MAX: u32 = 3;
 
-/// How members make sure of each other, besides the identities of their data directories (RPC-8).
+/// How members authenticate each other, in addition to their data directories' identities (RPC-8).
 #[derive(Clone, Default)]
 pub(crate) struct Trust {
     /// A secret that all members know.
     pub(crate) secret: Option<Secret>,
-    /// Mutual TLS: what to accept with, and what to dial with.
+    /// Mutual TLS: the configurations for accepting and for dialling.
     pub(crate) tls: Option<(Renewed<ServerConfig>, Renewed<ClientConfig>)>,
 }
 
 impl Trust {
-    /// Whether anybody is believed who knows the identities.
+    /// Whether members are unauthenticated, so that knowing the ids is enough to connect.
     pub(crate) fn is_blind(&self) -> bool {
         self.secret.is_none() && self.tls.is_none()
     }
 }
 
-/// The members, as this node knows them by now.
+/// This node's current view of the members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
     let_in: Rc<RefCell<BTreeSet<NodeId>>>,
@@ -85,7 +83,7 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// These are let in, and nobody else: the members, and for a while those who left.
+    /// Sets the nodes that may connect: the members, and recently removed ones.
     pub(crate) fn let_in(&self, members: impl IntoIterator<Item = NodeId>) {
         *self.let_in.borrow_mut() = members.into_iter().collect();
     }
@@ -94,18 +92,18 @@ impl Known {
         self.let_in.borrow().contains(&node)
     }
 
-    /// This is the list of them.
+    /// Replaces the member list.
     pub(crate) fn list(&self, roster: &Roster) {
         self.roster.borrow_mut().clone_from(roster);
     }
 
-    /// The list of them.
+    /// The member list.
     pub(crate) fn roster(&self) -> Roster {
         self.roster.borrow().clone()
     }
 }
 
-/// The other members, and the ways to them.
+/// The outgoing connections to the other members.
 pub(crate) struct Members {
     own: Introduction,
     trust: Trust,
@@ -117,20 +115,20 @@ pub(crate) struct Members {
 
 type Ways = Rc<RefCell<BTreeMap<NodeId, Rc<Way>>>>;
 
-/// The way to one member.
+/// The outgoing connection to one member.
 #[derive(Debug)]
 struct Way {
     address: String,
     outbox: RefCell<Option<Rc<Outbox>>>,
-    /// Something was said since the last look.
+    /// Whether anything was sent since the last keepalive tick.
     used: Cell<bool>,
-    /// Nobody is to be found there any more.
+    /// Signalled when the member is removed or changes its address.
     closed: Notify,
     rejection: LastRejection,
 }
 
 impl Members {
-    /// Nobody yet. After so much silence others would take this node for lost.
+    /// Starts without connections. `silence` is the timeout after which other members consider this node lost.
     pub(crate) fn new(
         own: Introduction,
         trust: Trust,
@@ -145,7 +143,7 @@ impl Members {
         Self { own, trust, seed, ways, packets_sent, traffic }
     }
 
-    /// Dials these from now on, and nobody else; this node itself is left out.
+    /// Sets the members to stay connected to. Ignores this node's own entry.
     pub(crate) fn dial(&self, mut addresses: BTreeMap<NodeId, String>) {
         addresses.remove(&self.own.identity.node);
         self.ways.borrow_mut().retain(|to, way| {
@@ -183,17 +181,17 @@ impl Members {
         way
     }
 
-    /// Whose members they are.
+    /// The cluster's id.
     pub(crate) fn cluster(&self) -> ClusterId {
         self.own.identity.cluster
     }
 
-    /// Who is dialled, and where.
+    /// The address of each member that is dialled.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.ways.borrow().iter().map(|(to, way)| (*to, way.address.clone())).collect()
     }
 
-    /// Those to whom there is a connection.
+    /// The members with an open connection.
     pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
         let ways = self.ways.borrow();
         let open = ways.iter().filter(|(_, way)| way.outbox.borrow().is_some());
@@ -208,7 +206,7 @@ impl Members {
             .collect()
     }
 
-    /// Adds a message to the batch for a member. It is lost if there is no connection: returns whether there is one.
+    /// Adds a message to a member's batch. Without a connection, drops the message and returns false.
     pub(crate) fn push(&self, to: NodeId, group: GroupId, message: &impl Wire) -> bool {
         let ways = self.ways.borrow();
         let Some(way) = ways.get(&to) else { return false };
@@ -223,7 +221,7 @@ impl Members {
         outbox.is_some()
     }
 
-    /// The batch leaves.
+    /// Sends all batches.
     pub(crate) fn flush(&self) {
         for way in self.ways.borrow().values() {
             if let Some(outbox) = &*way.outbox.borrow()
@@ -236,18 +234,18 @@ impl Members {
         }
     }
 
-    /// Packets that left since the start: a batch for one member is one.
+    /// Packets sent since startup. A batch for one member counts as one.
     pub(crate) fn packets_sent(&self) -> u64 {
         self.packets_sent.get()
     }
 
-    /// What went to each other member and came from it since the start.
+    /// The traffic with each member since startup.
     pub(crate) fn traffic(&self) -> Vec<MemberTraffic> {
         self.traffic.counted()
     }
 }
 
-/// Says on each way that has been silent that this member is there.
+/// Sends keepalives on idle connections.
 async fn give_signs_of_life(
     ways: Ways,
     every: Duration,
@@ -282,7 +280,7 @@ fn framed(body: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Who dials one member.
+/// Keeps a connection to one member open.
 struct Dialler {
     own: Introduction,
     to: NodeId,
@@ -291,7 +289,7 @@ struct Dialler {
 }
 
 impl Dialler {
-    /// Dials the member whenever there is no connection. Its name is looked up anew each time.
+    /// Dials the member whenever there is no connection. Resolves its name each time.
     async fn keep_dialling(self, way: &Way, mut random: Random) {
         let mut said = None;
         let mut refused = 0;
@@ -307,7 +305,7 @@ impl Dialler {
                     let at_once = begun.elapsed() < REFUSED_WITHIN;
                     refused = if at_once { refused + 1 } else { 0 };
                 }
-                // A member that is down is no news; one that is there and cannot be trusted is, once.
+                // Log a failed authentication once. Do not log a member that is merely down.
                 Err(error) => {
                     if error.kind() == io::ErrorKind::InvalidData && said != Some(error.kind()) {
                         tracing::warn!(member = %self.to, address = self.address, %error, "refused a member");
@@ -315,7 +313,7 @@ impl Dialler {
                     said = Some(error.kind());
                 }
             }
-            // Who does not let this node in is asked more and more seldom.
+            // Back off while the member refuses this node.
             let patience = 1 << refused.min(REFUSALS_MAX);
             tokio::time::sleep(Duration::from_millis(patience * random.between(20, 100))).await;
         }

@@ -1,4 +1,4 @@
-//! How much went between this node and each other member since the start, for those who look.
+//! Counters of the traffic with each member since startup.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,21 +7,21 @@ use std::rc::Rc;
 use quorate_contracts::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// What went to another member, and came from it.
+/// The traffic with one member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberTraffic {
     /// The member.
     pub id: u64,
-    /// Bytes that were given to the connection to it ...
+    /// Bytes queued for the member.
     pub sent_bytes: u64,
-    /// ... and that came on those which it dialled.
+    /// Bytes received from the member.
     pub received_bytes: u64,
-    /// Messages for it that were lost, since there was no connection.
+    /// Messages dropped because there was no connection.
     pub lost: u64,
 }
 
-/// All of it: whoever writes and whoever reads counts here.
+/// The counters, shared by the sending and receiving tasks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Traffic(Rc<RefCell<BTreeMap<NodeId, MemberTraffic>>>);
 
@@ -44,7 +44,7 @@ impl Traffic {
         add(members.entry(member).or_insert(new));
     }
 
-    /// Of each member that was ever spoken to, or heard.
+    /// The counters of every member that has had traffic.
     pub(crate) fn counted(&self) -> Vec<MemberTraffic> {
         self.0.borrow().values().copied().collect()
     }

@@ -1,5 +1,5 @@
-//! The services of a node. Everything about one stands together in its folder; the rest of this crate knows it only by the list
-//! here and by the traits in `service`.
+//! The services of a node, one folder each. The rest of this crate uses them only through the list here and the traits
+//! in `service`.
 
 pub(crate) mod etcd;
 mod published;
@@ -18,7 +18,7 @@ pub(crate) use published::{belongs_to_clients, moved, published};
 pub(crate) use service::{LocalFuture, Running, Service, ServiceGroup};
 pub(crate) use start::{Opening, Start, Starting};
 
-/// Makes everything that has a part for each service out of one list.
+/// Generates the service list, the configuration struct and the status struct.
 macro_rules! services {
     ($($(#[$in_status:meta])* $name:ident: $service:path,)*) => {
         /// All services, in the order in which they start.
@@ -31,7 +31,7 @@ macro_rules! services {
             $(#[doc = concat!("`[", stringify!($name), "]`")] pub $name: $name::Config,)*
         }
 
-        /// How the services of a node are.
+        /// The status of a node's services.
         #[derive(Clone, Debug, Default, Serialize, Deserialize)]
         #[serde(default)]
         pub struct ServicesStatus {
@@ -40,8 +40,7 @@ macro_rules! services {
     };
 }
 
-// Each line is the name of the folder and of the configuration's table, and the service. Attributes say how its status stands in
-// `/status`, if not under its name.
+// Each line has the name of a folder and configuration table, and the service. Attributes change its key in `/status`.
 services! {
     #[serde(flatten)]
     zookeeper: zookeeper::ZooKeeper,
@@ -54,7 +53,7 @@ pub(crate) fn groups() -> impl DoubleEndedIterator<Item = &'static ServiceGroup>
     ALL.iter().flat_map(|service| service.groups())
 }
 
-/// Opens the ports of all services that are on.
+/// Opens the ports of all enabled services.
 pub(crate) fn open(node: &mut Opening<'_>) -> Result<Vec<Start>, ServeError> {
     ALL.iter().filter_map(|service| service.open(node).transpose()).collect()
 }
@@ -64,24 +63,24 @@ pub(crate) fn open(node: &mut Opening<'_>) -> Result<Vec<Start>, ServeError> {
 pub(crate) struct Services(Rc<[Box<dyn Running>]>);
 
 impl Services {
-    /// Starts those whose ports are open.
+    /// Starts the services whose ports are open.
     pub(crate) fn start(opened: Vec<Start>, node: &mut Starting<'_>) -> Result<Self, ServeError> {
         opened.into_iter().map(|start| start(node)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// None of them accepts clients from here on.
+    /// Stops accepting clients.
     pub(crate) fn close(&self) {
         self.0.iter().for_each(|service| service.close());
     }
 
-    /// Waits until their last replies have left, for a moment at most.
+    /// Waits briefly for the last replies to be sent.
     pub(crate) async fn flush(&self) {
         for service in &*self.0 {
             service.flush().await;
         }
     }
 
-    /// Waits until this node has everything that was acknowledged to any client before. Whether it has.
+    /// Waits until this node has applied every acknowledged write. Returns false if it could not.
     pub(crate) async fn catch_up(&self) -> bool {
         for service in &*self.0 {
             if !service.catch_up().await {
@@ -91,14 +90,14 @@ impl Services {
         true
     }
 
-    /// Adds their metrics.
+    /// Adds the services' metrics.
     pub(crate) async fn add_metrics(&self, status: &NodeStatus, metrics: &mut Metrics) {
         for service in &*self.0 {
             service.add_metrics(status, metrics).await;
         }
     }
 
-    /// Makes a change that somebody asks for on the dashboard.
+    /// Applies an edit from the dashboard.
     pub(crate) async fn edit(&self, edit: &serde_json::Value, author: &Author) -> Made {
         let act = edit["act"].as_str().unwrap_or_default();
         let thing = act.rsplit_once('_').map_or("", |(_, thing)| thing);

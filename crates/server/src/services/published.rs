@@ -1,4 +1,4 @@
-//! What is published of a member for the clients of each service, under the service's name: the list of members carries it to all nodes.
+//! Client addresses in the member list. Each member publishes one text per service, which is replicated to all nodes.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use quorate_roster::Member;
 use super::ALL;
 use crate::config::MemberAddress;
 
-/// What a member's entry in the configuration says for clients.
+/// The texts to publish for a member in the configuration, by service.
 pub(crate) fn published(member: &MemberAddress) -> BTreeMap<String, String> {
     let of_services =
         ALL.iter().filter_map(|service| Some((service.name(), service.published(member)?)));
     of_services.map(|(name, text)| (name.to_string(), text)).collect()
 }
 
-/// A member at another address; what clients read of it follows.
+/// Returns the member with a new address, and its published texts updated to match.
 pub(crate) fn moved(member: &Member, address: &str) -> Member {
     let mut moved = Member { address: address.to_string(), ..member.clone() };
     for service in ALL {
@@ -25,8 +25,8 @@ pub(crate) fn moved(member: &Member, address: &str) -> Member {
     moved
 }
 
-/// Whether clients of this service read, and may write, what is published of members: then it stays as they wrote it, and each change of
-/// it makes another version of the list.
+/// Whether the service's clients can edit the published text. If so, nodes do not overwrite it, and each edit creates a
+/// new version of the list.
 pub(crate) fn belongs_to_clients(name: &str) -> bool {
     ALL.iter().any(|service| service.name() == name && service.clients_edit_members())
 }

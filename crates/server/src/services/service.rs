@@ -1,4 +1,5 @@
-//! What a service is to its node: [`Service`] describes it, whether it is on or off; [`Running`] is one that has started.
+//! The interface between a node and a service. [`Service`] describes it, even if disabled; [`Running`] is a started
+//! one.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -15,36 +16,36 @@ use crate::figures::Figures;
 use crate::node::ServeError;
 use crate::tls::ClientTls;
 
-/// Something that is done on the thread of the node's loop.
+/// A future that runs on the event loop's thread.
 pub(crate) type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// A service, as its node knows it. Only `name` and `open` have no default.
+/// Describes a service. Only `name` and `open` are required.
 pub(crate) trait Service: Sync {
     /// Its name, which is also that of its table in the configuration.
     fn name(&self) -> &'static str;
 
-    /// Opens its ports. Returns what starts it, or `None` if the configuration leaves it off.
+    /// Opens its ports. Returns the function that starts it, or `None` if it is disabled.
     fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError>;
 
-    /// Finds the mistakes in its table that the types allow.
+    /// Validates its configuration table.
     fn check(&self, _: &ServeConfig) -> Result<(), ConfigError> {
         Ok(())
     }
 
-    /// Makes relative paths in its table start at the directory of the configuration file.
+    /// Resolves relative paths in its table against the configuration file's directory.
     fn resolve(&self, _: &mut ServicesConfig, _directory: &Path) {}
 
-    /// TLS for its clients, if there is, under the name that status and metrics have for the certificate.
+    /// Its client TLS settings, if any, with the certificate's label in status and metrics.
     fn tls<'c>(&self, _: &'c ServicesConfig) -> Option<(&'static str, &'c ClientTls)> {
         None
     }
 
-    /// Keys of its table that may also stand outside of it, where older files have them: the name there, and the one in the table.
+    /// Top-level aliases for keys of its table, as pairs of alias and key.
     fn outside_keys(&self) -> &'static [(&'static str, &'static str)] {
         &[]
     }
 
-    /// Keys whose values no message repeats.
+    /// Keys whose values must not appear in messages.
     fn secret_keys(&self) -> &'static [&'static str] {
         &[]
     }
@@ -54,28 +55,28 @@ pub(crate) trait Service: Sync {
         &[]
     }
 
-    /// What is published of a member for its clients; `None` if nothing is. See `published`.
+    /// The text to publish for a member in the member list, if any. See `published`.
     fn published(&self, _: &MemberAddress) -> Option<String> {
         None
     }
 
-    /// Changes what was published of a member that moves from one address to another.
+    /// Updates the published text when a member changes its address.
     fn moved(&self, _published: &mut String, _from: &str, _to: &str) {}
 
-    /// Whether its clients may change what is published of members.
+    /// Whether its clients can edit the published text.
     fn clients_edit_members(&self) -> bool {
         false
     }
 
-    /// What its status says of its clients; `None` if it is off, or has none.
+    /// The client statistics in its status; `None` if it is disabled or has no client port.
     fn clients<'s>(&self, _: &'s ServicesStatus) -> Option<&'s ClientsStatus> {
         None
     }
 
-    /// Adds to the figures of the overview what only this service has.
+    /// Adds its own figures to the overview.
     fn add_figures(&self, _: &ServicesStatus, _: &mut Figures) {}
 
-    /// Its routes on the administrators' port. `may_back_up` says whether admins may have everything that it holds.
+    /// Its routes on the admin port. `may_back_up` says whether admins can download all its data.
     fn admin_routes(&self, _may_back_up: bool) -> Router<Administrators> {
         Router::new()
     }
@@ -85,7 +86,7 @@ pub(crate) trait Service: Sync {
         None
     }
 
-    /// The data of that page.
+    /// The routes that serve that page's data.
     fn dashboard_routes(&self) -> Router<Dashboard> {
         Router::new()
     }
@@ -93,25 +94,25 @@ pub(crate) trait Service: Sync {
 
 /// A Raft group of a service.
 pub(crate) struct ServiceGroup {
-    /// Its number: the same for ever, since logs, backups and messages between members name it.
+    /// The group's id. It must never change, since logs, backups and messages contain it.
     pub(crate) id: GroupId,
-    /// Empty entries with which its log goes on after `quorate recover`, where clients remember positions in that log: they may
-    /// have seen later ones than the member that is left.
+    /// The number of empty entries that `quorate recover` appends. Clients that remember log positions may have seen
+    /// later ones than the surviving member has.
     pub(crate) leap: u64,
 }
 
 /// A service that has started.
 pub(crate) trait Running {
-    /// Accepts no more clients, and tells those that are connected: the node is about to stop.
+    /// Stops accepting clients, and tells connected ones that the node is shutting down.
     fn close(&self) {}
 
-    /// Waits until the last replies have left, for a moment at most.
+    /// Waits briefly for the last replies to be sent.
     fn flush(&self) -> LocalFuture<'_, ()> {
         Box::pin(async {})
     }
 
-    /// Waits until this node has everything that was acknowledged to the service's clients before, as a linearizable read does. Whether
-    /// it has.
+    /// Waits until this node has applied every acknowledged write, as a linearizable read does. Returns false if it
+    /// could not.
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         Box::pin(async { true })
     }
@@ -121,8 +122,8 @@ pub(crate) trait Running {
         Box::pin(async {})
     }
 
-    /// Makes a change that somebody asks for on the dashboard. `None` if it holds no such thing: an edit's `act` is a verb and a
-    /// thing, as in `set_znode`.
+    /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service. An edit's `act` is
+    /// a verb and a thing, as in `set_znode`.
     fn edit(
         &self,
         _thing: &str,

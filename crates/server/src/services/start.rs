@@ -1,5 +1,5 @@
-//! How a service starts, in two steps: all ports are open before the log is read, so that an address which is taken is reported at once,
-//! and clients that come early wait.
+//! A service starts in two steps. All ports open before the log is read, so a port in use is reported at once and early
+//! clients wait.
 
 use quorate_contracts::NodeId;
 
@@ -13,7 +13,7 @@ use crate::registry::Enrolment;
 use crate::restored::Restored;
 use crate::tls::renewal::Renewal;
 
-/// Starts a service whose ports are open: has the node host its groups, and begins to accept clients once they may come.
+/// Starts a service whose ports are open: adds its groups to the node, and accepts clients once it is ready.
 pub(crate) type Start = Box<dyn FnOnce(&mut Starting<'_>) -> Result<Box<dyn Running>, ServeError>>;
 
 /// What a service needs to open its ports (`ports::listen`).
@@ -31,11 +31,11 @@ pub(crate) struct Starting<'a> {
     pub(crate) data_dir: &'a DataDir,
     /// Hosts the service's groups.
     pub(crate) groups: Restored<'a>,
-    /// The way to the node's loop.
+    /// The event loop's inbox.
     pub(crate) inbox: &'a Inbox,
-    /// The members, and the way to change them.
+    /// Reads and changes the member list.
     pub(crate) enrolment: &'a Enrolment,
-    /// What the log does to its disk.
+    /// Statistics of the log's disk.
     pub(crate) disk: DiskGauge,
 }
 

@@ -1,5 +1,4 @@
-//! Certificates looked at before a handshake fails because of them (`quorate doctor`): do they read, does the key belong to
-//! them, who vouches for them, for which host, and for how long.
+//! Certificate checks for `quorate doctor`: syntax, matching key, issuer, host name and validity period.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -15,7 +14,7 @@ use super::{
 use crate::config::ServeConfig;
 use crate::services;
 
-/// What a configuration uses one certificate for.
+/// One use of a certificate in the configuration.
 #[derive(Clone, Debug)]
 pub struct CertificateUse {
     /// The table that names it: `member_tls`, `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
@@ -24,14 +23,14 @@ pub struct CertificateUse {
     pub certificate: PathBuf,
     /// Its key (PEM).
     pub key: PathBuf,
-    /// Who vouches for those at the other end.
+    /// The CA that verifies peers.
     pub ca: Option<PathBuf>,
-    /// The host that members dial this one under: only between members is the authority known that vouches for this very
-    /// certificate, so only there it can be verified as the other end will.
+    /// The host name that other members dial. Only for member certificates is the issuing CA known, so only they can be
+    /// verified as a peer would.
     pub dialled_as: Option<String>,
 }
 
-/// How long a certificate holds.
+/// A certificate's validity period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Validity {
     /// Not before.
@@ -41,7 +40,7 @@ pub struct Validity {
 }
 
 impl ServeConfig {
-    /// The certificates that it names.
+    /// The certificates in this configuration.
     pub fn certificates(&self) -> Vec<CertificateUse> {
         let host = self.own_address().map(|own| {
             let host = own.member.rsplit_once(':').map_or("", |(host, _)| host);
@@ -61,7 +60,7 @@ impl ServeConfig {
         members.chain(clients).collect()
     }
 
-    /// What clients of each port go through, by the name that status and metrics have for it.
+    /// The TLS settings of each client port, with their label in status and metrics.
     pub fn client_tls(&self) -> impl Iterator<Item = (&'static str, &ClientTls)> {
         let own = [("admin_tls", &self.admin_tls), ("metrics_tls", &self.metrics_tls)];
         let own = own.into_iter().filter_map(|(table, tls)| Some((table, tls.as_ref()?)));
@@ -70,7 +69,7 @@ impl ServeConfig {
 }
 
 impl CertificateUse {
-    /// How long the certificate, and each that it came with, holds. Errors say which file does not read.
+    /// The period in which the whole chain is valid. Errors name the unreadable file.
     pub fn validity(&self) -> Result<Validity, TlsError> {
         let all = certificates(&self.certificate)?;
         let spans =
@@ -82,7 +81,7 @@ impl CertificateUse {
         Ok(Validity { from, until })
     }
 
-    /// Whether the key belongs to the certificate, and whoever is asked would trust it at this time.
+    /// Checks that the key matches the certificate, and that a peer would trust it at this time.
     pub fn verify(&self, at: SystemTime) -> Result<(), TlsError> {
         let (chain, key) = identity(&self.certificate, &self.key)?;
         certified(chain.clone(), key).map_err(|error| unusable(&self.key, error))?;
@@ -91,7 +90,7 @@ impl CertificateUse {
         };
         let since = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let now = UnixTime::since_unix_epoch(since);
-        // The clients' authority is read too: it may be the one file that is wrong.
+        // Also load the CA for clients, which may be the faulty file.
         let clients = verifier(ca, None, false)?;
         let Some(host) = &self.dialled_as else { return Ok(()) };
         let wrong = |error| unusable(&self.certificate, error);

@@ -1,4 +1,4 @@
-// The dashboard: one stream of news, and the page that the address names.
+// The dashboard's entry point: reads the event stream, and shows the page named in the URL.
 
 import { byId, clock, make, say, span } from "./dom.js";
 import { History } from "./figures.js";
@@ -9,20 +9,20 @@ import { patched } from "./news.js";
 import { showPlots, showTiles } from "./plots.js";
 import { openClients, closeClients } from "./clients.js";
 
-/** Links to the pages by their names. That of a service's page names its script, a module that exports `openPage`. */
+/** The links to the pages, by name. A service's link names its script, a module that exports `openPage`. */
 const LINKS = new Map([...document.querySelectorAll("nav.pages a[href^='#']")].map((link) => [link.hash.slice(1), link]));
-/** The node tells something every second: after so much silence it is not there. */
+/** The node sends an update every second. After this much silence it counts as down. */
 const SILENCE_MS = 4000;
 const RETRY_MS = 1000;
-/** A page that nobody sees for so long lets go of its stream: browsers have few connections to a host, and nodes better things to do. */
+/** A page that is hidden for this long closes its stream. That frees a browser connection and saves the node work. */
 const HIDDEN_MS = 5 * 60_000;
 
 const history = new History();
 let latest = null;
-/** Makes the reader's time of the node's. */
+/** Converts the node's time to the browser's. */
 let offset = 0;
 let heardAt = performance.now();
-/** When the stream was last asked for. */
+/** When the stream was last opened. */
 let askedAt = 0;
 let source = null;
 let hidden = null;
@@ -35,20 +35,20 @@ function connect() {
   source.addEventListener("error", lost);
 }
 
-/** A browser gives up after an answer that is no stream; this page does not. */
+/** Reconnects even after a response that makes the browser give up. */
 function lost() {
   if (source.readyState === EventSource.CLOSED) setTimeout(connect, RETRY_MS);
   setTimeout(watch, 0);
 }
 
-/** Lets go of the stream of a page that is not seen, and takes it up when it is seen again. */
+/** Closes the stream of a hidden page, and reopens it when the page becomes visible. */
 function seenOrNot() {
   clearTimeout(hidden);
   if (document.hidden) hidden = setTimeout(() => source.close(), HIDDEN_MS);
   else if (source.readyState === EventSource.CLOSED) connect();
 }
 
-/** Everything, at first and after something was missed; then only what has changed. */
+/** Applies an update: the full state after connecting or lagging, otherwise a patch. */
 function take({ at, whole, step, points }) {
   heardAt = performance.now();
   if (whole) offset = Date.now() - at;
@@ -58,7 +58,7 @@ function take({ at, whole, step, points }) {
   render();
 }
 
-/** Says so when the node that serves this page is not heard. */
+/** Shows a warning if the node that serves this page is silent. */
 function watch() {
   const now = performance.now();
   const silent = now - heardAt;
@@ -66,19 +66,19 @@ function watch() {
   if (silent < SILENCE_MS && !gone) return;
   pill("wait", "no connection");
   if (byId("trouble").hidden) tellSilence(Date.now() - silent);
-  // A connection that was lost on the way looks open from here, for ever: nothing is sent on it that could fail. A closed one has its own way back.
+  // A dropped connection looks open forever, since the page never sends on it. `lost` handles closed ones.
   if (silent >= SILENCE_MS && now - askedAt >= SILENCE_MS && source.readyState !== EventSource.CLOSED) connect();
 }
 
-/** Since when, and where the others are. Said once: links keep the keyboard's focus, and readers hear it once. */
+/** Shows the banner with links to the other nodes. It is built once, for keyboard focus and screen readers. */
 function tellSilence(since) {
   const trouble = byId("trouble");
   const here = latest ? `n${latest.by}` : "The node";
   const others = Object.entries(latest?.members ?? {}).filter(([id, { admin }]) => admin && Number(id) !== latest.by);
   const links = others.flatMap(([id, { admin }]) => [" ", make("a", { href: `${location.protocol}//${admin}/`, text: `n${id}` })]);
   trouble.replaceChildren(
-    `${here} does not answer; asking again.${latest ? ` What you see is as it was at ${clock(since)}.` : ""}`,
-    ...(links.length ? [" The same page at", ...links] : []),
+    `${here} does not answer; retrying.${latest ? ` This page shows the state at ${clock(since)}.` : ""}`,
+    ...(links.length ? [" Open it on", ...links] : []),
   );
   trouble.hidden = false;
 }
@@ -89,7 +89,7 @@ function pill(kind, text) {
   say(health, text);
 }
 
-/** What is wrong comes first, in the colour of how bad it is; then who leads. */
+/** Shows the problems, coloured by severity, and then the leaders. */
 function tellHealth(cluster) {
   const found = troubles(cluster);
   const [worst, ...others] = found;
@@ -105,7 +105,7 @@ function tellHealth(cluster) {
   const list = byId("troubles");
   list.hidden = !others.length;
   const lines = others.map(({ kind, text, next }) => `${kind} ${text} ${next}`).join("\n");
-  // Told to readers when it changes, not every second.
+  // Update only on change, or screen readers would announce it every second.
   if (list.dataset.lines !== lines) list.replaceChildren(...others.map(({ kind, text, next }) => make("li", { class: kind }, make("b", { text }), ` ${next}`)));
   list.dataset.lines = lines;
   document.title = `${worst?.kind === "bad" ? worst.word : leads.slice(0, -1)} – Quorate`;
@@ -120,7 +120,7 @@ function whoLeads(groups) {
   }).join(", ");
 }
 
-/** Since when the first group has its leader. */
+/** How long the first group has had its leader. */
 function lately([first]) {
   const since = first?.leader?.group.reigns.at(-1)?.[2];
   return since ? `; n${first.leader.id} has led ${first.name} for ${span(Math.max(0, Date.now() - since))}` : "";

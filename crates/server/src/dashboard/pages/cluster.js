@@ -1,4 +1,4 @@
-// The cluster's page: the picture, the groups' logs, and what each member says of itself.
+// The cluster page: the picture, the groups' logs and each member's status.
 
 import { byId, bytes, make, micros, span, termClass, whole } from "./dom.js";
 import { fillGroup, newGroup } from "./logs.js";
@@ -6,10 +6,10 @@ import { groupNames, leading, membersOf } from "./members.js";
 import { drawMembers, tripBetween } from "./picture.js";
 
 let chosen = null;
-/** What was told last. */
+/** The arguments of the last call to `showCluster`. */
 let latest = [];
 
-/** Draws the cluster that the stream told of. */
+/** Draws the cluster's current state. */
 export function showCluster(cluster, history) {
   latest = [cluster, history];
   const names = groupNames(cluster);
@@ -22,14 +22,14 @@ export function showCluster(cluster, history) {
   showGroups(byId("other-groups"), cluster, names.filter((name) => name !== chosen));
 }
 
-/** The cards of some groups, moved only where they are not there yet. */
+/** Shows the cards of some groups. Cards that are already in place are not moved. */
 function showGroups(place, cluster, names) {
   const cards = names.map((name) => byId(`group-${name}`) ?? newGroup(name));
   if (cards.length !== place.children.length || cards.some((card, i) => place.children[i] !== card)) place.replaceChildren(...cards);
   cards.forEach((card, i) => fillGroup(card, cluster, names[i]));
 }
 
-/** Its buttons stay while the picture is drawn anew, so that the keyboard's focus does. */
+/** Reuses the buttons across redraws, so that they keep the keyboard focus. */
 function showChooser(names) {
   const chooser = byId("groups-shown");
   const button = (name) => make("button", { text: name, type: "button", click: () => { chosen = name; showCluster(...latest); } });
@@ -69,11 +69,11 @@ function memberCell(member) {
   return make("b", { text: `n${member.id}${stateOf(member)}`, title: member.group?.missing });
 }
 
-/** What is not as it should be, in words. */
+/** Describes a member's problem, if it has one. */
 function stateOf({ node, group, listed }) {
   if (!listed) return " (left the cluster)";
   if (!node) return listed.admin ? " (no answer)" : " (added, has not started yet)";
-  if (group?.stranded) return " (its disk lost entries, and nobody leads who has them)";
+  if (group?.stranded) return " (its disk lost entries, and no leader can resend them)";
   if (group?.missing) return " (its disk lost entries)";
   return node.serving && (node.kv?.serving ?? true) ? "" : " (catching up)";
 }

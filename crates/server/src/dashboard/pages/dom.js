@@ -1,4 +1,4 @@
-// Elements, numbers and words. Text always goes in as text: nothing that comes from a client is ever read as HTML.
+// Helpers for the DOM and for formatting. Client data is always inserted as text, never as HTML.
 
 const SVG_SPACE = "http://www.w3.org/2000/svg";
 
@@ -7,7 +7,7 @@ export function make(tag, attributes = {}, ...children) {
   return fill(document.createElement(tag), attributes, children);
 }
 
-/** The same in a picture. */
+/** Like `make`, for an SVG element. */
 export function draw(tag, attributes = {}, ...children) {
   return fill(document.createElementNS(SVG_SPACE, tag), attributes, children);
 }
@@ -23,12 +23,12 @@ function fill(element, attributes, children) {
   return element;
 }
 
-/** The element of this id, which is in the page. */
+/** The element with this id, which must exist. */
 export function byId(id) {
   return document.getElementById(id);
 }
 
-/** Sets a text only where it differs, so that a reader's selection stays. */
+/** Sets the text only if it differs, which preserves the user's selection. */
 export function say(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
@@ -46,21 +46,21 @@ export function brief(number) {
   return `${scaled < 10 ? scaled.toFixed(1) : Math.round(scaled)}\u2009${["", "k", "M", "G"][power]}`;
 }
 
-/** Bytes for people: `12 MiB`. */
+/** Formats bytes: `12 MiB`. */
 export function bytes(number) {
   let unit = 0;
   while (number >= 1024 && unit < 4) [number, unit] = [number / 1024, unit + 1];
   return `${number < 10 && unit ? number.toFixed(1) : Math.round(number)}\u2009${["B", "KiB", "MiB", "GiB", "TiB"][unit]}`;
 }
 
-/** Microseconds for people: `0.4 ms`. */
+/** Formats microseconds: `0.4 ms`. */
 export function micros(us) {
   if (us < 1000) return `${us < 10 && us % 1 ? us.toFixed(1) : Math.round(us)}\u2009µs`;
   if (us < 1e6) return `${us < 1e4 ? (us / 1e3).toFixed(1) : Math.round(us / 1e3)}\u2009ms`;
   return `${(us / 1e6).toFixed(1)}\u2009s`;
 }
 
-/** Milliseconds for people: `3 min`. */
+/** Formats milliseconds: `3 min`. */
 export function span(ms) {
   if (ms < 1000) return `${Math.round(ms)}\u2009ms`;
   const steps = [[60, "s"], [60, "min"], [48, "h"], [Infinity, "days"]];
@@ -72,12 +72,12 @@ export function span(ms) {
   return "";
 }
 
-/** `12:03:11`, in the reader's own time. */
+/** Formats a time in the browser's time zone: `12:03:11`. */
 export function clock(unixMs) {
   return new Date(unixMs).toLocaleTimeString([], { hour12: false });
 }
 
-/** A table's head and rows, out of columns with a title, what stands in a row, and a side; `empty` is said where there is none. */
+/** Fills a table. Each column is a title, a cell function and an alignment. `empty` is shown if there are no rows. */
 export function fillTable(table, columns, rows, empty) {
   const head = make("tr", {}, ...columns.map(([title, , side]) => make("th", { text: title, class: side, scope: "col" })));
   const line = (row) => make("tr", {}, ...columns.map(([title, value, side]) => make("td", { class: side, "data-label": title }, value(row))));

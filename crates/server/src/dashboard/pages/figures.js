@@ -1,8 +1,8 @@
-// The nodes' figures over the last minutes. The nodes count and reckon them, about every two seconds, whether somebody looks or not.
+// The nodes' time series. Each node takes a sample about every two seconds, even if no page is open.
 
 /** Points of a node that are kept: ten minutes. */
 const KEPT = 300;
-/** Points of one time that come again are not further apart: clocks and networks are not exact. */
+/** Points closer than this are the same sample, since clocks and networks add jitter. */
 const SAME_MS = 1000;
 
 /** What is plotted, in the order of a point's values. */
@@ -31,8 +31,8 @@ export class History {
   }
 
   /**
-   * Takes points as the stream tells them: by node, each its time and its values; `offset` makes reader's time of that. After a connection
-   * was lost they all come again, with those that were missed: they take the place of what was known of that time.
+   * Adds points from the stream, by node. `offset` converts their times to the browser's clock. After a reconnect the
+   * stream resends all points, which replace the known ones.
    */
   add(points, offset) {
     for (const [id, told] of Object.entries(points)) {
@@ -54,7 +54,7 @@ export class History {
     return this.of(key, node).at(-1)?.value ?? null;
   }
 
-  /** One figure of the whole cluster: its nodes' values put together, for the last points of each. */
+  /** One figure for the whole cluster: combines the nodes' values with `join`, aligned at the newest point. */
   together(key, nodes, join) {
     const all = nodes.map((node) => this.of(key, node)).filter((points) => points.length > 0);
     const length = Math.max(0, ...all.map((points) => points.length));

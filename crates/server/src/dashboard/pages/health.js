@@ -1,17 +1,17 @@
-// Whether the cluster does what it is for; and if not, or not for long, why, in words. Pure.
+// Pure functions that describe the cluster's current and imminent problems.
 
 import { bytes } from "./dom.js";
 import { groupNames, leading, membersOf } from "./members.js";
 
 const DAY_S = 86_400;
-/** Certificates are to be renewed so many days before they end: the alert rules say the same. */
+/** Warn this many days before a certificate expires, as the alert rules do. */
 const SOON_DAYS = 14;
 /** Alarms of etcd's API. */
 const [NO_SPACE, CORRUPT] = [1, 2];
 
 /**
- * What is wrong, the worst first: each with a `kind` (`bad`: something is refused or lost; `warn`: it goes on, for now), a `word` of two,
- * what it is in a sentence, and `next`, what to do or what comes of it.
+ * The problems, worst first. Each has a `kind` (`bad`: requests are refused or data is lost; `warn`: the cluster still
+ * works), a short label `word`, a sentence `text`, and `next` with the remedy or consequence.
  */
 export function troubles(cluster, now = Date.now()) {
   const found = [...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...certificates(cluster, now / 1000)];
@@ -29,7 +29,7 @@ function isServing(node) {
   return node.serving && (node.kv?.serving ?? true);
 }
 
-/** Whose votes count, as a leader says, or else whoever answers: observers make no majority, and are missed in none. */
+/** The voters according to the leader, or else to any member that answers. Observers do not count for a majority. */
 function votersOf(cluster) {
   const all = membersOf(cluster, groupNames(cluster)[0]);
   return (leading(all) ?? all.find(({ group }) => group))?.group.voters ?? [];
@@ -42,16 +42,16 @@ function members(cluster) {
   const ready = cluster.nodes.filter((node) => isServing(node) && voters.includes(node.id)).length;
   const leaderless = groupNames(cluster).filter((name) => !leading(membersOf(cluster, name)));
   const told = [];
-  if (voters.length && ready * 2 <= voters.length) told.push({ kind: "bad", word: "no majority", text: `Only ${ready} of ${voters.length} voting members serve: nothing can be decided.`, next: "Start the others." });
-  if (leaderless.length) told.push({ kind: "bad", word: "no leader", text: `Nobody leads ${listed(leaderless)}.`, next: "The members elect somebody once a majority can talk." });
+  if (voters.length && ready * 2 <= voters.length) told.push({ kind: "bad", word: "no majority", text: `Only ${ready} of ${voters.length} voting members serve: no write can commit.`, next: "Start the others." });
+  if (leaderless.length) told.push({ kind: "bad", word: "no leader", text: `Nobody leads ${listed(leaderless)}.`, next: "The members elect a leader once a majority is connected." });
   if (told.length || serving === all) return told;
   const { unreachable } = cluster;
   const late = cluster.nodes.filter((node) => !isServing(node));
   const parts = [unreachable.length && `${names(unreachable)} ${unreachable.length > 1 ? "do" : "does"} not answer`, late.length && `${names(late)} ${late.length > 1 ? "are" : "is"} catching up`];
-  return [{ kind: "warn", word: `${serving} of ${all} members`, text: `${listed(parts.filter(Boolean))}.`, next: "The others go on." }];
+  return [{ kind: "warn", word: `${serving} of ${all} members`, text: `${listed(parts.filter(Boolean))}.`, next: "The others keep serving." }];
 }
 
-/** A leader without room refuses writes; it hands over first to who has some. */
+/** A leader with a full disk refuses writes, unless it can transfer leadership to a member with space. */
 function disks(cluster) {
   const full = cluster.nodes.filter((node) => (node.room ?? "enough") !== "enough");
   if (!full.length) return [];
@@ -60,8 +60,8 @@ function disks(cluster) {
   const text = `the ${disk} of ${names(full)} ${are} full${free.length ? `, with ${bytes(Math.min(...free))} free` : ""}.`;
   const groups = groupNames(cluster);
   const refused = groups.filter((name) => full.some((node) => node.id === leading(membersOf(cluster, name))?.id));
-  if (!refused.length) return [{ kind: "warn", word: "disk full", text: text[0].toUpperCase() + text.slice(1), next: "The others take writes. Make room there." }];
-  return [{ kind: "bad", word: "writes refused", text: `Writes${refused.length < groups.length ? ` to ${listed(refused)}` : ""} are refused: ${text}`, next: "Reads go on. Make room, and writes go on by themselves." }];
+  if (!refused.length) return [{ kind: "warn", word: "disk full", text: text[0].toUpperCase() + text.slice(1), next: "The others accept writes. Free some space." }];
+  return [{ kind: "bad", word: "writes refused", text: `Writes${refused.length < groups.length ? ` to ${listed(refused)}` : ""} are refused: ${text}`, next: "Reads continue. Writes resume once you free some space." }];
 }
 
 function alarms(cluster) {
@@ -74,13 +74,13 @@ function alarms(cluster) {
   ].filter(Boolean);
 }
 
-/** What disks lost. */
+/** Reports entries that disks have lost. */
 function logs(cluster) {
   const lacking = (is) => cluster.nodes.filter((node) => node.groups.some(is));
   const stranded = lacking((group) => group.stranded);
   const missing = lacking((group) => group.missing && !group.stranded);
   return [
-    stranded.length && { kind: "bad", word: "entries lost", text: `The disk of ${names(stranded)} lost entries, and nobody leads who has them.`, next: "Start the other members." },
+    stranded.length && { kind: "bad", word: "entries lost", text: `The disk of ${names(stranded)} lost entries, and no leader can resend them.`, next: "Start the other members." },
     missing.length && { kind: "warn", word: "entries lost", text: `The disk of ${names(missing)} lost entries.`, next: "The leader sends them again." },
   ].filter(Boolean);
 }
@@ -94,9 +94,9 @@ function certificates(cluster, now_s) {
   for (const node of cluster.nodes) {
     for (const { table, until_unix_s: until, refused } of node.certificates ?? []) {
       const days = Math.floor((until - now_s) / DAY_S);
-      if (refused) note(node, "warn", "certificate refused", `the changed files of ${table} are not used: ${refused}`, "The one before is in use.");
-      if (until && days < 0) note(node, "bad", "certificate ended", `the certificate of ${table} has ended.`, "Renew its files: nodes read them again by themselves.");
-      else if (until && days < SOON_DAYS) note(node, "warn", "certificate ends", `the certificate of ${table} ends in ${days === 1 ? "1 day" : `${days} days`}.`, "Renew its files: nodes read them again by themselves.");
+      if (refused) note(node, "warn", "certificate refused", `the changed files of ${table} are not used: ${refused}`, "The previous certificate is still in use.");
+      if (until && days < 0) note(node, "bad", "certificate expired", `the certificate of ${table} has expired.`, "Renew its files: nodes reload them automatically.");
+      else if (until && days < SOON_DAYS) note(node, "warn", "certificate expires", `the certificate of ${table} expires in ${days === 1 ? "1 day" : `${days} days`}.`, "Renew its files: nodes reload them automatically.");
     }
   }
   return [...told.values()].map(({ nodes, text, ...rest }) => ({ ...rest, text: `${names(nodes)}: ${text}` }));

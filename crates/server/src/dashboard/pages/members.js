@@ -1,11 +1,11 @@
-// What the stream tells, put in order: groups, their members, and who leads. Pure.
+// Pure queries over the streamed state: groups, their members and their leaders.
 
-/** The names of the groups, in the order in which nodes tell of them. */
+/** The names of the groups, in the order in which the nodes report them. */
 export function groupNames(cluster) {
   return [...new Set(cluster.nodes.flatMap((node) => node.groups.map((group) => group.name)))];
 }
 
-/** All members with what they say of a group, `null` where nobody answers, and what the list of members says of them, `null` if they left. */
+/** All members, each with its status in a group (`null` if silent) and its entry in the member list (`null` if removed). */
 export function membersOf(cluster, name) {
   const known = cluster.nodes.map((node) => ({ id: node.id, node, group: node.groups.find((group) => group.name === name) ?? null }));
   const silent = cluster.unreachable.map((id) => ({ id, node: null, group: null }));
@@ -13,7 +13,7 @@ export function membersOf(cluster, name) {
   return all.sort((a, b) => a.id - b.id);
 }
 
-/** The member that leads; of two that think so, the one of the later term. */
+/** The leader. If two members claim to lead, the one with the later term. */
 export function leading(members) {
   const claims = members.filter((member) => member.group?.role === "leader");
   return claims.sort((a, b) => b.group.term - a.group.term)[0] ?? null;

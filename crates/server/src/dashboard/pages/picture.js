@@ -1,4 +1,4 @@
-// The members as people draw them: who leads, and how far each follower is.
+// The picture of the members: the leader, and each follower's lag.
 
 import { draw, micros, termClass, whole } from "./dom.js";
 import { leading, membersOf } from "./members.js";
@@ -8,17 +8,17 @@ export const [WIDTH, HEIGHT, MEMBER] = [520, 350, 46];
 /** Above a member there is room for the crown. */
 const CROWN_ROOM = 22;
 const RADIUS_MOST = 165;
-/** Between more members than that there is no room for words that the colour says too. */
+/** With more members than this, labels omit what the colour already shows. */
 const ROOMY = 3;
-/** Labels stand nearer to the follower: at the leader many links meet. */
+/** Labels are closer to the follower, because the links converge at the leader. */
 const LABEL_AT = 0.56;
-/** A follower that was not heard for so long is drawn as silent. */
+/** A follower that has not answered for this long is drawn as silent. */
 const SILENT_MS = 1500;
 const CROWN = "M-13 -4 L-9 -16 L-4 -8 L0 -18 L4 -8 L9 -16 L13 -4 Z";
 
 const commitBefore = new Map();
 
-/** The members of a group. `cuts` are links that carry nothing, as pairs of ids; `words` are said of members that do not answer, by id. */
+/** Draws a group's members. `cuts` are broken links, as pairs of ids. `words` are labels for silent members, by id. */
 export function drawMembers(cluster, name, { cuts = [], words = {} } = {}) {
   const members = membersOf(cluster, name);
   const leader = leading(members);
@@ -35,7 +35,7 @@ function inWords(members, leader) {
   return `${members.length} members: ${members.map(word).join("; ")}. ${leader ? `n${leader.id} leads.` : "Nobody leads."}`;
 }
 
-/** Where they stand, by id: on a circle as large as the picture allows, the first at the top. */
+/** The members' positions by id: on the largest circle that fits, with the first at the top. */
 export function positions(members) {
   const spots = members.map((_, i) => {
     const angle = (2 * Math.PI * i) / members.length - Math.PI / 2;
@@ -58,7 +58,7 @@ function isCut(cuts, [a, b]) {
   return cuts.some((pair) => pair.includes(a) && pair.includes(b));
 }
 
-/** From the leader to each follower: how far it is behind, as the leader knows it. */
+/** Draws the links from the leader to each follower, labelled with the follower's lag. */
 function links(cluster, members, leader, at, cuts) {
   const moving = leader.group.commit > (commitBefore.get(leader.group.name) ?? Infinity);
   commitBefore.set(leader.group.name, leader.group.commit);
@@ -79,7 +79,7 @@ function drawLink(cluster, leader, follower, at, gone, moving) {
   const line = draw("g", {}, draw("line", { class: `link ${kind}`, ...ends }));
   if (moving && !silent) line.append(draw("line", { class: "flow", ...ends }));
   const trip = tripBetween(cluster, leader.id, follower.id);
-  // A new leader knows nothing yet of who does not answer.
+  // A new leader does not know a silent follower's lag.
   const words = silent
     ? [follower.matched && lag ? `silent, ${whole(lag)} behind` : "silent"]
     : [lag ? `${whole(lag)} behind` : asleep || members > ROOMY ? null : "up to date", follower.feed !== "replicate" && follower.feed, trip !== undefined && micros(trip)];
@@ -87,7 +87,7 @@ function drawLink(cluster, leader, follower, at, gone, moving) {
   return { line, label: text ? labelAt(from.x + LABEL_AT * (to.x - from.x), from.y + LABEL_AT * (to.y - from.y), text, silent) : null };
 }
 
-/** How long a word and its answer take, in microseconds, as the leader measured it; undefined where nobody did. */
+/** The round-trip time in microseconds, as the leader measured it; undefined if it did not. */
 export function tripBetween(cluster, leader, follower) {
   return cluster.links?.[leader]?.[follower];
 }

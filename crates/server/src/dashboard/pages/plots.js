@@ -5,12 +5,12 @@ import { FIGURES } from "./figures.js";
 
 const [HEIGHT, LEFT, BOTTOM, TOP, RIGHT] = [170, 60, 20, 8, 8];
 const MINUTE_MS = 60_000;
-/** What is seen: all that is known, but at least and at most so much. */
+/** The shortest and the longest time range of a plot. */
 const [SPAN_LEAST, SPAN_MOST] = [MINUTE_MS, 5 * MINUTE_MS];
-/** Nothing was measured between points that are so far apart. */
+/** Points this far apart have a gap between them. */
 const GAP_MS = 5000;
 const UNITS = { "µs": micros, B: bytes, "B/s": (v) => `${bytes(v)}/s`, "/s": (v) => `${brief(v)}/s`, "%": (v) => `${brief(v)}\u2009%`, "": brief };
-/** Where a reader points, as a share of the width. */
+/** The cursor's position, as a fraction of the width. */
 let pointed = null;
 
 const TILES = [
@@ -30,7 +30,7 @@ function most(values) {
   return Math.max(...values);
 }
 
-/** The newest values at a glance, and how they were lately. */
+/** Shows the latest values, each with a sparkline. */
 export function showTiles(place, history, cluster) {
   const nodes = cluster.nodes.map((node) => node.id);
   place.replaceChildren(...TILES.map(({ key, title, join }) => {
@@ -52,9 +52,9 @@ function sparkline(values) {
   return svg;
 }
 
-/** All figures, each a plot. */
+/** Shows one plot per figure. */
 export function showPlots(place, history, cluster) {
-  // Who does not answer keeps the line, and so everybody the colour.
+  // Silent members keep their lines, so that the colours do not shift.
   const nodes = [...cluster.nodes.map((node) => node.id), ...cluster.unreachable].sort((a, b) => a - b);
   const now = Date.now();
   for (const figure of FIGURES) {
@@ -114,7 +114,7 @@ function told(value, figure) {
   return value === null || value === undefined ? "–" : UNITS[figure.unit](value);
 }
 
-/** A round number above all values; bytes are round in their own way. */
+/** Rounds up to an axis limit. Bytes use powers of 1024. */
 function ceiling(top, unit = "") {
   if (top <= 0) return 1;
   if (unit.startsWith("B") && top >= 1024) {
@@ -160,7 +160,7 @@ function curve(line, x, y) {
   let before = null;
   for (const { at, value } of line.points) {
     const place = `${x(at).toFixed(1)} ${y(value ?? 0).toFixed(1)}`;
-    // A point alone is a line of no length, whose round ends are seen.
+    // A single point is a line of length zero, visible through its round caps.
     if (value !== null) path += before !== null && at - before < GAP_MS ? `L${place}` : `M${place}h0`;
     before = value === null ? null : at;
   }
