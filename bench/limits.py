@@ -1,4 +1,4 @@
-"""What this machine can do at all: fdatasync of small and large writes, a round trip on the loopback, a copy in memory."""
+"""Measures hardware baselines: fdatasync, loopback round trips and memory bandwidth."""
 
 import itertools
 import os
@@ -8,7 +8,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-# What a lone write cannot do without, where the three servers share a disk.
+# The unavoidable costs of one write when three servers share a disk.
 LONE_WRITE = ("fdatasync 4 KiB, three writers at once, median ms", "loopback round trip, median ms")
 
 
@@ -69,7 +69,7 @@ def round_trip(times=3000):
 
 def memory_copy(size=256 << 20):
     source, target = memoryview(bytearray(size)), memoryview(bytearray(size))
-    target[:] = source  # the pages are there before the clock starts
+    target[:] = source  # fault the pages in before timing
     began = time.perf_counter()
     target[:] = source
     return round(size / (time.perf_counter() - began) / 1e9, 1)

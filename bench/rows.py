@@ -1,6 +1,6 @@
-"""The rows of the comparison: what load, and what is read off it.
+"""The workloads of the comparison and their measurements.
 
-A row that is `alone` has servers of its own; all others share theirs, one after the other."""
+A row marked `alone` gets a fresh cluster. The other rows run in sequence on a shared one."""
 
 import json
 import os
@@ -31,7 +31,7 @@ class Load:
 
 @dataclass
 class Watchers:
-    """`quorate bench watch`: how old the news is when watchers hear of it."""
+    """`quorate bench watch`: the delay between a write and its watch events."""
 
     name: str
     title: str
@@ -39,10 +39,10 @@ class Watchers:
     alone = False
 
     def measure(self, running, seconds):
-        # One write in a few hundred meets a stall of the disk. Among sixty of them it would be the 99th percentile.
+        # One write in a few hundred hits a disk stall, which would dominate p99 in a small sample.
         seconds = max(seconds, 20)
         seen = figures(running, ["watch", "--watchers", str(self.watchers), "--writes", "20", "--seconds", str(seconds)])
-        # How many there are is set, not measured.
+        # The rate is fixed, so it is not a result.
         del seen["ops"]
         return seen
 
@@ -90,12 +90,12 @@ class Failover:
 
 @dataclass
 class Entries:
-    """Many small entries: how fast they are made, what each takes in memory, and how long a restart with them takes."""
+    """Many small entries: creation rate, memory use and restart time."""
 
     name: str
     title: str
     count: int
-    # What other loads left behind would be counted as theirs.
+    # Data from earlier loads would distort the results.
     alone = True
 
     def measure(self, running, _):
@@ -137,7 +137,7 @@ KV = [
     Load("serializable-100", "serializable get, 100 clients", 100, 1, 256, 100, SERIALIZABLE),
     Load("serializable-1000", "serializable get, 1,000 clients", 1000, 1, 256, 100, SERIALIZABLE),
     Load("mixed-90", "90 % reads, 100 clients", 100, 1, 256, 90),
-    Watchers("watch", "news to 1,000 watchers, 20 a second", 1000),
+    Watchers("watch", "events to 1,000 watchers, 20 a second", 1000),
     Failover("failover", "leader killed with -9"),
     Failover("failover-stop", "leader stopped for 5 s", stopped=True),
 ]

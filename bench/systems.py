@@ -1,4 +1,4 @@
-"""The systems that are compared: how each is started, looked at and stopped. Only processes started here are ended.
+"""Starts, inspects and stops the systems under test. Only processes started here are ended.
 
 A system is compared as one of two services: `zk` (ZooKeeper's protocol) or `kv` (etcd's API). The rivals are started by the scripts in
 --rivals; ETCD_BIN and ZK_CLASSPATH in the environment choose other versions of them than Debian's, as those scripts say.
@@ -27,7 +27,7 @@ def is_free(port):
 
 
 def free(spans, start):
-    """The first number from `start` on to which every span of ports is free."""
+    """The first offset, from `start`, at which all port ranges are free."""
     for base in range(start, start + 8000, 50):
         if all(is_free(base + port) for span in spans for port in span):
             return base
@@ -35,7 +35,7 @@ def free(spans, start):
 
 
 class Running:
-    """Servers that run."""
+    """A running cluster."""
 
     def __init__(self, system, hosts, start_seconds):
         self.system, self.hosts, self.start_seconds = system, hosts, start_seconds
@@ -58,7 +58,7 @@ class Running:
         os.kill(self.stopped, signal.SIGCONT)
 
     def restart(self):
-        """All of them, one after the other stopped in order, then started at once; seconds until the first write."""
+        """Stops all servers gracefully and restarts them together. Returns the seconds until the first write."""
         self.system.halt()
         began = time.monotonic()
         self.system.start()
@@ -74,7 +74,7 @@ class Running:
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def resident_mib(self):
-        """The largest of them."""
+        """The resident memory of the largest server."""
         pages = []
         for pid in self.pids():
             with open("/proc/%d/statm" % pid) as statm:
@@ -233,7 +233,7 @@ class ZooKeeper(Scripted):
             return int(file.read().strip() or 0)
 
     def pids(self):
-        """Of those that run."""
+        """Covers only running servers."""
         return [pid for pid in map(self.pid, self.servers()) if os.path.exists("/proc/%d/stat" % pid)]
 
     def leader_pid(self):

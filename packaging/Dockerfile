@@ -1,15 +1,16 @@
-# An image of the built binary, and nothing that builds it:
-#   cargo build --release -p quorate
-#   docker build -f packaging/Dockerfile -t quorate target/release
+# Packages a prebuilt binary:
+#   cargo build --profile dist -p quorate
+#   install -D --strip target/dist/quorate target/image/quorate
+#   docker build -f packaging/Dockerfile -t quorate target/image
 #   docker run -v ./etc:/etc/quorate:ro -v quorate-data:/var/lib/quorate --network host quorate
-# The first time, make the data directory: docker run -v quorate-data:/var/lib/quorate quorate format --dir /var/lib/quorate --node 1
+# Before the first run, create the data directory: docker run -v quorate-data:/var/lib/quorate quorate format --dir /var/lib/quorate --node 1
 # Debian 13 has glibc 2.41: a binary built on a newer system may not start here.
 FROM debian:13-slim
 RUN useradd --system --uid 7400 --home-dir /var/lib/quorate --create-home --shell /usr/sbin/nologin quorate
 COPY quorate /usr/bin/quorate
 USER quorate
 VOLUME /var/lib/quorate
-# A container is stopped in order: what it leads is handed over.
+# SIGTERM triggers a graceful shutdown with leadership transfer.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/bin/quorate"]
 CMD ["serve", "--config", "/etc/quorate/serve.toml"]

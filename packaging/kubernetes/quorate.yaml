@@ -1,4 +1,4 @@
-# Three nodes of Quorate for the other programs of a Kubernetes cluster. Put in the name of your image (packaging/Dockerfile makes it), then:
+# A three-node Quorate cluster. Set the image name (see packaging/Dockerfile), then run:
 #   kubectl apply -f quorate.yaml
 # Clients connect to quorate-clients:2181 (ZooKeeper) and quorate-clients:2379 (etcd).
 apiVersion: v1
@@ -55,7 +55,7 @@ data:
         echo "admin = \"127.0.0.1:8080\""
       done
     } >"$config"
-    # The cluster's id: any number, the same for all three. Another cluster has another one.
+    # The cluster id must be the same on all three nodes and unique to this cluster.
     [ -e "$data/identity.json" ] || quorate format --dir "$data" --node "$node" --cluster 1
     exec quorate serve --config "$config"
 ---
@@ -67,7 +67,7 @@ metadata:
 spec:
   serviceName: quorate
   replicas: 3
-  podManagementPolicy: Parallel          # one alone is no majority, and would wait for the others
+  podManagementPolicy: Parallel          # a single pod has no quorum and would never become ready
   selector:
     matchLabels: {app: quorate}
   template:

@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. They expect a job called `quorate` that scrapes every node's `metrics` address (docs/operations.md); for several
-# clusters one job each, whose names begin like that: `quorate-east`, `quorate-west`.
+# Alert rules for Prometheus. They expect a job called `quorate` that scrapes every node's `metrics` address (docs/operations.md).
+# For several clusters, use one job each with that prefix: `quorate-east`, `quorate-west`.
 groups:
   - name: quorate
     rules:
@@ -9,86 +9,86 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "The others go on while a majority is up. Start it again; `journalctl -u quorate` has its last words."
+          description: "The cluster stays available while a majority is up. Check `journalctl -u quorate` and restart the node."
       - alert: QuorateDown
         expr: max by (job) (up{job=~"quorate.*"}) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "no node of {{ $labels.job }} answers"
-          description: "Nobody is served, or Prometheus does not reach them. Start the nodes: a majority is enough."
+          description: "The cluster is down, or Prometheus cannot reach it. Start at least a majority of the nodes."
       - alert: QuorateNoLeader
         expr: max by (job, group) (quorate_raft_has_leader) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "the group {{ $labels.group }} has no leader: nothing is written"
-          description: "Fewer than a majority of the members reach each other. `quorate status` on each node says who is missing."
+          summary: "the group {{ $labels.group }} has no leader and cannot accept writes"
+          description: "No majority of members is connected. Run `quorate status` on each node to find the missing members."
       - alert: QuorateNotServing
         expr: quorate_serving == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} runs and takes no clients"
+          summary: "{{ $labels.instance }} is running but not serving clients"
           description: "It has not caught up with a leader since it started."
       - alert: QuorateKeyValueAlarm
         expr: quorate_kv_alarm == 1
         labels: {severity: critical}
         annotations:
           summary: "the key/value store has raised the alarm {{ $labels.alarm }}"
-          description: "NOSPACE: it takes nothing new since it has reached kv_quota_bytes. Delete and compact, or raise the quota, then `quorate kv alarm disarm`. CORRUPT: members differ; `etcdctl endpoint hashkv --cluster` compares them."
+          description: "NOSPACE: the store has reached quota_bytes and rejects puts. Delete and compact, or raise the quota, then `quorate kv alarm disarm`. CORRUPT: members differ; `etcdctl endpoint hashkv --cluster` compares them."
       - alert: QuorateKeyValueFilling
         expr: quorate_kv_bytes / quorate_kv_quota_bytes > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the key/value store of {{ $labels.instance }} has {{ $value | humanizePercentage }} of its quota"
-          description: "At 100 % it takes nothing new. Compact its history, delete keys, or raise kv_quota_bytes on every node."
+          summary: "the key/value store of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
+          description: "Puts fail at 100%. Compact the history, delete keys, or raise quota_bytes on every node."
       - alert: QuorateDiskFull
         expr: quorate_disk_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no writes: its disk is full"
-          description: "Reads go on, and writes begin again by themselves once there is room."
+          summary: "{{ $labels.instance }} rejects writes: its disk is full"
+          description: "Reads continue. Writes resume automatically once you free space."
       - alert: QuorateDiskFilling
         expr: predict_linear(quorate_disk_free_bytes[6h], 86400) < 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.instance }} is full within a day, if it goes on like this"
+          summary: "the disk of {{ $labels.instance }} will be full within a day at the current rate"
       - alert: QuorateSlowDisk
         expr: histogram_quantile(0.99, rate(quorate_log_fdatasync_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "one in a hundred fdatasyncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or more"
-          description: "Writes wait for the disks of a majority. See who else uses the disk; `quorate doctor` measures it."
+          summary: "p99 fdatasync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          description: "Writes wait for the disks of a majority. Check for other load on the disk; `quorate doctor` measures it."
       - alert: QuorateEntriesLost
         expr: quorate_raft_entries_lost == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} lost entries of the group {{ $labels.group }}"
-          description: "The leader sends them again; where nobody leads, start the members that are down. Then check the disk."
+          description: "The leader will resend them. If there is no leader, start the members that are down. Then check the disk."
       - alert: QuorateCertificateEnded
         expr: quorate_certificate_expiry_seconds < time()
         labels: {severity: critical}
         annotations:
-          summary: "the certificate of {{ $labels.instance }} for {{ $labels.table }} has ended: new connections fail"
-          description: "Renew its files: the node reads them again by itself."
+          summary: "the certificate of {{ $labels.instance }} for {{ $labels.table }} has expired: new connections fail"
+          description: "Replace the files. The node reloads them automatically."
       - alert: QuorateCertificateEnds
         expr: 0 < quorate_certificate_expiry_seconds - time() < 1209600
         labels: {severity: warning}
         annotations:
-          summary: "the certificate of {{ $labels.instance }} for {{ $labels.table }} ends within two weeks"
-          description: "Renew its files: the node reads them again by itself."
+          summary: "the certificate of {{ $labels.instance }} for {{ $labels.table }} expires within two weeks"
+          description: "Replace the files. The node reloads them automatically."
       - alert: QuorateCertificateRefused
         expr: quorate_certificate_refused == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not use the new certificate for {{ $labels.table }}"
-          description: "It goes on with the one before; its log says what is wrong with the files."
+          description: "The node still uses the previous certificate. Check its log for the cause."
       - alert: QuorateNodeLags
         expr: max by (job, group) (quorate_raft_applied_index) - on (job, group) group_right () quorate_raft_applied_index > 10000
         for: 5m
@@ -100,5 +100,5 @@ groups:
         expr: changes(quorate_raft_term[15m]) > 5
         labels: {severity: warning}
         annotations:
-          summary: "the group {{ $labels.group }} elects again and again"
-          description: "Leaders are lost: a slow disk, a busy processor, or a network that drops packets."
+          summary: "the group {{ $labels.group }} has frequent elections"
+          description: "Check for a slow disk, CPU overload or packet loss."
