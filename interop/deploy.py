@@ -1,11 +1,10 @@
-"""`docs/deploy.md`, typed as it stands there: three hosts from nothing to serving, a host replaced, an upgrade.
+"""Follows `docs/deploy.md` literally: sets up three hosts with TLS, replaces one, and upgrades them.
 
     deploy.py --quorate target/release/quorate
 
-Each host has a network, files and a user `quorate` of its own, and so has the reader's machine (`here`). A comment above each block of the page
-says where it is typed: `<!-- at: 1 2 3 -->`; with `file: PATH`, the block is that file. What a namespace lacks has a stand-in (`STAND_INS`): the package is
-a tar of the binary and its configuration, and `systemctl` starts what the unit says. `interop/debian.py` has the real package. Needs no root where
-users may make namespaces.
+Each host, including the workstation (`here`), has its own network and mount namespaces. A comment above each block selects its hosts:
+`<!-- at: 1 2 3 -->`. With `file: PATH`, the block is written to that file. `STAND_INS` replaces sudo, scp, apt and systemctl, and the package is
+a tar file; `interop/debian.py` tests the real package. Root is not required if user namespaces are enabled.
 """
 
 import argparse
@@ -24,8 +23,8 @@ from documented import commands
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 PAGE = os.path.join(ROOT, "docs", "deploy.md")
 HOSTS, BIN, UNIT = "/run/hosts", "/run/stand-ins", os.path.join(ROOT, "packaging", "quorate.service")
-PORTS = {"members": 7400, "ZooKeeper's clients": 2181, "etcd's clients": 2379}
-# Where the section, the blocks and what else happens are in the page, in their order.
+PORTS = {"members": 7400, "ZooKeeper's clients": 2281, "etcd's clients": 2379}
+# Matches the page's headings, code blocks and directives.
 STEP = re.compile(
     r"^## (?P<section>[^\n]*)$"
     r"|^<!-- at: (?P<at>[\w ]+)(?:, file: (?P<file>\S+))? -->\n```\w+\n(?P<text>.*?)^```$"
@@ -33,7 +32,7 @@ STEP = re.compile(
     r"|^<!-- host (?P<dead>\d) dies -->$"
     r"|^<!-- in place of (?P<table>\S+) -->\n```toml\n(?P<line>.*?)^```$", re.DOTALL | re.MULTILINE)
 
-# By name. A host's own files are in /etc, /usr/bin and /var/lib. Its home has what `scp` brings, and is seen by all.
+# Shell scripts by command name. /etc, /usr/bin and /var/lib are private to each host; home directories are shared for `scp`.
 STAND_INS = {
     "sudo": """
 if [ "$1" != -u ]; then exec "$@"; fi
@@ -47,7 +46,7 @@ host=${to%%:*}
 while [ $# -gt 1 ]; do cp "$1" "%(hosts)s/${host##*.}/" || exit 1; shift; done
 """,
     "apt": """
-# A configuration that was changed stays.
+# Keep an existing configuration.
 if [ -e /etc/quorate/serve.toml ]; then but=--exclude=etc; fi
 tar -xf "$2" -C / $but || exit 1
 if ! getent passwd quorate >/dev/null; then
@@ -74,26 +73,29 @@ echo $! >$running
 
 
 class Host:
-    """What is typed here is typed on this host."""
+    """Runs commands in one host's namespaces."""
 
     def __init__(self, name):
         self.name, self.home = name, os.path.join(HOSTS, name)
+        self.exports = ""
         os.makedirs(self.home)
         layers = "".join(
             "mkdir -p {0}/new {0}/work; mount -t overlay overlay -o lowerdir={1},upperdir={0}/new,workdir={0}/work {1}; ".format(
                 os.path.join("/run/layers", name + place.replace("/", "-")), place)
             for place in ("/etc", "/usr/bin", "/var/lib"))
-        # It holds the host's files for as long as the test lasts.
+        # This process keeps the mount namespace alive.
         self.holder = subprocess.Popen(["unshare", "--mount", "sh", "-ec", layers + f"touch {self.home}/ready; exec sleep infinity"])
         wait_until(f"the files of host {name}", lambda: os.path.exists(self.home + "/ready"))
 
     def run(self, line):
         there = ["nsenter", "--target", str(self.holder.pid), "--mount", "--net"]
-        return subprocess.run([*there, "bash", "-c", "cd ~ && " + line], env={**os.environ, "HOME": self.home}, stdin=subprocess.DEVNULL,
+        return subprocess.run([*there, "bash", "-c", f"cd ~\n{self.exports}{line}"], env={**os.environ, "HOME": self.home}, stdin=subprocess.DEVNULL,
                               check=False, capture_output=True, text=True, timeout=120)
 
     def type(self, line):
-        """A reader looks at the status until it is good."""
+        """Runs a command that must succeed. `quorate status` is retried until the cluster is healthy."""
+        if line.startswith("export "):
+            self.exports += line + "\n"
         wait = 60 if line.startswith("quorate status") else 0
         end = time.monotonic() + wait
         while True:
@@ -113,7 +115,7 @@ class Host:
 
 
 class Hosts(namespaces.Network):
-    """By their names in the page."""
+    """All hosts, indexed by the names that the page uses."""
 
     def __init__(self):
         super().__init__([1, 2, 3, 4])
@@ -171,7 +173,7 @@ class Reader:
         return self.config.replace("node = 1 ", f"node = {self.ids[name]} ")
 
     def join(self, new, old, sections):
-        """The new host is made like the others, and has the old one's place in the configuration."""
+        """Repeats the setup on a new host, which takes the old host's node id."""
         moved = lambda text: text.replace(f"10.0.0.{old}", f"10.0.0.{new}")
         for section, names, text in self.typed:
             if section in sections and "here" not in names:
@@ -191,7 +193,7 @@ class Reader:
 
 
 def package(binary):
-    """The command that stands for `packaging/deb`."""
+    """Returns a replacement for `packaging/deb`."""
     files = "/run/package"
     for source, path in ((binary, "/usr/bin/quorate"), (ROOT + "/packaging/serve.toml", "/etc/quorate/serve.toml")):
         os.makedirs(files + os.path.dirname(path), exist_ok=True)
@@ -200,9 +202,9 @@ def package(binary):
 
 
 def arrange(binary):
-    """Puts the stand-ins into the path, and the binary onto the reader's own machine."""
+    """Installs the replacement commands and creates the hosts."""
     with open("/proc/self/uid_map") as ids:
-        # Who may make namespaces without being root has one user there.
+        # An unprivileged user namespace has only one user.
         user = 7400 if int(ids.read().split()[2]) > 7400 else 0
     os.makedirs(BIN)
     for name, text in STAND_INS.items():
@@ -213,7 +215,7 @@ def arrange(binary):
     make = package(binary)
     hosts = Hosts()
     here = hosts["here"]
-    here.type(f"mkdir packaging; printf '#!/bin/sh\\n{make}\\n' >packaging/deb; chmod +x packaging/deb; cp {binary} /usr/bin/quorate")
+    here.type(f"mkdir packaging; printf '#!/bin/sh\\n{make}\\n' >packaging/deb; chmod +x packaging/deb")
     return hosts
 
 
@@ -231,11 +233,12 @@ def firewall_keeps_to_the_page(hosts):
 
 
 def nothing_is_lost(reader):
-    """Every host that lives serves, with what the first client wrote."""
+    """Every remaining host must serve the first client's writes over TLS."""
     for name in reader.living:
         reader.hosts[name].type("quorate status --via 127.0.0.1:8080")
-        said = reader.hosts[name].type(f"quorate kv --servers 10.0.0.{name}:2379 get greeting")
-        assert "hello" in said, said
+        for read in (f"kv --tls --servers 10.0.0.{name}:2379 get greeting", f"zk --tls --servers 10.0.0.{name}:2281 get /greeting"):
+            said = reader.hosts["here"].type(f"quorate {read}")
+            assert "hello" in said, said
 
 
 def main():

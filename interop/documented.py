@@ -90,9 +90,13 @@ class Typist:
         with open(os.path.join(self.cluster, "cluster.json")) as f:
             return json.load(f)["nodes"]
 
-    def type(self, line):
+    def prepare(self, line):
+        """Creates the input files that a command mentions, once per page."""
         for name in [name for name in self.missing if name in line]:
             self.missing.pop(name)(self, name)
+
+    def type(self, line):
+        self.prepare(line)
         for long, short in SHORTER:
             line = re.sub(long, short, line)
         for word, meant in MEANT.items():
@@ -142,8 +146,9 @@ def zookeeper_files(_, directory):
     shutil.rmtree(apache.dir)
 
 
-def zoo_cfg(_, file):
-    """Writes a zoo.cfg that points to that directory."""
+def zoo_cfg(typist, file):
+    """Creates that directory and a zoo.cfg that points to it."""
+    typist.prepare("/var/lib/zookeeper")
     os.makedirs(os.path.dirname(file), exist_ok=True)
     with open(file, "w") as f:
         f.write("dataDir=/var/lib/zookeeper\nclientPort=2181\n")
