@@ -1,4 +1,4 @@
-//! What the API tells of this member and how it is, and how it hands over leadership.
+//! Maintenance calls about this member: status, defragmentation, downgrade and leadership transfer.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,23 +23,23 @@ use crate::inbox::{Inbox, Incoming};
 use crate::registry::Enrolment;
 use crate::services::Starting;
 
-/// How long another member may take until it leads.
+/// How long to wait for the target of a transfer to become leader.
 const LEAD_PATIENCE: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
 
-/// What does not change while the node runs, and the way to the loop, which knows the rest.
+/// Node settings that are fixed at startup, and handles for querying the event loop.
 pub(crate) struct About {
     pub(super) inbox: Inbox,
     pub(super) cluster_id: u64,
     pub(super) node: NodeId,
-    /// The members, and the way to change them.
+    /// Reads and changes the member list.
     pub(super) enrolment: Enrolment,
     pub(super) schemes: Schemes,
     pub(super) request_bytes_max: usize,
     pub(super) quota_bytes: u64,
-    /// Host names under which a web page may ask.
+    /// Host names accepted in requests from browsers.
     pub(super) names: Vec<String>,
-    /// Where the snapshots are.
+    /// The directory that holds the snapshots.
     pub(super) log: PathBuf,
 }
 
@@ -69,7 +69,7 @@ impl About {
 }
 
 impl Api {
-    /// How this node is, and its key/value group.
+    /// The status of this node and of its key/value group.
     pub(super) async fn node_status(&self) -> Result<(NodeStatus, GroupStatus), Status> {
         let status = calls::status(&self.about.inbox).await.ok_or(Refusal::Stopped)?;
         let group = status.groups.iter().find(|group| group.name == "kv").cloned();
@@ -95,12 +95,12 @@ impl Api {
             is_learner: group.role == "learner",
             storage_version: ETCD_MINOR.to_string(),
             db_size_quota: self.about.quota_bytes as i64,
-            // There is none: `Downgrade` says so.
+            // No downgrade is ever in progress.
             downgrade_info: Some(pb::DowngradeInfo::default()),
         })
     }
 
-    /// There is nothing to defragment: space that compaction freed is used again at once. The reply has no header, as etcd's.
+    /// Does nothing, because space freed by compaction is reused at once. As in etcd, the reply has no header.
     pub(super) async fn defragment(
         &self,
         context: &Context,
@@ -109,7 +109,7 @@ impl Api {
         Ok(pb::DefragmentResponse::default())
     }
 
-    /// There is no version to go back to, and nobody is on the way.
+    /// Always fails: there is no older storage version, and no downgrade to cancel.
     pub(super) async fn downgrade(
         &self,
         context: &Context,
@@ -122,7 +122,7 @@ impl Api {
         }
     }
 
-    /// Whether the caller may administer.
+    /// Fails unless the caller has administrator rights.
     pub(super) async fn check_admin(&self, context: &Context) -> Result<(), Status> {
         self.desk.call(context, Request::Admin).await?;
         Ok(())
@@ -170,7 +170,7 @@ impl Api {
         waited.unwrap_or(Err(Refusal::TimeoutLeaderFailed.into()))
     }
 
-    /// Load balancers ask for the server as a whole: a node that answers here serves.
+    /// The gRPC health check. Only the empty service name, which means the whole server, is known.
     pub(super) fn health(&self, service: &str) -> Result<HealthCheckResponse, Status> {
         if service.is_empty() {
             Ok(HealthCheckResponse { status: ServingStatus::Serving.into() })
@@ -180,19 +180,19 @@ impl Api {
     }
 }
 
-/// A read that costs little.
+/// A cheap read for health checks.
 pub(super) fn probe() -> pb::RangeRequest {
     let key = bytes::Bytes::from_static(b"health");
     pb::RangeRequest { key, limit: 1, keys_only: true, ..Default::default() }
 }
 
-/// What is wrong, in etcd's order.
+/// The `errors` field of a status response, in etcd's order.
 fn errors(has_leader: bool, alarms: &[(u64, i32)]) -> Vec<String> {
     let no_leader = (!has_leader).then(|| Refusal::NoLeader.to_string());
     no_leader.into_iter().chain(alarms.iter().map(|(id, kind)| alarm_text(*id, *kind))).collect()
 }
 
-/// As etcd's members print their alarms.
+/// Formats an alarm as etcd does.
 fn alarm_text(member: u64, alarm: i32) -> String {
     let kind = pb::AlarmType::try_from(alarm).unwrap_or(pb::AlarmType::None);
     format!("memberID:{member} alarm:{} ", kind.as_str_name())
@@ -202,7 +202,7 @@ fn alarm_text(member: u64, alarm: i32) -> String {
 mod tests {
     use super::*;
 
-    /// KV-8: scripts look at the first thing that `endpoint status` complains of.
+    /// KV-8: scripts read the first error that `endpoint status` prints.
     #[test]
     fn a_missing_leader_is_told_before_alarms() {
         let alarms = [(2, pb::AlarmType::Nospace.into())];

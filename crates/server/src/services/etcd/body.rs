@@ -1,4 +1,4 @@
-//! What is sent back: a text, or a stream of messages, as gRPC or as lines of JSON.
+//! Response bodies: a complete text, or a stream of messages as gRPC or JSON lines.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -13,24 +13,24 @@ use tokio::sync::mpsc;
 use super::http2::Gone;
 use super::outgoing::Outgoing;
 
-/// A text is handed over in pieces of so many bytes: whoever sends it keeps copies of a few, and not of all of it.
+/// A text is passed to the transport in chunks of this size, so the transport never copies all of it.
 const PIECE_BYTES: usize = 256 << 10;
-/// Messages that wait in a stream for its client; behind them, whoever makes them waits.
+/// Messages buffered per stream before the producer must wait.
 const MESSAGES_AHEAD: usize = 1;
 
-/// One message after the other, or why there are no more.
+/// A stream of messages that may end with an error.
 pub(super) type Messages = mpsc::Receiver<Result<Bytes, Status>>;
 
-/// Where a stream's messages are put. They are sent as fast as its client reads.
+/// The sending half of a response stream, with backpressure from the client.
 pub(super) enum Sender {
-    /// To be written as lines.
+    /// As JSON lines.
     Lines(mpsc::Sender<Result<Bytes, Status>>),
     /// As gRPC.
     Grpc(Outgoing),
 }
 
 impl Sender {
-    /// The next message, or why there are no more.
+    /// Sends a message, or ends the stream with an error.
     pub(super) async fn send(&self, message: Result<Bytes, Status>) -> Result<(), Gone> {
         match (self, message) {
             (Self::Lines(lines), message) => lines.send(message).await.map_err(|_| Gone),
@@ -50,7 +50,7 @@ impl Sender {
         }
     }
 
-    /// There will be messages, sooner or later: a client may wait to hear that its call was taken.
+    /// Sends the response headers early: some clients wait for them before they send requests.
     pub(super) fn begin(&self) {
         if let Self::Grpc(out) = self {
             out.begin();
@@ -58,31 +58,31 @@ impl Sender {
     }
 }
 
-/// Lines, and where their messages are put.
+/// Creates the channel for a stream of JSON lines.
 pub(super) fn lines() -> (Sender, Messages) {
     let (out, messages) = mpsc::channel(MESSAGES_AHEAD);
     (Sender::Lines(out), messages)
 }
 
-/// How messages of a stream are written.
+/// The output format of a stream.
 pub(super) trait Skin {
-    /// One message.
+    /// Encodes one message.
     fn message(&self, message: Bytes) -> Bytes;
-    /// The end.
+    /// Encodes the end of the stream.
     fn end(&self, status: Option<&Status>) -> Option<Bytes>;
 }
 
 /// A reply's body.
 pub(super) enum Body {
-    /// All there is.
+    /// A complete body.
     Whole(Option<Bytes>),
-    /// What comes.
+    /// A streamed body.
     Stream(Written),
 }
 
-/// A stream's messages as they are written.
+/// A stream of encoded messages.
 pub(super) struct Written {
-    /// The first message, which was waited for: until then the call may be refused.
+    /// Read ahead, because the call can still fail with an HTTP status until its first message.
     first: Option<Bytes>,
     messages: Messages,
     skin: Box<dyn Skin>,
@@ -90,7 +90,7 @@ pub(super) struct Written {
 }
 
 impl Written {
-    /// Waits for the first message, or for the end; gives why the call is refused, if it is.
+    /// Waits for the first message or the end of the stream. Fails if the call was refused.
     pub(super) async fn begin(mut messages: Messages, skin: Box<dyn Skin>) -> Result<Self, Status> {
         let first = messages.recv().await.transpose()?;
         let has_ended = first.is_none();
@@ -120,7 +120,7 @@ impl Written {
 }
 
 impl Body {
-    /// A text.
+    /// A complete text body.
     pub(super) fn text(text: impl Into<Bytes>) -> Self {
         Self::Whole(Some(text.into()))
     }
@@ -166,7 +166,7 @@ impl http_body::Body for Body {
 mod tests {
     use super::*;
 
-    /// KV-8: a text that goes in pieces arrives whole.
+    /// KV-8: chunking preserves the text.
     #[test]
     fn a_text_is_handed_over_in_pieces() {
         let text = Bytes::from(vec![7_u8; 2 * PIECE_BYTES + 1]);

@@ -1,7 +1,7 @@
-//! The requests of one HTTP/2 connection, each led to who answers it.
+//! Dispatches the requests of one HTTP/2 connection.
 //!
-//! Most are calls on keys, small and complete when they are seen: they are handed to the group at once, and their answers go straight
-//! into the connection (`Straight`). Everything else, streams and large requests among it, has a task of its own.
+//! Small KV calls that arrive complete take the fast path: they go to the group at once, and the reply is written
+//! directly to the connection (`direct`). Every other request gets its own task.
 
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -29,12 +29,12 @@ use super::outgoing::{Outgoing, reply};
 use super::pages;
 use super::upload::Upload;
 
-/// Methods that are calls on keys.
+/// The path prefix of the KV service.
 const KEYS: &str = "/etcdserverpb.KV/";
-/// Bytes of replies that may wait for windows of one connection; beyond, new requests are sent back, which clients repeat by themselves.
+/// Reply bytes per connection that may wait for flow control. Above this, new streams are refused and clients retry.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
-/// Calls of one connection that may be under way; beyond, the same. A client that gives up a call may begin another one at once, but the
-/// first is not done by that: so it may have more of them than streams, and not any number.
+/// Limit on calls in flight per connection. The stream limit is not enough: a cancelled call frees its stream at once,
+/// but the group still processes it.
 const UNDER_WAY_MAX: usize = 20_000;
 
 /// The requests of a connection.
@@ -43,17 +43,17 @@ pub(super) struct Calls {
     wire: Rc<Wire>,
     user: Option<CertifiedUser>,
     client: Rc<Client>,
-    /// What comes for requests that have not come whole.
+    /// Request bodies that are still arriving.
     arriving: Rc<Bodies>,
-    /// A call whose body has not begun: most are small enough to come with it.
+    /// A call whose headers have arrived. Its body usually follows in the same read.
     begun: Option<(StreamId, Arc<Fields>)>,
-    /// The head of the last call on keys: the next one has the same, as a rule.
+    /// The parsed headers of the last KV call. The next call usually repeats them.
     known: Option<Known>,
 }
 
-/// What a head says that makes a call on keys.
+/// The parsed headers of a KV call.
 struct Known {
-    /// The same as long as the client says the same. Not kept for this alone: they may be long.
+    /// Identical header blocks share one allocation. Weak, so that this cache does not keep large headers alive.
     fields: Weak<Fields>,
     method: Rc<Method>,
     context: Context,
@@ -69,17 +69,17 @@ impl Calls {
         Self { api, wire, user, client, arriving: Rc::default(), begun: None, known: None }
     }
 
-    /// Whose connection it is.
+    /// The statistics of this connection.
     pub(super) fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Where the connection's bytes are counted.
+    /// The counters of the whole port.
     pub(super) fn counts(&self) -> &Counts {
         &self.api.counts
     }
 
-    /// What came next.
+    /// Handles one HTTP/2 event.
     pub(super) fn take(&mut self, event: Event) {
         match event {
             Event::Head { stream, fields, end } => self.head(stream, fields, end),
@@ -90,14 +90,14 @@ impl Calls {
         }
     }
 
-    /// Nothing more has come for now.
+    /// Spawns a task for the call that is still waiting for its body, if there is one.
     pub(super) fn batch_ends(&mut self) {
         if let Some((stream, fields)) = self.begun.take() {
             self.task(stream, fields, false);
         }
     }
 
-    /// The connection is over.
+    /// Aborts all streams after the connection has ended.
     pub(super) fn end(&mut self) {
         self.arriving.take().values().for_each(|body| body.gone());
         self.wire.close();
@@ -148,7 +148,7 @@ impl Calls {
         }
     }
 
-    /// Hands a call on keys in, if it is one that needs nothing else. Its answer may take as long as it likes.
+    /// Submits a small KV call without spawning a task. Returns false if the call needs one.
     fn is_quick(&mut self, stream: StreamId, fields: &Arc<Fields>, data: &Bytes) -> bool {
         if self.known.as_ref().is_none_or(|known| known.fields.as_ptr() != Arc::as_ptr(fields)) {
             self.known = self.call_on_keys(fields);
@@ -156,12 +156,12 @@ impl Calls {
         let (Some(known), Some(message)) = (&self.known, only_message(data)) else { return false };
         let kib = super::listen::kib(message.len());
         let request = match decode_request(known.method.path, message) {
-            // A large range goes in pieces.
+            // A large range is sent in chunks.
             Some(Ok(Request::Range(range))) if !range.range_end.is_empty() => return false,
-            // It waits for a place.
+            // A large reply must wait for a permit.
             Some(Ok(request)) if may_be_large(&request) => return false,
             Some(Ok(request)) => request,
-            _ => return false, // a task finds the same, and says it
+            _ => return false, // the task reports the decoding error
         };
         let Ok(place) = self.api.room.try_acquire_many(kib) else { return false };
         place.forget();
@@ -174,7 +174,7 @@ impl Calls {
         true
     }
 
-    /// What this head says, if it is that of a call on keys and nothing is wrong with it.
+    /// Parses the headers if they belong to a valid KV call.
     fn call_on_keys(&self, fields: &Arc<Fields>) -> Option<Known> {
         let path = fields.text(":path").filter(|path| path.starts_with(KEYS) && is_grpc(fields))?;
         let (method, context) = (self.api.counts.method(path)?, self.context(fields).ok()?);
@@ -213,19 +213,19 @@ fn is_grpc(fields: &Fields) -> bool {
     fields.get("content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
 }
 
-/// A call whose answer goes straight into its connection.
+/// A call whose reply is written directly to its connection.
 pub(crate) struct Straight {
     api: Rc<Api>,
     wire: Rc<Wire>,
     stream: StreamId,
-    /// Its place among the requests that are being worked on.
+    /// Its share of the request memory budget, released on drop.
     kib: u32,
     counted: Counted,
     is_answered: bool,
 }
 
 impl Straight {
-    /// What came of it.
+    /// Writes the reply.
     pub(crate) fn answer(mut self, answer: Answer) {
         self.say(answer);
     }
@@ -247,7 +247,7 @@ impl Drop for Straight {
     }
 }
 
-/// Answers what is not gRPC.
+/// Answers a plain HTTP request.
 async fn page(
     api: Rc<Api>,
     wire: Rc<Wire>,
@@ -273,11 +273,11 @@ async fn page(
     wire.listen_no_more(stream);
 }
 
-/// A request as `pages` reads them.
+/// Converts HTTP/2 headers and a body into the request type that `pages` takes.
 fn request(fields: &Fields, body: RequestBody) -> hyper::http::Result<HttpRequest<Upload>> {
     let text = |name| fields.text(name).unwrap_or_default();
     let mut request = HttpRequest::builder().method(text(":method")).uri(text(":path"));
-    // Section 8.3.1 of RFC 9113: what HTTP/1.1 calls the host.
+    // RFC 9113, 8.3.1: `:authority` replaces the Host header.
     if fields.get("host").is_none() {
         request = request.header(HOST, text(":authority"));
     }
@@ -336,8 +336,7 @@ mod tests {
     use super::super::large::tests::api;
     use super::*;
 
-    /// ZK-20, on etcd's port: a call goes on although its client has given it up. One that does nothing but begin calls and give them up
-    /// is sent away once it has begun enough.
+    /// ZK-20, on etcd's port: cancelled calls keep running, so they count against the connection's limit.
     #[test]
     fn calls_that_were_given_up_count_until_they_are_done() {
         let (api, door) = api();

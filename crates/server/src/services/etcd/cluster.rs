@@ -1,10 +1,10 @@
-//! The Cluster calls: members are those of the node, for all its services, and change through [`Enrolment`]; here is what
-//! etcd asks for before it changes any, and in which words it refuses.
+//! etcd's Cluster service, with etcd's preconditions and error messages. All services of a node share one member list,
+//! which changes through [`Enrolment`].
 //!
-//! A member that was added is listed without a name until it has started. It votes once it has caught up: until then the
-//! others decide alone, where etcd would count it at once.
+//! A new member is listed without a name until it has started. It votes only after it has caught up, whereas etcd
+//! counts it towards the quorum at once.
 //!
-//! Ids are small numbers, as operators write them into configurations: one that is added gets the next above all listed.
+//! Ids are small, because operators type them into configurations. A new member gets the highest id plus one.
 //!
 //! [`Enrolment`]: crate::registry::Enrolment
 
@@ -22,27 +22,27 @@ use super::listen::Api;
 use crate::registry::{Goal, Progress};
 use crate::services::moved;
 
-/// What a member publishes for etcd's clients stands under this name: where it listens, or nothing if it does not. One that
-/// publishes nothing has not started yet.
+/// The roster key under which a member publishes its etcd address. The value is empty if the member has no etcd port.
+/// The key is absent until the member has started.
 pub(crate) const PUBLISHED: &str = "etcd";
 
-/// Members that learn at a time, as etcd allows.
+/// etcd's limit on learners.
 const LEARNERS_MAX: usize = 1;
-/// Somebody else's change may take so many looks until it is over.
+/// Attempts made while another membership change is in progress.
 const LOOKS: usize = 50;
 const LOOK: Duration = Duration::from_millis(100);
-/// A learner that has just started is about to catch up: so many looks before it is refused a vote.
+/// Attempts made to promote a learner that is still catching up.
 const READY_LOOKS: usize = 20;
 
-/// How addresses are written.
+/// The URL schemes in the member list.
 pub(super) struct Schemes {
-    /// Of members for each other.
+    /// For peer URLs.
     pub(super) peer: &'static str,
-    /// Of members for clients.
+    /// For client URLs.
     pub(super) client: &'static str,
 }
 
-/// What a caller wants of the members.
+/// A requested membership change.
 enum Wish {
     Add { address: String, learner: bool },
     Remove(NodeId),
@@ -50,10 +50,10 @@ enum Wish {
     Promote(NodeId),
 }
 
-/// What decides whether a wish may come true.
+/// The cluster state against which a change is validated.
 struct Facts<'a> {
     members: &'a List,
-    /// Those that are there, this node among them.
+    /// The connected members, including this node.
     alive: BTreeSet<NodeId>,
 }
 
@@ -70,14 +70,14 @@ impl Facts<'_> {
         NodeId(self.members.keys().next_back().map_or(0, |id| id.0) + 1)
     }
 
-    /// Nobody else may be at that address.
+    /// Fails if another member has this address.
     fn is_free(&self, address: &str, but: Option<NodeId>) -> Result<(), Refusal> {
         let mut others = self.members.iter().filter(|(id, _)| Some(**id) != but);
         let taken = others.any(|(_, member)| member.address == address);
         if taken { Err(Refusal::PeerUrlExists) } else { Ok(()) }
     }
 
-    /// As etcd's strict check of reconfigurations, for one more voter.
+    /// etcd's strict reconfiguration check for adding a voter.
     fn may_grow(&self) -> Result<(), Refusal> {
         let started = self.voters().filter(|(_, member)| has_started(member)).count();
         let voters = self.voters().count() + 1;
@@ -89,7 +89,7 @@ impl Facts<'_> {
         if all_are_there { Ok(()) } else { Err(Refusal::Unhealthy) }
     }
 
-    /// The same for one voter less.
+    /// etcd's strict reconfiguration check for removing a voter.
     fn may_shrink(&self, leaving: NodeId) -> Result<(), Refusal> {
         let rest = || self.voters().filter(|(id, _)| **id != leaving);
         let quorum = rest().count() / 2 + 1;
@@ -97,14 +97,14 @@ impl Facts<'_> {
             return Err(Refusal::MemberNotEnoughStarted);
         }
         let there = rest().filter(|(id, _)| self.alive.contains(id)).count();
-        // Who is away takes nothing from those who are there.
+        // Removing an unreachable member cannot cost the quorum.
         if self.alive.contains(&leaving) && there < quorum {
             return Err(Refusal::Unhealthy);
         }
         Ok(())
     }
 
-    /// What is to be changed, and when that is done.
+    /// Validates a change. Returns the roster edit and the stage to wait for.
     fn judge(&self, wish: &Wish) -> Result<(Edit, Goal), Refusal> {
         match wish {
             Wish::Add { address, learner } => {
@@ -154,7 +154,7 @@ fn has_started(member: &Member) -> bool {
     member.published.contains_key(PUBLISHED)
 }
 
-/// `host:port` of the one URL under which a member is to be found.
+/// Extracts `host:port` from a member's peer URLs. There must be exactly one URL.
 fn address(urls: &[String]) -> Result<String, Refusal> {
     let [url] = urls else { return Err(Refusal::MemberBadUrls) };
     let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
@@ -204,14 +204,14 @@ impl Api {
     ) -> Result<pb::MemberListResponse, Status> {
         self.desk.call(context, Request::Known).await?;
         if request.linearizable {
-            // Whoever asks for that wants to know that this member is not cut off: any answer that the leader stands behind will do.
+            // Any linearizable read proves that this member is not partitioned.
             self.desk.call(context, Request::AuthStatus(pb::AuthStatusRequest {})).await?;
         }
         let header = self.cluster_header().await?;
         Ok(pb::MemberListResponse { header, members: self.members().await? })
     }
 
-    /// The members as this one knows them.
+    /// This node's view of the member list.
     pub(super) async fn members(&self) -> Result<Vec<pb::Member>, Status> {
         let now = self.about.enrolment.now().await.map_err(|_| Refusal::Stopped)?;
         Ok(self.about.schemes.members(&now.roster))
@@ -269,7 +269,7 @@ impl Api {
         Ok(self.about.header(group.term, 0))
     }
 
-    /// Makes a wish come true, after other changes that are under way.
+    /// Applies a membership change, after waiting for any change in progress.
     async fn change_members(&self, context: &Context, wish: &Wish) -> Result<Roster, Status> {
         self.check_admin(context).await?;
         for look in 0..LOOKS {
@@ -305,7 +305,7 @@ impl Api {
 mod tests {
     use super::*;
 
-    /// Members by what they are: `v` votes and `l` learns; `-` has not started.
+    /// Parses a member list: `v` is a voter, `l` a learner, and a trailing `-` means not started.
     fn members(text: &str) -> List {
         let member = |(i, word): (usize, &str)| {
             let (id, address) = (NodeId(i as u64 + 1), format!("h{}:1", i + 1));
@@ -328,7 +328,7 @@ mod tests {
         Wish::Add { address: format!("h{host}:1"), learner }
     }
 
-    /// KV-9: what would lose the quorum, and what makes no sense, is refused as etcd's strict check does.
+    /// KV-9: invalid changes and changes that would lose the quorum are refused, as by etcd's strict check.
     #[test]
     fn changes_are_refused_as_etcd_refuses_them() {
         let move_to = |id, host| Wish::Update { id: NodeId(id), address: format!("h{host}:1") };
@@ -364,7 +364,7 @@ mod tests {
         }
     }
 
-    /// KV-9: one that was added has an id of its own, and no name before it has started.
+    /// KV-9: a new member gets a fresh id, and has no name until it starts.
     #[test]
     fn an_added_member_is_listed_without_a_name() {
         let edit = judge("v v", &[1, 2], &add(9, true));
@@ -389,7 +389,7 @@ mod tests {
         assert_eq!(listed, expected);
     }
 
-    /// KV-9: a member is found under one URL, with a scheme and a port.
+    /// KV-9: a member has exactly one peer URL, with a scheme and a port.
     #[test]
     fn urls_of_members() {
         let good = [("http://h:1", "h:1"), ("https://[::1]:7400/", "[::1]:7400")];

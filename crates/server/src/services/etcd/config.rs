@@ -9,35 +9,35 @@ use crate::config::ConfigError;
 use crate::config::units::{self, KIB, bytes, ms};
 use crate::tls::ClientTls;
 
-/// A request becomes one entry of the log, and entries travel between members whole.
+/// A request becomes one log entry, and entries are not split for replication.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 
-/// What etcd's clients are served, and how much of it.
+/// Settings and limits of the etcd service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Bytes of one request.
+    /// The maximum size of a request.
     pub request_bytes_max: usize,
-    /// Bytes that the store may take; beyond, it takes no more and raises etcd's alarm NOSPACE.
+    /// The maximum size of the store. Above it, writes fail and the NOSPACE alarm is raised.
     pub quota_bytes: u64,
-    /// A quiet watch that asked for it is told this often that it missed nothing.
+    /// The interval of progress notifications on idle watches that request them.
     pub progress_notify_ms: u64,
-    /// A client that counts its calls is forgotten after this silence.
+    /// A client that numbers its calls is dropped from the duplicate table after this idle time.
     pub client_idle_ms: u64,
-    /// Old revisions of keys are compacted after this time; 0 keeps them until somebody asks for that.
+    /// Revisions older than this are compacted; 0 disables automatic compaction.
     pub history_ms: u64,
-    /// TLS, on the members' `etcd` addresses. Where it needs certificates, a client that brings no token is the user whose name is its
-    /// certificate's common name.
+    /// TLS on the members' `etcd` addresses. If client certificates are required, a call without a token is
+    /// authenticated by the certificate's common name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
-    /// Whether clients may come without TLS too, to the same addresses.
+    /// Whether the same port also accepts connections without TLS.
     pub also_plain: bool,
-    /// Signed tokens, instead of secrets that the members know.
+    /// Use signed tokens (JWT) instead of random tokens stored by the members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<EtcdJwt>,
 }
 
-/// Keys that may stand outside of the table, and their names in it.
+/// Top-level aliases, and the keys of this table that they map to.
 pub(super) const OUTSIDE: [(&str, &str); 8] = [
     ("kv_request_bytes_max", "request_bytes_max"),
     ("kv_quota_bytes", "quota_bytes"),
@@ -65,7 +65,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Finds the mistakes that the types allow.
+    /// Validates the values.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         if self.request_bytes_max <= REQUEST_BYTES_MAX {
             return units::check([
@@ -80,13 +80,13 @@ impl Config {
         Err(ConfigError::Invalid(what))
     }
 
-    /// Makes relative paths start at the directory of the configuration file.
+    /// Resolves relative paths against the directory of the configuration file.
     pub(super) fn resolve(&mut self, directory: &Path) {
         self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
         self.jwt.iter_mut().for_each(|jwt| jwt.resolve(directory));
     }
 
-    /// Whether every client must come through TLS.
+    /// Whether TLS is mandatory.
     pub fn needs_tls(&self) -> bool {
         self.tls.is_some() && !self.also_plain
     }

@@ -1,6 +1,6 @@
-//! Who is connected to the key/value service's port, and what each of them does: for people who look.
+//! Per-connection statistics of the etcd port, for the dashboard.
 //!
-//! What is noted costs a call a few stores and no look at the clock: that is read once for what came together.
+//! Recording a call costs a few memory writes. The clock is read once per socket read, not once per call.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use quorate_etcd::server::Context;
 
-/// The connections that are open, in the order in which they came.
+/// The open connections, oldest first.
 #[derive(Default)]
 pub(crate) struct Connected {
     open: RefCell<BTreeMap<u64, Rc<Client>>>,
     next: Cell<u64>,
 }
 
-/// One of them.
+/// The statistics of one connection.
 pub(super) struct Client {
     peer: SocketAddr,
     heard: Cell<Instant>,
@@ -25,23 +25,23 @@ pub(super) struct Client {
     outstanding: Cell<usize>,
     streams: Cell<usize>,
     last: Cell<&'static str>,
-    /// Who it said it was, in the last call that said so.
+    /// The credentials of the most recent call.
     context: RefCell<Context>,
 }
 
-/// A client that is connected until this is dropped.
+/// Keeps a client in the list until it is dropped.
 pub(super) struct Connection {
     client: Rc<Client>,
     number: u64,
     connected: Rc<Connected>,
 }
 
-/// What people see of a client.
+/// A copy of one client's statistics.
 pub(crate) struct CallerView {
     pub(crate) peer: SocketAddr,
-    /// How long nothing was heard of it.
+    /// Time since the client last sent data.
     pub(crate) idle: Duration,
-    /// Calls that it made.
+    /// Total calls received.
     pub(crate) asked: u64,
     /// Calls that are not answered yet.
     pub(crate) outstanding: usize,
@@ -49,12 +49,12 @@ pub(crate) struct CallerView {
     pub(crate) streams: usize,
     /// The method that it called last; empty if it called none.
     pub(crate) last: &'static str,
-    /// What says who it is, as it came.
+    /// The client's credentials, not yet verified.
     pub(crate) context: Context,
 }
 
 impl Connected {
-    /// Somebody has come.
+    /// Registers a new connection.
     pub(super) fn welcome(self: &Rc<Self>, peer: SocketAddr) -> Connection {
         let number = self.next.replace(self.next.get() + 1);
         let client = Rc::new(Client {
@@ -70,19 +70,19 @@ impl Connected {
         Connection { client, number, connected: self.clone() }
     }
 
-    /// How many there are.
+    /// The number of open connections.
     pub(crate) fn len(&self) -> usize {
         self.open.borrow().len()
     }
 
-    /// The first so many of them.
+    /// The statistics of the oldest `most` connections.
     pub(crate) fn view(&self, most: usize) -> Vec<CallerView> {
         self.open.borrow().values().take(most).map(|client| client.view()).collect()
     }
 }
 
 impl Connection {
-    /// For whoever notes what it does.
+    /// The handle for recording activity.
     pub(super) fn client(&self) -> Rc<Client> {
         self.client.clone()
     }
@@ -95,17 +95,17 @@ impl Drop for Connection {
 }
 
 impl Client {
-    /// How many of its calls and streams are not done, those among them that it has given up.
+    /// Calls and streams in flight, including cancelled ones that are still running.
     pub(super) fn under_way(&self) -> usize {
         self.outstanding.get() + self.streams.get()
     }
 
-    /// It said something.
+    /// Resets the idle time.
     pub(super) fn heard(&self) {
         self.heard.set(Instant::now());
     }
 
-    /// It says with a call who it is.
+    /// Records the credentials of a call.
     pub(super) fn says(&self, context: &Context) {
         let mut known = self.context.borrow_mut();
         if known.token != context.token || known.certified != context.certified {
@@ -113,7 +113,7 @@ impl Client {
         }
     }
 
-    /// It calls a method, or opens a stream; the call is under way until what comes back is dropped.
+    /// Records a call or stream. It counts as in flight until the returned guard is dropped.
     pub(super) fn calls(self: &Rc<Self>, method: &'static str, is_stream: bool) -> UnderWay {
         self.asked.set(self.asked.get() + 1);
         self.last.set(method);

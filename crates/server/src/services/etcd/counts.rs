@@ -1,4 +1,4 @@
-//! Calls by gRPC, counted by method and by what came of them.
+//! gRPC call counters, by method and status code.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,24 +19,24 @@ const GRPC_ONLY: [&str; 4] = [
     OPEN_CLIENT,
 ];
 
-/// What clients did since the node started.
+/// Totals since the node started.
 pub(super) struct Counts {
-    /// By their paths. Methods that do not exist are not counted, or anybody could make up any number of them.
+    /// Keyed by path. Unknown methods are not counted, so clients cannot grow this map.
     methods: BTreeMap<&'static str, Rc<Method>>,
-    /// Bytes that clients sent over HTTP/2 ...
+    /// Bytes received over HTTP/2.
     pub(super) received: Cell<u64>,
-    /// ... and were sent.
+    /// Bytes sent over HTTP/2.
     pub(super) sent: Cell<u64>,
 }
 
-/// A method that exists.
+/// The counters of one method.
 pub(super) struct Method {
     pub(super) path: &'static str,
-    /// Without its service.
+    /// The method name without the service.
     name: &'static str,
     is_stream: bool,
     started: Cell<u64>,
-    /// By their codes; `None` is a call that went well.
+    /// Finished calls by status code; `None` is OK.
     handled: RefCell<Vec<(Option<Code>, u64)>>,
 }
 
@@ -77,12 +77,12 @@ impl Counts {
         self.methods.get(path).cloned()
     }
 
-    /// A call begins.
+    /// Counts the start of a call.
     pub(super) fn begin(&self, path: &str) -> Counted {
         Counted::begin(self.method(path))
     }
 
-    /// The calls as Prometheus reads them, under the names that gRPC's servers in Go give them.
+    /// The counters in Prometheus format, under the names that Go's gRPC servers use.
     pub(super) fn text(&self) -> String {
         let mut started = "# TYPE grpc_server_started_total counter\n".to_string();
         let mut handled = "# TYPE grpc_server_handled_total counter\n".to_string();
@@ -105,15 +105,15 @@ impl Counts {
     }
 }
 
-/// A call that is under way. Dropped before anything came of it, it was given up by its client.
+/// A call in flight. If it is dropped without an outcome, it counts as cancelled.
 pub(super) struct Counted {
     method: Cell<Option<Rc<Method>>>,
-    /// Among what its client waits for.
+    /// Keeps the call in its client's in-flight count.
     under_way: Option<UnderWay>,
 }
 
 impl Counted {
-    /// A call of this method begins.
+    /// Counts the start of a call to this method.
     pub(super) fn begin(method: Option<Rc<Method>>) -> Self {
         if let Some(method) = &method {
             method.started.set(method.started.get() + 1);
@@ -121,7 +121,7 @@ impl Counted {
         Self { method: Cell::new(method), under_way: None }
     }
 
-    /// The same, noted as a call of this client.
+    /// Also records the call in a client's statistics.
     pub(super) fn of(mut self, client: &Rc<Client>) -> Self {
         let method = self.method.get_mut();
         let (name, is_stream) = method.as_ref().map_or(("", false), |m| (m.name, m.is_stream));
@@ -129,7 +129,7 @@ impl Counted {
         self
     }
 
-    /// What came of it; the first word counts.
+    /// Records the outcome. Only the first outcome counts.
     pub(super) fn ended(&self, code: Option<Code>) {
         if let Some(method) = self.method.take() {
             method.handled(code);
@@ -147,7 +147,7 @@ impl Drop for Counted {
 mod tests {
     use super::*;
 
-    /// KV-8: alerts made for etcd look at the codes of calls.
+    /// KV-8: alerts written for etcd depend on the status codes.
     #[test]
     fn a_call_counts_as_what_came_of_it_first() {
         let counts = Counts::default();

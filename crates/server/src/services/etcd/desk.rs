@@ -1,4 +1,4 @@
-//! Where the tasks of connections hand calls in and wait for answers.
+//! The handle through which request handlers submit calls to the group and open streams.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use super::outgoing::Outgoing;
 use super::watcher::Watcher;
 use crate::inbox::Door;
 
-/// The way to the group.
+/// A handle to the key/value group.
 #[derive(Clone)]
 pub(crate) struct Desk {
     door: Door<Arrival>,
@@ -25,14 +25,14 @@ impl Desk {
         Self { door, next_stream: Rc::new(Cell::new(1)) }
     }
 
-    /// Makes a call. It is on its way when this returns.
+    /// Queues a call at once and returns the receiver for its answer.
     pub(crate) fn send(&self, context: &Context, request: Request) -> oneshot::Receiver<Answer> {
         let (answer, answered) = oneshot::channel();
         self.hand_in(context.clone(), request, Caller::Task(answer));
         answered
     }
 
-    /// Makes a call whose answer somebody else waits for.
+    /// Queues a call whose answer goes to `caller`.
     pub(super) fn hand_in(&self, context: Context, request: Request, caller: Caller) {
         self.door.push(Arrival::Call { context, request: Box::new(request), caller });
     }
@@ -60,7 +60,7 @@ impl Desk {
         Stream { asking, told }
     }
 
-    /// Opens a stream of watches that a client hears with nobody between.
+    /// Opens a watch stream whose responses are written directly to the connection.
     pub(super) fn watches_straight(
         &self,
         context: &Context,
@@ -88,7 +88,7 @@ pub(crate) struct Asking {
 }
 
 impl Asking {
-    /// A message on a stream of watches.
+    /// Sends a watch request.
     pub(crate) fn watch(&self, request: pb::WatchRequest) {
         self.ask(ClientRequest::Watch { stream: self.stream, request });
     }
@@ -104,30 +104,30 @@ impl Drop for Asking {
     }
 }
 
-/// A stream that a task hears.
+/// A stream whose responses are received by a task.
 pub(crate) struct Stream {
     asking: Asking,
     told: mpsc::UnboundedReceiver<Told>,
 }
 
 impl Stream {
-    /// What it is told next; `None` when the node stops. May be given up at any time.
+    /// Receives the next response; `None` when the node stops. Cancel safe.
     pub(crate) async fn told(&mut self) -> Option<Told> {
         self.told.recv().await
     }
 
-    /// A message on a stream of watches.
+    /// Sends a watch request.
     pub(crate) fn watch(&self, request: pb::WatchRequest) {
         self.asking.watch(request);
     }
 
-    /// A message on a stream of keep-alives.
+    /// Sends a keep-alive request.
     pub(crate) fn keep_alive(&self, context: &Context, request: pb::LeaseKeepAliveRequest) {
         let (stream, context) = (self.asking.stream, context.clone());
         self.asking.ask(ClientRequest::KeepAlive { stream, context, request });
     }
 
-    /// So many bytes have left.
+    /// Reports bytes sent to the client, so that the service can send more events.
     pub(crate) fn sent(&self, bytes: usize) {
         self.asking.ask(ClientRequest::WatchSent { stream: self.asking.stream, bytes });
     }

@@ -1,4 +1,4 @@
-//! The key/value group's clients: between the service of `quorate_etcd` and the tasks of their connections.
+//! The key/value group's front: passes requests to `quorate_etcd` and routes its replies to connections.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,24 +29,24 @@ use crate::dashboard::{LISTED_MAX, Look, Looking};
 use crate::group::{Front, Inspect};
 use crate::inbox::Door;
 
-/// What came of a call.
+/// The result of a call.
 pub(crate) type Answer = Result<Box<Response>, Refusal>;
 
-/// What reaches the group from its clients.
+/// A message from a connection to the group.
 pub(crate) enum Arrival {
-    /// A call, and who waits for its answer.
+    /// A call, and the destination of its answer.
     Call { context: Context, request: Box<Request>, caller: Caller },
-    /// A stream was opened; what it is told goes there. Watches need to know who watches.
+    /// A new stream, and the destination of its responses. Watch streams carry the client's credentials.
     Opened { stream: StreamId, watcher: Option<Context>, listener: Listener },
-    /// Something that needs no bookkeeping here.
+    /// A request that is passed on to the service.
     Asked(ClientRequest),
 }
 
-/// Who waits for an answer.
+/// The destination of a call's answer.
 pub(crate) enum Caller {
     /// A task.
     Task(oneshot::Sender<Answer>),
-    /// A client, with nobody between.
+    /// The connection itself (fast path).
     Straight(Straight),
 }
 
@@ -59,11 +59,11 @@ impl Caller {
     }
 }
 
-/// Who hears what a stream is told.
+/// The destination of a stream's responses.
 pub(crate) enum Listener {
     /// A task.
     Task(mpsc::UnboundedSender<Told>),
-    /// A client that watches, with nobody between.
+    /// The connection itself (gRPC watches).
     Straight(Rc<Watcher>),
 }
 
@@ -80,8 +80,7 @@ impl Listener {
     }
 }
 
-/// The last response to a watcher, and its encoded form: the next watcher is often told the same, and then it need not be
-/// encoded again.
+/// Caches the last encoded watch response. During fan-out, consecutive watchers often get the same one.
 #[derive(Default)]
 struct Packed(Option<(Box<pb::WatchResponse>, Bytes)>);
 
@@ -96,36 +95,36 @@ impl Packed {
     }
 }
 
-/// What a stream is told. How much of it may wait is bounded by the service, which counts what has left, and by the
-/// stream's task, which reads no further while answers are outstanding.
+/// A response on a stream. The backlog is bounded: the service limits unsent watch bytes, and the stream's task limits
+/// outstanding keep-alives.
 pub(crate) enum Told {
-    /// For a stream of watches, with the bytes to be given back.
+    /// A watch response, and the byte count to report once it is sent.
     Watch(Box<pb::WatchResponse>, usize),
-    /// For a stream of keep-alives.
+    /// A keep-alive response.
     KeepAlive(pb::LeaseKeepAliveResponse),
-    /// It ends.
+    /// The error that ends the stream.
     End(Refusal),
 }
 
 /// The front of the key/value group.
 pub(super) struct EtcdFront {
     door: Door<Arrival>,
-    /// Tokens that say themselves whose they are, if they are used.
+    /// The JWT verifier, if one is configured.
     signed: Option<Signed>,
-    /// Whose connections are open.
+    /// The open connections.
     connected: Rc<Connected>,
-    /// Rings once clients may come.
+    /// Notified when the node can accept clients.
     serving: Rc<Notify>,
     is_open: bool,
-    /// Who waits, and since when.
+    /// Pending calls with their arrival times.
     calls: FxHashMap<CallId, (Instant, Caller)>,
     next_call: CallId,
-    /// How long callers waited.
+    /// Call latencies.
     answers: Histogram,
     streams: BTreeMap<StreamId, Listener>,
-    /// What streams are to be told once the messages to members have left: one change may concern thousands of streams.
+    /// Stream responses, deferred until Raft messages are sent: one write can fan out to thousands of streams.
     told: Vec<(StreamId, Told)>,
-    /// The node is about to stop: what comes now is refused.
+    /// Set during graceful shutdown, when new calls are refused.
     draining: bool,
 }
 
@@ -151,7 +150,7 @@ impl EtcdFront {
         }
     }
 
-    /// Notes who waits for what; what is left is for the service.
+    /// Records where the reply must go, and returns the request for the service.
     fn arrived(&mut self, now: Instant, arrival: Arrival) -> Option<ClientRequest> {
         match arrival {
             Arrival::Call { caller, .. } if self.draining => {

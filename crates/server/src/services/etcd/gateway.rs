@@ -1,5 +1,5 @@
-//! The same calls as JSON over HTTP, for those who have no gRPC: protobuf's own JSON, with bytes in base64 and 64-bit numbers
-//! as strings. A stream's reply is one line of JSON for each message.
+//! The JSON gateway: the gRPC API over plain HTTP, in protobuf's JSON mapping. A streaming response has one line of
+//! JSON per message.
 //!
 //! ```text
 //! POST /v3/kv/put {"key":"Zm9v","value":"YmFy"}   is   /etcdserverpb.KV/Put
@@ -27,7 +27,7 @@ use super::{locks, streams};
 /// `Grpc-Metadata-hasleader: true` asks for a leader, as `hasleader` does over gRPC.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
-/// Paths behind the API's version, and the methods that they are.
+/// Gateway paths without the version prefix, and their gRPC methods.
 const ROUTES: [(&str, &str); 51] = [
     ("kv/range", "/etcdserverpb.KV/Range"),
     ("kv/put", "/etcdserverpb.KV/Put"),
@@ -82,29 +82,29 @@ const ROUTES: [(&str, &str); 51] = [
     ("election/resign", "/v3electionpb.Election/Resign"),
 ];
 
-/// What is behind the API's version in a path, if there is one.
+/// Strips the version prefix; `None` if the path has none.
 fn route(path: &str) -> Option<&str> {
     ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|version| path.strip_prefix(version))
 }
 
-/// Whether a path can only be a call, be there such a one or not.
+/// Whether a path is under the gateway's prefix. The method need not exist.
 pub(super) fn is_call(path: &str) -> bool {
     route(path).is_some()
 }
 
-/// The method that a path is, if it is one.
+/// The gRPC method for a gateway path.
 pub(super) fn method(path: &str) -> Option<&'static str> {
     let rest = route(path)?;
     ROUTES.iter().find(|(path, _)| *path == rest).map(|(_, method)| *method)
 }
 
-/// Whether the answer to a path may take any time: it is a stream, or the turn in a queue.
+/// Whether a call can stay open indefinitely: a stream, a lock or a campaign.
 pub(super) fn may_wait(path: &str) -> bool {
     method(&unescape(path))
         .is_some_and(|method| streams::Kind::of(method).is_some() || locks::is_theirs(method))
 }
 
-/// All methods that have a path.
+/// All methods that the gateway offers.
 pub(super) fn methods() -> impl Iterator<Item = &'static str> {
     ROUTES.iter().map(|(_, method)| *method)
 }
@@ -122,7 +122,7 @@ pub(super) async fn answer(
     }
 }
 
-/// A refusal as the gateway words it.
+/// An error response in the gateway's format.
 pub(super) fn refused(status: &Status) -> Response<Body> {
     let code = status.code as u8;
     let text = json!({ "error": status.message, "code": code, "message": status.message });
@@ -146,7 +146,7 @@ async fn call(
     Ok(reply(StatusCode::OK, Body::text(in_place(text.into(), done.place))))
 }
 
-/// Begins to answer with the first message. So a call that is refused before has an error's code, by which `curl -f` and others know it.
+/// Delays the response headers until the first message, so that a refused call gets an HTTP error status.
 async fn stream(
     api: Rc<Api>,
     kind: streams::Kind,
@@ -162,12 +162,12 @@ async fn stream(
     Ok(reply(StatusCode::OK, Body::Stream(written)))
 }
 
-/// Base64 is a third longer than what it says, and names come on top.
+/// The size limit of a JSON request. It allows for base64 expansion and field names.
 pub(super) fn text_bytes_max(api: &Api) -> usize {
     2 * api.about.request_bytes_max
 }
 
-/// What a call's metadata are over gRPC are headers here, under their own names or behind the gateway's prefix.
+/// Reads gRPC metadata from HTTP headers, with or without the gateway's prefix.
 fn metadata(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
     headers.iter().map(|(name, value)| {
         let name = name.as_str();
@@ -183,7 +183,7 @@ fn reply(code: StatusCode, body: Body) -> Response<Body> {
     response
 }
 
-/// A stream as lines.
+/// Encodes a stream as JSON lines.
 struct Lines(MessageDescriptor);
 
 impl Skin for Lines {
@@ -199,7 +199,7 @@ impl Skin for Lines {
     }
 }
 
-/// `code` is what it is called since etcd 3.6, the others are the names from before.
+/// The error line that ends a stream. etcd 3.6 and later use `code`; older versions use the other fields.
 fn error(status: &Status) -> Bytes {
     let code = http_code(status.code);
     let line = json!({ "error": {
@@ -212,7 +212,7 @@ fn error(status: &Status) -> Bytes {
     (line.to_string() + "\n").into()
 }
 
-/// The code that gRPC's own mapping gives a status.
+/// gRPC's standard mapping of status codes to HTTP.
 fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Canceled | Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(method("/v2/keys"), None);
     }
 
-    /// KV-8: over HTTP too a client may require a leader, and bring its token among the metadata.
+    /// KV-8: HTTP clients can pass a token and require a leader through metadata headers.
     #[test]
     fn metadata_have_a_prefix() {
         let mut headers = HeaderMap::new();
@@ -259,7 +259,7 @@ mod tests {
         assert_eq!(context.token, Some(Token::Secret("secret".to_string())));
     }
 
-    /// KV-8: a stream that fails says so under the names that clients of etcd's old and new gateways look for.
+    /// KV-8: a stream error has the fields of both old and new etcd gateways.
     #[test]
     fn the_end_of_a_stream_has_a_code() {
         let line = error(&Refusal::NoLeader.into());

@@ -22,16 +22,16 @@ use super::outgoing::Outgoing;
 use super::upload::JsonMessages;
 use super::{locks, ranges, streams};
 
-/// Its answer may be larger than what should be in memory at once.
+/// Handled separately, because its response may be too large to hold in memory.
 const RANGE: &str = "/etcdserverpb.KV/Range";
-/// What a message may have beyond the largest request.
+/// The allowance for a gRPC message above the request size limit.
 const OVERHEAD_BYTES: usize = 512 << 10;
-/// A client may take so long to send the one message of a call.
+/// How long to wait for the request message of a unary call.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The messages of a request.
 pub(super) enum Requests {
-    /// As they come.
+    /// As gRPC frames.
     Framed { body: RequestBody, unframer: Unframer },
     /// As JSON.
     Json(JsonMessages),
@@ -42,7 +42,7 @@ impl Requests {
         Self::Framed { body, unframer: Unframer::new(request_bytes_max + OVERHEAD_BYTES) }
     }
 
-    /// The next one; `None` when the client has said all. May be given up at any time.
+    /// Reads the next message; `None` at the end of the request. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         let (body, unframer) = match self {
             Self::Framed { body, unframer } => (body, unframer),
@@ -65,13 +65,13 @@ impl Requests {
         }
     }
 
-    /// The only one.
+    /// Reads the message of a call that takes exactly one.
     pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
         let next = tokio::time::timeout(REQUEST_PATIENCE, self.next()).await;
         let late = || Status::new(Code::DeadlineExceeded, "grpc: the request did not come in time");
         match (next.map_err(|_| late())?, self) {
             (Some(message), _) => message,
-            // No text at all is an empty message.
+            // An empty body is an empty message.
             (None, Self::Json(_)) => Ok(Bytes::new()),
             (None, Self::Framed { .. }) => {
                 Err(Status::new(Code::Internal, "grpc: the call has no request"))
@@ -108,7 +108,7 @@ pub(super) async fn answer(
         return Box::pin(ranges::answer(&api, &context, message, out)).await;
     }
     if locks::is_theirs(method) {
-        // Who has gone waits for nothing, and leaves its place in the queue.
+        // If the client disconnects, dropping the call removes it from the queue.
         let answered = tokio::select! {
             biased;
             () = out.closed() => return,
@@ -119,18 +119,18 @@ pub(super) async fn answer(
     out.reply(api.unary(method, &context, message).await).await;
 }
 
-/// What one call came to: the reply, and what is left of it if it was done before and was too large to keep.
+/// The reply to a unary call. For a duplicate call whose reply was too large to cache, `left` says which part remains.
 #[derive(Debug)]
 pub(super) struct Reply {
     /// The message, in its frame.
     pub(super) framed: Bytes,
     pub(super) left: Option<Left>,
-    /// Kept until the message has left, if it is large.
+    /// The permit of a large reply, held until the reply is sent.
     pub(super) place: Option<Place>,
 }
 
 impl Reply {
-    /// The message alone.
+    /// The message without its frame prefix.
     pub(super) fn message(&self) -> Bytes {
         only_message(&self.framed).unwrap_or_default()
     }
@@ -159,7 +159,7 @@ async fn open_client(api: &Api, fields: &Fields, context: Context) -> Result<Rep
     api.open_client(&Context { tag: None, ..context }, id).await
 }
 
-/// Who calls, and how, out of the call's metadata: each field is looked at once, for there are few that say something of that.
+/// Reads credentials and call options from the metadata in a single pass.
 pub(super) fn context<'a>(
     metadata: impl Iterator<Item = (&'a [u8], &'a [u8])>,
 ) -> Result<Context, Refusal> {
@@ -183,7 +183,7 @@ pub(super) fn context<'a>(
     let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).to_string());
     let token = token.map(Token::Secret);
     let tag = match sequence {
-        // An id alone is about to be opened.
+        // Only `OpenClient` sends an id without a sequence number.
         None => None,
         sequence => parse_tag(client, sequence)?,
     };

@@ -1,7 +1,7 @@
-//! One connection of HTTP/1.1, which may become a WebSocket.
+//! One HTTP/1.1 connection, which can be upgraded to a WebSocket.
 //!
-//! A client may close its sending side after the request, as `nc -N` and some old health checks do, and still gets its answer. Only calls that
-//! can wait without limit (locks, elections, watches) are ended then, because the client has most likely gone.
+//! A client that half-closes after its request, as `nc -N` does, still gets the response. Calls that can wait
+//! indefinitely (streams, locks, campaigns) are cancelled instead, because the client has probably gone.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -29,7 +29,7 @@ use super::upload::Upload;
 use super::websocket::{self, Upgrade};
 use super::{gateway, pages};
 
-/// Serves a connection until it ends. Its client has said `first` already.
+/// Serves a connection until it ends. `first` holds the bytes already read from it.
 pub(super) async fn serve<S>(api: Rc<Api>, client: Rc<Client>, first: Bytes, stream: S)
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
@@ -37,13 +37,13 @@ where
     let (answering, upgrade) = (Rc::<Answering>::default(), RefCell::<Option<Upgrade>>::default());
     let socket = Socket { first, stream, answering: answering.clone(), has_ended: false };
     let service = service_fn(|request: Request<Incoming>| {
-        // Said before anything more is read of the connection.
+        // This must happen before the next read, which may see EOF.
         let is_patient = gateway::may_wait(request.uri().path());
         let answered = (!is_patient).then(|| answering.begin());
         let response = answer(&api, &client, answered, &upgrade, request);
         async { Ok::<_, Infallible>(response.await) }
     });
-    // A connection may be idle for any time, as with etcd: clients keep some for later, and one that was closed meanwhile costs a call.
+    // No idle timeout, as in etcd: closing a pooled connection would fail the client's next call.
     let served = Builder::new()
         .header_read_timeout(None)
         .serve_connection(TokioIo::new(socket), service)
@@ -95,15 +95,15 @@ async fn respond(
     response
 }
 
-/// Whether a request is being answered at once: until that has left, its client is not taken for gone.
+/// Tracks the response in progress. EOF is hidden from hyper until that response is sent.
 #[derive(Default)]
 struct Answering {
     is_under_way: Cell<bool>,
-    /// The answer is made, and leaves with the next flush.
+    /// The response is complete, and the next flush sends it.
     is_leaving: Cell<bool>,
-    /// Whoever reads, if the client has ended its side.
+    /// Wakes the reader whose EOF was delayed.
     reader: RefCell<Option<Waker>>,
-    /// Rings when it has.
+    /// Notified when the client half-closes.
     ended: Notify,
 }
 
@@ -113,7 +113,7 @@ impl Answering {
         Answered(self.clone())
     }
 
-    /// What was written has left.
+    /// Releases a delayed EOF if this flush completed the response.
     fn flushed(&self) {
         if self.is_leaving.take() {
             self.is_under_way.set(false);
@@ -124,11 +124,11 @@ impl Answering {
     }
 }
 
-/// An answer that is being made; it is whole when this is dropped.
+/// Marks the response as complete when dropped.
 struct Answered(Rc<Answering>);
 
 impl Answered {
-    /// All of a request's body, unless the client ends its side before.
+    /// Reads the whole request body. Fails if the client half-closes first.
     async fn whole(&self, upload: Upload, bytes_max: usize) -> Result<Upload, Status> {
         tokio::select! {
             biased;
@@ -169,7 +169,7 @@ impl http_body::Body for Answer {
     }
 }
 
-/// The client's stream, of which something was read already. Its end is told late to a request that is being answered.
+/// Wraps the client's stream: replays the bytes already read, and delays EOF while a response is in progress.
 struct Socket<S> {
     first: Bytes,
     stream: S,

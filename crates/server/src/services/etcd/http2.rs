@@ -1,7 +1,7 @@
-//! One HTTP/2 connection: its socket, read and written by one task of its own.
+//! The task that reads and writes the socket of one HTTP/2 connection.
 //!
-//! The task wakes when the socket has something, or when an answer has been put into the connection; answers of one round leave in
-//! one write. What the bytes mean is `quorate_http2`'s business, and what requests mean is that of `calls`.
+//! It wakes when the socket is ready or a reply is queued. The replies of one round share one write. `quorate_http2`
+//! parses the bytes, and `calls` dispatches the requests.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -21,20 +21,20 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use super::calls::Calls;
 use super::listen::READ_PATIENCE;
 
-/// What a client may do: clients put thousands of watches on one connection.
+/// The stream limit is high because clients open thousands of watches on one connection.
 const LIMITS: Limits =
     Limits { streams: 10_000, stream_window_bytes: 256 << 10, connection_window_bytes: 1 << 20 };
 /// Bytes read at a time.
 const READ_BYTES: usize = 64 << 10;
-/// Nothing more is read from a peer that has this many bytes of ours unread, not counting data that its windows hold back: it
-/// could only ask for more that it does not take.
+/// Backpressure: reading pauses while this many bytes wait for the socket. Data held back by flow control does not
+/// count.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
-/// A silent connection is asked for a sign of life.
+/// An idle connection is pinged after this time.
 const PING_AFTER: Duration = Duration::from_secs(60);
 const PING_PATIENCE: Duration = Duration::from_secs(20);
 
 thread_local! {
-    /// Connections of one thread read one after the other.
+    /// A read buffer shared by all connections of the thread.
     static READ: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
 }
 
@@ -42,14 +42,14 @@ thread_local! {
 #[derive(Debug)]
 pub(super) struct Gone;
 
-/// A connection as handlers have it.
+/// The state of an HTTP/2 connection, shared by its socket task and its request handlers.
 pub(super) struct Wire {
     http: RefCell<Connection>,
-    /// The task that writes.
+    /// Wakes the socket task.
     writer: RefCell<Waker>,
-    /// Handlers that want to hear of their streams.
+    /// Handlers waiting for a change on their stream.
     listeners: RefCell<BTreeMap<StreamId, Rc<Notify>>>,
-    /// How long a client may show no sign of taking data before whoever waits for that gives up.
+    /// A stream is reset if its client reads nothing for this long.
     patience: Duration,
 }
 
@@ -63,18 +63,18 @@ impl Wire {
         })
     }
 
-    /// The connection, for something to be said; it leaves once the task of the connection has its turn.
+    /// Borrows the connection to queue output, and wakes the socket task to send it.
     pub(super) fn say(&self) -> RefMut<'_, Connection> {
         self.writer.borrow().wake_by_ref();
         self.http.borrow_mut()
     }
 
-    /// The connection, for something to be asked.
+    /// Borrows the connection without waking the socket task.
     pub(super) fn ask(&self) -> RefMut<'_, Connection> {
         self.http.borrow_mut()
     }
 
-    /// A bell that rings when a stream has room, or is gone.
+    /// Returns a signal that fires when the stream becomes writable or closes.
     pub(super) fn listen(&self, stream: StreamId) -> Rc<Notify> {
         self.listeners.borrow_mut().entry(stream).or_default().clone()
     }
@@ -83,15 +83,15 @@ impl Wire {
         self.listeners.borrow_mut().remove(&stream);
     }
 
-    /// What came of a stream that somebody may listen to.
+    /// Wakes the handlers waiting on a stream.
     pub(super) fn ring(&self, stream: StreamId) {
         if let Some(bell) = self.listeners.borrow().get(&stream) {
             bell.notify_waiters();
         }
     }
 
-    /// Waits until all data of a stream has left it. If its client takes nothing for long, though its connection lives, the stream is
-    /// reset: what waits for it keeps others waiting.
+    /// Waits until a stream's queued data is sent. Resets the stream if the client stops reading it, because the reply
+    /// may hold a permit that other calls need.
     pub(super) async fn left(&self, stream: StreamId, bell: &Notify) -> Result<(), Gone> {
         while !self.ask().has_room(stream) {
             let before = self.ask().held_back_bytes(stream);
@@ -103,20 +103,20 @@ impl Wire {
         if self.ask().is_open(stream) { Ok(()) } else { Err(Gone) }
     }
 
-    /// Waits until a stream is gone.
+    /// Waits until a stream is closed.
     pub(super) async fn gone(&self, stream: StreamId, bell: &Notify) {
         while self.ask().is_open(stream) {
             bell.notified().await;
         }
     }
 
-    /// The connection is no more: whoever listens hears that its stream is gone.
+    /// Closes all streams and wakes their handlers.
     pub(super) fn close(&self) {
         self.http.borrow_mut().receive_end();
         self.listeners.borrow().values().for_each(|bell| bell.notify_waiters());
     }
 
-    /// Whether that is another task than before.
+    /// Stores the socket task's waker. Returns whether it changed.
     fn woken_by(&self, waker: &Waker) -> bool {
         let mut writer = self.writer.borrow_mut();
         let is_new = !writer.will_wake(waker);
@@ -127,7 +127,7 @@ impl Wire {
     }
 }
 
-/// Serves a connection until it ends. Its client has said `first` already.
+/// Serves a connection until it ends. `first` holds the bytes already read from it.
 pub(super) async fn serve<S>(stream: S, first: &[u8], calls: impl FnOnce(Rc<Wire>) -> Calls)
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -173,13 +173,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
     }
 
-    /// Nothing more is read before something is written.
+    /// Whether reading must pause until pending output is written.
     fn is_deaf(&self) -> bool {
         let http = self.wire.ask();
         http.is_over().is_some() || http.pending().len() > UNREAD_BYTES_MAX
     }
 
-    /// Writes as much as goes; ready when all has left.
+    /// Writes as much as possible. Ready when all output is flushed.
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut http = self.wire.ask();
         if http.pending().is_empty() {
@@ -219,7 +219,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.calls.batch_ends();
     }
 
-    /// What came, and what came of what was written.
+    /// Dispatches the events that reads and writes produced.
     fn events(&mut self) {
         loop {
             let Some(event) = self.wire.ask().next_event() else { break };
@@ -235,12 +235,12 @@ fn add(count: &Cell<u64>, bytes: usize) {
     count.set(count.get() + bytes as u64);
 }
 
-/// Whether the peer still lives.
+/// Detects a dead peer with HTTP/2 pings.
 struct Life {
     timer: Pin<Box<Sleep>>,
-    /// When it rings: the timer itself is not looked at before, for with thousands of connections it is far from the processor.
+    /// A copy of the timer's deadline. With thousands of connections, reading the timer would be a cache miss.
     due: Instant,
-    /// The timer will wake the task: it need not be asked again at every request.
+    /// The timer has the task's waker, so it need not be polled on every request.
     is_armed: bool,
     heard: bool,
     asked: bool,
@@ -252,7 +252,7 @@ impl Life {
         Self { due: timer.deadline(), timer, is_armed: false, heard: false, asked: false }
     }
 
-    /// Ready when it does not.
+    /// Ready when the peer has failed to answer a ping.
     fn poll(&mut self, context: &mut Context<'_>, wire: &Wire) -> Poll<io::Error> {
         if self.is_armed && Instant::now() < self.due {
             return Poll::Pending;
@@ -269,7 +269,7 @@ impl Life {
             self.due = Instant::now() + patience;
             self.timer.as_mut().reset(self.due);
         }
-        // A task that has had its share is told "not yet" without being put on the timer's list.
+        // If the task's cooperative budget is spent, the timer returns `Pending` without registering the waker.
         self.is_armed = has_budget_remaining();
         Poll::Pending
     }
@@ -285,7 +285,7 @@ pub(super) mod tests {
     use super::*;
 
     const PATIENCE: Duration = Duration::from_millis(10);
-    /// Bytes that the client takes at a time.
+    /// The client's flow-control window.
     const WINDOW: u32 = 1_000;
 
     pub(in crate::services::etcd) fn carry(from: &mut Connection, to: &mut Connection) {
@@ -294,7 +294,7 @@ pub(super) mod tests {
         from.wrote(bytes.len());
     }
 
-    /// A client, and its connection, on which it has asked something.
+    /// A client and a server connection with one open request.
     pub(in crate::services::etcd) fn asked(patience: Duration) -> (Connection, Rc<Wire>, StreamId) {
         let wire = Wire::new(patience);
         let mut client = Connection::client(Limits { stream_window_bytes: WINDOW, ..LIMITS });
@@ -308,7 +308,7 @@ pub(super) mod tests {
         (client, wire, stream)
     }
 
-    /// ZK-20, on etcd's port: a client that reads slowly is waited for; one that stops loses its stream, and nothing waits for it any more.
+    /// ZK-20, on etcd's port: a slow reader keeps its stream. A stalled reader's stream is reset and its data freed.
     #[tokio::test]
     async fn a_stream_is_given_up_once_its_client_takes_nothing() {
         let (mut client, wire, stream) = asked(PATIENCE);

@@ -1,4 +1,4 @@
-//! What a client sends for one call over HTTP/2: its body, as far as it has come.
+//! The request body of one HTTP/2 call, buffered as it arrives.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -10,10 +10,10 @@ use tokio::sync::Notify;
 
 use super::http2::{Gone, Wire};
 
-/// The bodies of a connection that have not come whole, and that somebody still wants.
+/// A connection's incomplete request bodies that still have a handler.
 pub(super) type Bodies = RefCell<BTreeMap<StreamId, Rc<Arriving>>>;
 
-/// Where the connection puts what comes.
+/// The connection's side of a request body.
 #[derive(Default)]
 pub(super) struct Arriving {
     state: RefCell<State>,
@@ -44,7 +44,7 @@ impl Arriving {
     }
 }
 
-/// Where a handler takes it. The client may send on as its data is taken, so what waits is bounded by the stream's window.
+/// The handler's side of a request body. Reading reopens the stream's window, so the window bounds the buffer.
 pub(super) struct RequestBody {
     wire: Rc<Wire>,
     stream: StreamId,
@@ -53,7 +53,7 @@ pub(super) struct RequestBody {
 }
 
 impl RequestBody {
-    /// The body of a request, which may have ended with its head.
+    /// Creates a body. `has_ended` is true if the headers already ended the stream.
     pub(super) fn new(
         wire: Rc<Wire>,
         stream: StreamId,
@@ -69,7 +69,7 @@ impl RequestBody {
         Self { wire, stream, arriving, bodies }
     }
 
-    /// What came next; `None` when the client has said all. May be given up at any time.
+    /// Reads the next chunk; `None` at the end of the body. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Gone>> {
         loop {
             {
@@ -91,7 +91,7 @@ impl RequestBody {
 }
 
 impl Drop for RequestBody {
-    /// A call may be answered before its request has come whole: the rest is not kept.
+    /// Discards the rest of the body if the call was answered early.
     fn drop(&mut self) {
         self.bodies.borrow_mut().remove(&self.stream);
     }
@@ -103,7 +103,7 @@ mod tests {
 
     use super::*;
 
-    /// ZK-20, on etcd's port: a client that is answered before it has said all leaves nothing behind, however often it does so.
+    /// ZK-20, on etcd's port: answering a call before its body is complete leaks no memory.
     #[test]
     fn what_nobody_wants_is_not_kept() {
         let (wire, bodies) = (Wire::new(Duration::MAX), Rc::<Bodies>::default());

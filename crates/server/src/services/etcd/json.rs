@@ -15,11 +15,11 @@ use quorate_etcd::messages::DESCRIPTORS;
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 
-/// Descriptions of all messages; made when the first client needs them.
+/// Descriptors of all messages, decoded on first use.
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("compiled from our own files"));
 
-/// The messages of a method, by its gRPC name.
+/// Looks up a method's descriptor by its gRPC path.
 pub(super) fn describe(method: &str) -> Result<MethodDescriptor, Status> {
     let (service, name) = method.trim_start_matches('/').split_once('/').unwrap_or_default();
     let service = POOL.get_service_by_name(service);
@@ -27,7 +27,8 @@ pub(super) fn describe(method: &str) -> Result<MethodDescriptor, Status> {
     found.ok_or_else(|| super::unary::unknown(method))
 }
 
-/// A message out of the first value of a text; no text at all is an empty message. What follows the value is passed over, as by etcd.
+/// Converts the first JSON value to protobuf. As in etcd, empty input is an empty message and trailing input is
+/// ignored.
 pub(super) fn parse(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, Status> {
     if text.trim_ascii().is_empty() {
         return Ok(Bytes::new());
@@ -37,14 +38,14 @@ pub(super) fn parse(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, S
 
 fn read(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, serde_json::Error> {
     let text = without_line_breaks(text, message)?;
-    // So are fields that only newer servers know.
+    // Ignore fields that only newer servers know.
     let known = DeserializeOptions::new().deny_unknown_fields(false);
     let mut values = Deserializer::from_slice(&text);
     let read = DynamicMessage::deserialize_with_options(message.clone(), &mut values, &known)?;
     Ok(read.encode_to_vec().into())
 }
 
-/// `base64` and other tools break their lines, and Go's decoder passes over that.
+/// Removes line breaks from base64 fields. Tools such as `base64` insert them, and Go's decoder ignores them.
 fn without_line_breaks<'a>(
     text: &'a [u8],
     message: &MessageDescriptor,
@@ -58,7 +59,7 @@ fn without_line_breaks<'a>(
     Ok(serde_json::to_vec(&value)?.into())
 }
 
-/// Joins the lines of what is base64 in a value, and leaves other texts as they are.
+/// Removes line breaks from `bytes` fields, recursively. String fields are unchanged.
 fn join_lines(value: &mut Value, kind: &Kind) {
     match (value, kind) {
         (Value::String(text), Kind::Bytes) => text.retain(|c| !matches!(c, '\r' | '\n')),
@@ -77,7 +78,7 @@ fn join_lines(value: &mut Value, kind: &Kind) {
     }
 }
 
-/// A message as text. Fields have their own names, and those that say nothing are left out.
+/// Converts a message to JSON, with protobuf field names and without default values.
 pub(super) fn write(message: &MessageDescriptor, bytes: Bytes) -> Result<String, Status> {
     let internal = |error: &dyn std::fmt::Display| Status::new(Code::Internal, error.to_string());
     let message =
@@ -96,20 +97,20 @@ mod tests {
         describe(method).expect("it is in the API").input()
     }
 
-    /// What a text is after it was read and written.
+    /// Parses JSON and writes it back.
     fn again(method: &str, text: &str) -> String {
         let message = request(method);
         write(&message, parse(text.as_bytes(), &message).expect(text)).expect(text)
     }
 
-    /// KV-8: bytes are base64, 64-bit numbers strings, enumerations names, and what says nothing is left out.
+    /// KV-8: bytes are base64, 64-bit numbers are strings, enums are names, and defaults are omitted.
     #[test]
     fn a_message_is_written_as_protobufs_json() {
         let text = r#"{"key":"Zm9v","limit":"3","sort_order":"DESCEND","serializable":true}"#;
         assert_eq!(again("/etcdserverpb.KV/Range", text), text);
     }
 
-    /// KV-8: `base64` ends its output with a line break, and begins a new line after 76 characters. Other texts keep theirs.
+    /// KV-8: line breaks are ignored in base64 fields and preserved in strings.
     #[test]
     fn base64_may_have_line_breaks() {
         let range = |key: &str| again("/etcdserverpb.KV/Range", &format!(r#"{{"key":"{key}"}}"#));
@@ -123,7 +124,7 @@ mod tests {
         assert_eq!(again("/etcdserverpb.Auth/UserAdd", user), user);
     }
 
-    /// KV-8: as in etcd, a single call reads one value and no further, and none is an empty message.
+    /// KV-8: as in etcd, a unary call reads only one JSON value, and an empty body is an empty message.
     #[test]
     fn only_the_first_value_counts() {
         let range = request("/etcdserverpb.KV/Range");

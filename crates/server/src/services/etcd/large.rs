@@ -1,8 +1,8 @@
-//! Large replies: only so many are in memory at a time, whichever way they were asked for. Beyond, clients wait for a place.
+//! Limits the number of large replies in memory, across all transports. Each one needs a permit (`Place`).
 //!
-//! A place is kept until its reply has left or the client has gone, which may take long if that reads slowly; who reads nothing at all is
-//! given up (`listen::READ_PATIENCE`). So nobody waits for one while holding what others need: room for the request is taken after it
-//! (`unary`), and what was read of a range before it was known to be large is read again (`ranges`).
+//! A permit is held until the reply is sent or the client times out (`wire::READ_TIMEOUT`). That can take long, so a
+//! call must hold no other resource while it waits for a permit. `unary` reserves request memory afterwards, and
+//! `ranges` drops its first chunk and reads it again.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Large replies that are made and sent at a time, each with two pieces in memory, or whole if it cannot be cut.
+/// Concurrent large replies. Each holds two chunks in memory, or the whole reply if it cannot be split.
 const REPLIES_MAX: usize = 64;
-/// A reply that tells of so few keys is not large: elections ask for the first one of many all the time.
+/// Replies with at most this many keys need no permit. Elections often read the first key of a large range.
 const FEW_KEYS: i64 = 16;
 
-/// The places.
+/// The pool of permits.
 pub(super) struct Places(Arc<Semaphore>);
 
-/// A place; given back when it is dropped.
+/// A permit for one large reply, released on drop.
 pub(super) type Place = OwnedSemaphorePermit;
 
 impl Default for Places {
@@ -30,23 +30,23 @@ impl Default for Places {
 }
 
 impl Places {
-    /// Waits for a place.
+    /// Waits for a permit.
     pub(super) async fn take(&self) -> Option<Place> {
         self.0.clone().acquire_owned().await.ok()
     }
 
-    /// A place, if there is one now.
+    /// Takes a permit if one is free.
     pub(super) fn take_now(&self) -> Option<Place> {
         self.0.clone().try_acquire_owned().ok()
     }
 
-    /// Waits for a place if the reply to this request may be large.
+    /// Waits for a permit if the reply to this request may be large.
     pub(super) async fn take_for(&self, request: &Request) -> Option<Place> {
         if may_be_large(request) { self.take().await } else { None }
     }
 }
 
-/// Bytes that give their place back when the last of them is dropped.
+/// Attaches a permit to a buffer. It is released when the last slice is dropped.
 pub(super) fn in_place(bytes: Bytes, place: Option<Place>) -> Bytes {
     match place {
         Some(place) => Bytes::from_owner(InPlace { bytes, _place: place }),
@@ -65,7 +65,7 @@ impl AsRef<[u8]> for InPlace {
     }
 }
 
-/// Whether the reply to a request may tell of more than a few keys.
+/// Whether the reply to a request can contain more than `FEW_KEYS` keys.
 pub(super) fn may_be_large(request: &Request) -> bool {
     let keys = match request {
         Request::Range(range) => keys_of_range(range),
@@ -139,7 +139,7 @@ pub(super) mod tests {
     use crate::inbox::{Door, Inbox};
     use crate::registry::Enrolment;
 
-    /// What clients meet, and the door behind which the store would be.
+    /// An `Api` without a store, and the queue that receives its calls.
     pub(in crate::services::etcd) fn api() -> (Rc<Api>, Door<Arrival>) {
         let inbox = Inbox::new(Arc::new(Notify::new()));
         let about = About {
@@ -161,7 +161,7 @@ pub(super) mod tests {
         call.poll(&mut task::Context::from_waker(Waker::noop()))
     }
 
-    /// Answers what the store was asked, if it was.
+    /// Answers the next queued call. Returns false if there is none.
     fn answer(door: &Door<Arrival>, response: Response) -> bool {
         match door.take().pop_front() {
             Some(Arrival::Call { caller: Caller::Task(task), .. }) => {
@@ -171,8 +171,7 @@ pub(super) mod tests {
         }
     }
 
-    /// A call whose answer is large, while all places are taken: the store is not asked before there is one, and that is given back with
-    /// the reply.
+    /// Asserts that a call waits for a permit before it reaches the store, and releases it with the reply.
     fn takes_a_place<T>(
         api: &Api,
         door: &Door<Arrival>,
@@ -202,7 +201,7 @@ pub(super) mod tests {
         pb::TxnRequest { success, ..Default::default() }
     }
 
-    /// KV-1, KV-8: large ranges of the gateway and of transactions take places like all others, before they take anything else.
+    /// KV-1, KV-8: large ranges also need a permit when they come through the gateway or in a transaction.
     #[test]
     fn large_replies_take_places_whichever_way_they_are_asked_for() {
         let (api, door) = api();
@@ -219,7 +218,7 @@ pub(super) mod tests {
         takes_a_place(&api, &door, asked, Response::Txn(response));
     }
 
-    /// ZK-20, on etcd's port: a range that proves to be large waits for a place with nothing of it in memory, and is read again then.
+    /// ZK-20, on etcd's port: a large range drops its first chunk while it waits for a permit, then reads it again.
     #[test]
     fn who_waits_for_a_place_has_no_piece_yet() {
         let (api, door) = api();
@@ -237,8 +236,7 @@ pub(super) mod tests {
         assert_eq!(places.available_permits(), 0);
     }
 
-    /// ZK-20, on etcd's port: the stream of a client that takes nothing of its large reply is reset, its connection ends where that has no
-    /// streams, and others have the place.
+    /// ZK-20, on etcd's port: a stalled reader loses its HTTP/2 stream or HTTP/1.1 connection, which frees the permit.
     #[tokio::test]
     async fn who_reads_nothing_keeps_no_place() {
         let (api, door) = api();
@@ -258,7 +256,7 @@ pub(super) mod tests {
         let head = format!("POST /v3/kv/range HTTP/1.1\r\nContent-Length: {}\r\n", text.len());
         let request = format!("{head}\r\n{text}");
         client.write_all(request.as_bytes()).await.expect("it is connected");
-        // More than the buffers between them hold.
+        // Larger than the socket buffers.
         let large = KeyValue { value: vec![b'x'; 16 << 20].into(), ..Default::default() };
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
         let answered = async {
@@ -273,7 +271,7 @@ pub(super) mod tests {
         assert_eq!(places.available_permits(), REPLIES_MAX);
     }
 
-    /// KV-7: who asks for a few keys, or writes, never waits behind slow readers.
+    /// KV-7: writes and small reads never wait behind slow readers.
     #[test]
     fn few_keys_need_no_place() {
         let one = || pb::RangeRequest { range_end: Bytes::new(), ..all() };

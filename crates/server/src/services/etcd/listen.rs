@@ -1,5 +1,4 @@
-//! Connections of the key/value service's clients: HTTP/2 for gRPC and HTTP/1.1 for the rest, with TLS or without, told apart by
-//! their first bytes.
+//! Accepts connections on the etcd port. The first bytes distinguish TLS, HTTP/2 and HTTP/1.1.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,37 +29,37 @@ use crate::tls::renewal::{Renewal, Renewed};
 use crate::tls::unsecured::Unsecured;
 use crate::tls::{ClientCertificate, TlsError, common_name};
 
-/// What tells HTTP/2 from HTTP/1.1, whose methods it cannot be mistaken for.
+/// Enough bytes to distinguish the HTTP/2 preface from any HTTP/1.1 method.
 const METHOD_BYTES: usize = 3;
-/// Room for what a client says at once.
+/// The buffer size for the first read.
 const FIRST_BYTES: usize = 4096;
-/// A silent connection is asked whether its client's machine is still there.
+/// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
-/// A client may take so long until it reads something of what waits for it; beyond, it is given up, for others may wait as well.
+/// A client that reads none of its pending output for this long is dropped, so that it cannot block others.
 pub(super) const READ_PATIENCE: Duration = Duration::from_secs(60);
-/// A client may take so long for its TLS handshake.
+/// The time limit for a TLS handshake.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
-/// After an error of `accept`, most likely for want of descriptors.
+/// The delay after `accept` fails, usually because file descriptors ran out.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Requests that are being worked on, in units of 1 KiB: beyond, clients wait.
+/// The memory budget for requests in flight. When it is used up, new requests wait.
 const ROOM_KIB: usize = 128 << 10;
-/// Snapshots that are made at a time, each with two files of the size of the store: beyond, clients wait.
+/// Concurrent snapshots. Each needs two files as large as the store, so further requests wait.
 const SNAPSHOTS_MAX: usize = 2;
 
-/// What handlers have.
+/// State shared by all request handlers.
 pub(crate) struct Api {
     pub(super) desk: Desk,
     pub(super) about: About,
     pub(super) room: Semaphore,
-    /// Large replies that are being made and sent.
+    /// Permits for large replies.
     pub(super) large: Places,
-    /// Snapshots that are being made and sent.
+    /// Permits for snapshots.
     pub(super) snapshots: Semaphore,
-    /// What clients have done so far.
+    /// Call and byte counters.
     pub(super) counts: Counts,
-    /// Who is connected.
+    /// The open connections.
     connected: Rc<Connected>,
     parting: Parting,
 }
@@ -79,34 +78,34 @@ impl Api {
         })
     }
 
-    /// The node is about to stop: clients go elsewhere with what they have not asked yet.
+    /// Starts a graceful shutdown: clients will send new calls to other nodes.
     pub(crate) fn say_goodbye(&self) {
         self.parting.say_goodbye();
     }
 
-    /// Waits until the last answers have left.
+    /// Waits until the remaining replies are sent.
     pub(crate) async fn last_words(&self) {
         self.parting.last_words().await;
     }
 }
 
-/// The place that a request of so many bytes takes.
+/// A request's share of the memory budget.
 pub(super) fn kib(bytes: usize) -> u32 {
     u32::try_from(bytes / 1024).unwrap_or(u32::MAX).saturating_add(1)
 }
 
-/// TLS on this port, if there is.
+/// The TLS settings of this port.
 #[derive(Clone)]
 pub(crate) struct Security {
     server: Renewed<ServerConfig>,
-    /// Who comes without is served too.
+    /// Connections without TLS are accepted too.
     also_plain: bool,
-    /// Every client has shown a certificate, so its common name tells who it is.
+    /// Client certificates are required, so the common name identifies the user.
     names_users: bool,
 }
 
 impl Security {
-    /// What the configuration asks for.
+    /// Loads the TLS settings; `None` if TLS is off.
     pub(crate) fn new(config: &Config, renewal: &mut Renewal) -> Result<Option<Self>, TlsError> {
         let Some(tls) = &config.tls else { return Ok(None) };
         let adapt = |server: &mut ServerConfig| {
@@ -120,11 +119,11 @@ impl Security {
     }
 }
 
-/// The common name of the certificate that a connection's client owns: the user it is when it brings no token.
+/// The common name in the client's certificate. It identifies the user of calls without a token.
 #[derive(Clone)]
 pub(super) struct CertifiedUser(pub(super) Arc<str>);
 
-/// Takes connections for ever.
+/// Accepts connections until the task is aborted.
 pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, security: Option<Security>) {
     let unsecured = Rc::new(Unsecured::new("an etcd client"));
     loop {
@@ -145,7 +144,7 @@ pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, security: Option
     }
 }
 
-/// Fails if there is no TLS with a client that needs it.
+/// Sets up and serves a connection. Fails if the TLS handshake fails.
 async fn welcome(
     api: Rc<Api>,
     socket: TcpStream,
@@ -169,8 +168,8 @@ async fn welcome(
     Ok(())
 }
 
-/// Small answers leave at once. The kernel ends the connection of a client that takes nothing for so long while something waits for it,
-/// be that because it does not read or because it vanished: gRPC's own servers ask for the same. It also finds out whose machine has vanished.
+/// Disables Nagle's algorithm and enables TCP keepalive. Like gRPC's own servers, it also sets `TCP_USER_TIMEOUT`, so
+/// the kernel closes the connection if a client stops reading or vanishes while output is pending.
 pub(super) fn set_up(socket: &TcpStream, patience: Duration) -> io::Result<()> {
     socket.set_nodelay(true)?;
     set_socket_keepalive(socket, true)?;
@@ -198,7 +197,7 @@ fn certified_user(stream: &TlsStream<TcpStream>) -> Option<CertifiedUser> {
     Some(CertifiedUser(name.into()))
 }
 
-/// HTTP/2 begins with a word of its own; everything else is HTTP/1.1.
+/// Serves HTTP/2 if the connection starts with its preface, and HTTP/1.1 otherwise.
 pub(super) async fn serve<S>(
     api: Rc<Api>,
     mut stream: S,
@@ -210,7 +209,7 @@ pub(super) async fn serve<S>(
     let connection = api.connected.welcome(peer);
     let client = connection.client();
     let mut first = BytesMut::with_capacity(FIRST_BYTES);
-    // A client may keep a connection for later before it has asked anything, as Go's does.
+    // No timeout: Go's client may pool a connection before it sends the first request.
     match first_bytes(&mut stream, &mut first).await {
         Ok(()) if PREFACE.starts_with(&first[..METHOD_BYTES]) => {
             let calls = |wire| {

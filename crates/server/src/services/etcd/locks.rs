@@ -1,5 +1,5 @@
-//! etcd's server-side locks and elections, out of `turns`. Without a fencing token a lock protects nothing: whoever holds
-//! one puts its key's create revision into its transactions.
+//! etcd's server-side locks and elections, built on `turns`. A lock is only safe with a fencing token, so the holder
+//! should compare its key's create revision in each transaction.
 
 use std::rc::Rc;
 
@@ -18,14 +18,14 @@ use super::listen::Api;
 use super::turns;
 use super::unary::unknown;
 
-/// Answers a call of one of the two services. It may wait for long.
+/// Answers a Lock or Election call. It can wait indefinitely.
 pub(super) async fn answer(
     api: &Api,
     method: &str,
     context: &Context,
     message: Bytes,
 ) -> Result<Vec<u8>, Status> {
-    // A call's number names one write, and these are made of several.
+    // A sequence number identifies one write, but these calls make several.
     let context = &Context { tag: None, ..context.clone() };
     Ok(match method {
         "/v3lockpb.Lock/Lock" => take_lock(api, context, decode(message)?).await?.encode_to_vec(),
@@ -122,7 +122,7 @@ fn named(leader: Option<election::LeaderKey>) -> Result<election::LeaderKey, Sta
     leader.ok_or_else(|| Status::new(Code::InvalidArgument, "\"leader\" field must be provided"))
 }
 
-/// Tells who leads, and what the leader proclaims, one after the other.
+/// Streams each new leader and each value that the leader proclaims.
 pub(super) async fn observe(
     api: Rc<Api>,
     context: Context,
@@ -159,12 +159,12 @@ async fn observe_until(
         let end = Bytes::from(prefix_end(&prefix));
         let from = header.revision + 1;
         let mut watch = turns::watch(&api.desk, context, prefix.clone(), end, from, false);
-        // Anything under the prefix may change who is first, or what the first one says.
+        // Any event under the prefix can change the leader or its value.
         while turns::next_events(&mut watch).await?.is_some_and(|events| events.is_empty()) {}
     }
 }
 
-/// Whether a method is of these services.
+/// Whether a method belongs to the Lock or Election service.
 pub(super) fn is_theirs(method: &str) -> bool {
     method.starts_with("/v3lockpb.") || method.starts_with("/v3electionpb.")
 }

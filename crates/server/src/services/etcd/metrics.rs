@@ -1,7 +1,7 @@
-//! Numbers of this server for Prometheus, under the names that dashboards and alerts made for etcd ask for. Those of the whole
-//! node are at its admin address.
+//! Prometheus metrics under etcd's names, for existing dashboards and alerts. The admin port has the node's own
+//! metrics.
 //!
-//! Not here, since nothing measures the like: how long a round trip between members takes, and a commit to etcd's database.
+//! Peer round-trip times and backend commit durations are omitted, because Quorate has no such measurements.
 
 use std::fmt::Write;
 
@@ -60,7 +60,7 @@ fn numbers(api: &Api, status: &NodeStatus, group: &GroupStatus) -> String {
     numbers.into_iter().map(line).collect()
 }
 
-/// How long the log's `fdatasync`s took, in etcd's own buckets: a millisecond, and each twice as long as the one before.
+/// The log's `fdatasync` durations in etcd's buckets, which start at 1 ms and double.
 fn syncs(counted: &[(u64, u64)], sum_us: u64) -> String {
     let name = "etcd_disk_wal_fsync_duration_seconds";
     let within = |limit_us: u64| -> u64 {
@@ -78,7 +78,7 @@ fn syncs(counted: &[(u64, u64)], sum_us: u64) -> String {
     )
 }
 
-/// What went to the other members and came from them, by their ids as etcd writes them.
+/// Traffic to and from each member, labelled with hexadecimal ids as in etcd.
 fn peers(members: &[MemberTraffic]) -> String {
     type Value = fn(&MemberTraffic) -> u64;
     let counters: [(&str, &str, Value); 3] = [
@@ -115,7 +115,7 @@ mod tests {
         }
     }
 
-    /// KV-8: by these etcd's own alerts know of members that are down.
+    /// KV-8: etcd's standard alerts use these counters to detect members that are down.
     #[test]
     fn traffic_is_told_for_each_member() {
         let member = MemberTraffic { id: 10, sent_bytes: 7, received_bytes: 8, lost: 9 };

@@ -1,4 +1,4 @@
-//! The key/value group's clients: etcd's API over gRPC and as JSON, and its pages for probes, on one port.
+//! The etcd port: the v3 API over gRPC and JSON, health checks and metrics.
 //!
 //! ```text
 //!  socket ─ listen ─┬─ http2 ─ calls ─┬──────────────────────────┬─ desk ══ front ─ replica
@@ -39,7 +39,7 @@
 //! | `passwords` | hashed and compared beside the loop |
 //! | `jwt` | tokens that say themselves whose they are |
 //!
-//! Not here: what a call means (`quorate_etcd`).
+//! `quorate_etcd` implements the semantics of the calls.
 
 mod about;
 mod body;
@@ -84,7 +84,7 @@ pub use passwords::hash_password;
 pub(crate) use service::Etcd;
 pub use status::Status;
 
-/// The version of etcd whose API and behaviour this is: clients choose by it what they ask for.
+/// The etcd version that this server reports. Clients use it to select features.
 pub(crate) const ETCD_VERSION: &str = "3.7.3";
-/// What all members have in common of it.
+/// The reported cluster and storage version.
 const ETCD_MINOR: &str = "3.7.0";

@@ -1,4 +1,4 @@
-//! What is sent for one call of gRPC over HTTP/2.
+//! The response side of one gRPC call.
 
 use std::cell::Cell;
 use std::fmt::Write as _;
@@ -16,12 +16,12 @@ use super::large::in_place;
 
 const OK: Field<'static> = Field::new(":status", b"200");
 const GRPC: Field<'static> = Field::new("content-type", b"application/grpc");
-/// The head of replies ...
+/// The headers of a response.
 static HEAD: [Field<'static>; 2] = [OK, GRPC];
-/// ... and what is behind them.
+/// The trailers of a successful response.
 static GOOD: [Field<'static>; 1] = [Field::new("grpc-status", b"0")];
 
-/// Answers a call that has one reply.
+/// Answers a unary call.
 pub(super) fn reply(wire: &Wire, stream: StreamId, reply: Result<Reply, Status>) {
     match reply {
         Ok(Reply { framed, left, place }) => {
@@ -40,7 +40,7 @@ pub(super) fn reply(wire: &Wire, stream: StreamId, reply: Result<Reply, Status>)
     }
 }
 
-/// A refusal is a head that is the end as well.
+/// Sends an error as a trailers-only response.
 fn refuse(wire: &Wire, stream: StreamId, status: &Status) {
     with_status(status, |code, text| wire.say().send_head(stream, &[OK, GRPC, code, text], true));
 }
@@ -52,7 +52,7 @@ fn with_status(status: &Status, send: impl FnOnce(Field<'_>, Field<'_>)) {
     send(Field::new("grpc-status", code.as_bytes()), Field::once("grpc-message", text.as_bytes()));
 }
 
-/// The stream of replies to one call. Dropped, it ends well.
+/// The response stream of one call. Dropping it ends the stream with status OK.
 pub(super) struct Outgoing {
     wire: Rc<Wire>,
     stream: StreamId,
@@ -66,14 +66,14 @@ impl Outgoing {
         Self { bell: wire.listen(stream), wire, stream, begun: Cell::new(false), counted }
     }
 
-    /// There will be replies: their head can go.
+    /// Sends the response headers, unless they were sent already.
     pub(super) fn begin(&self) {
         if !self.begun.replace(true) {
             self.wire.say().send_head(self.stream, FieldList::Fixed(&HEAD), false);
         }
     }
 
-    /// Answers with one reply. If that is large, waits until it has left, for as long as its client reads.
+    /// Sends a unary reply. If the reply is large, waits until it is sent or the client stalls.
     pub(super) async fn reply(self, with: Result<Reply, Status>) {
         self.begun.set(false);
         self.counted.ended(with.as_ref().err().map(|status| status.code));
@@ -84,12 +84,12 @@ impl Outgoing {
         }
     }
 
-    /// A message. Waits while the client does not read.
+    /// Sends a message, waiting for flow control.
     pub(super) async fn send(&self, message: &[u8]) -> Result<(), Gone> {
         self.send_piece(frame(message)).await
     }
 
-    /// A framed message, which waits itself while the client does not read. Whether it has left.
+    /// Queues a framed message without waiting. Returns false if flow control holds it back.
     pub(super) fn put(&self, framed: Bytes) -> bool {
         self.begin();
         let mut http = self.wire.say();
@@ -97,29 +97,29 @@ impl Outgoing {
         http.has_room(self.stream)
     }
 
-    /// Whether nothing waits.
+    /// Whether the stream has no data held back.
     pub(super) fn has_room(&self) -> bool {
         self.wire.ask().has_room(self.stream)
     }
 
-    /// Whether the client is still there.
+    /// Whether the stream is still open.
     pub(super) fn is_open(&self) -> bool {
         self.wire.ask().is_open(self.stream)
     }
 
-    /// Waits until there is room after there was none, or until the client has gone.
+    /// Waits until the stream becomes writable or closes.
     pub(super) async fn change(&self) {
         self.bell.notified().await;
     }
 
-    /// A piece of a message that is framed already.
+    /// Sends a chunk of an already framed message.
     pub(super) async fn send_piece(&self, piece: Bytes) -> Result<(), Gone> {
         self.begin();
         self.wire.say().send_data(self.stream, piece, false);
         self.wire.left(self.stream, &self.bell).await
     }
 
-    /// The end, which is not good.
+    /// Ends the stream with an error.
     pub(super) fn fail(&self, status: &Status) {
         self.counted.ended(Some(status.code));
         if self.begun.replace(false) {

@@ -1,4 +1,4 @@
-//! What probes and people ask by plain HTTP; `gateway` has the calls.
+//! Routes plain HTTP requests to health checks, metrics, `/version` and the gateway.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use super::upload::Upload;
 use super::{ETCD_MINOR, ETCD_VERSION, gateway, metrics, probes, websocket};
 use crate::admin;
 
-/// What cannot be read as a request.
+/// The response to a malformed request.
 pub(super) fn bad_request(error: &dyn std::fmt::Display) -> Response<Body> {
     plain(StatusCode::BAD_REQUEST, format!("{error}\n"))
 }
@@ -26,7 +26,7 @@ pub(super) async fn answer(api: Rc<Api>, request: Request<Upload>) -> Response<B
     }
 }
 
-/// The answer to a request for which it does not matter what its path stands for.
+/// Handles the cases that come before routing: cross-site requests, OPTIONS and non-canonical paths.
 pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
     let (headers, uri) = (request.headers(), request.uri());
     if let Some(cause) = admin::other_site(headers, &api.about.names)
@@ -34,7 +34,7 @@ pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Bod
     {
         return Some(plain(StatusCode::FORBIDDEN, cause));
     }
-    // HAProxy asks so whether a server is there, whatever the path.
+    // HAProxy's default health check sends OPTIONS, on any path.
     if request.method() == Method::OPTIONS {
         return Some(Response::new(Body::Whole(None)));
     }
@@ -42,7 +42,7 @@ pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Bod
     (clean != uri.path()).then(|| redirect(&clean, uri.query()))
 }
 
-/// A path without empty segments and dots; those above the root are left out.
+/// Removes empty segments and resolves `.` and `..`, stopping at the root.
 fn clean(path: &str) -> String {
     let mut kept = Vec::new();
     for segment in path.split('/') {
@@ -56,7 +56,7 @@ fn clean(path: &str) -> String {
     format!("/{}{end}", kept.join("/"))
 }
 
-/// Sends a client to the path that it means, with the same method and the same body, as etcd does.
+/// Redirects with status 307, which preserves the method and body, as etcd does.
 fn redirect(path: &str, query: Option<&str>) -> Response<Body> {
     let query = query.map_or(String::new(), |query| format!("?{query}"));
     let mut response = plain(StatusCode::TEMPORARY_REDIRECT, "");
@@ -82,7 +82,7 @@ async fn page(api: &Api, path: &str, request: &Request<Upload>) -> Response<Body
     let is_known = matches!(path, "/health" | "/version") || probes::is_probe(path);
     let query = request.uri().query().unwrap_or_default();
     match path {
-        // Whatever the method, as in etcd.
+        // etcd accepts any method here.
         "/metrics" => metrics::answer(api).await,
         _ if !is_known => plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => not_allowed(),
@@ -124,7 +124,7 @@ fn version() -> Response<Body> {
 mod tests {
     use super::*;
 
-    /// KV-8: clients that put a path behind a base with a slash are sent to the right one.
+    /// KV-8: a base URL with a trailing slash still leads to the right path.
     #[test]
     fn paths_are_cleaned() {
         for (path, expected) in [

@@ -1,5 +1,5 @@
-//! A node that stops tells its clients before: HTTP/2's GOAWAY. What was asked until then is answered, what comes later is ignored, and
-//! clients ask it of another node by themselves, where an error would leave them in doubt.
+//! Graceful shutdown with HTTP/2 GOAWAY. Earlier calls are answered, and later ones are ignored. Clients can safely
+//! retry those on another node, whereas an error would leave the outcome unknown.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::http2::Wire;
 
-/// Who does not read what is said to it may miss the end of it.
+/// The time limit for the final flush. A slow reader may lose the last messages.
 const PATIENCE: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(5);
-/// Connections that are over are forgotten when there are so many, or twice as many as were open.
+/// Closed connections are pruned when the list has doubled and has at least this many entries.
 const FEW: usize = 64;
 
 /// The HTTP/2 connections of a node.
@@ -21,7 +21,7 @@ pub(super) struct Parting {
 }
 
 impl Parting {
-    /// Somebody has come.
+    /// Registers a new connection.
     pub(super) fn welcome(&self, wire: &Rc<Wire>) {
         let mut open = self.open.borrow_mut();
         if open.len() >= self.forget_at.get().max(FEW) {
@@ -31,12 +31,12 @@ impl Parting {
         open.push(Rc::downgrade(wire));
     }
 
-    /// Sends everybody elsewhere with what they have not asked yet.
+    /// Sends GOAWAY on every connection.
     pub(super) fn say_goodbye(&self) {
         self.wires().iter().for_each(|wire| wire.say().leave());
     }
 
-    /// Waits until everything that was said has left.
+    /// Waits until all pending output is written, or the time limit passes.
     pub(super) async fn last_words(&self) {
         let said = async {
             while self.wires().iter().any(|wire| !wire.ask().pending().is_empty()) {

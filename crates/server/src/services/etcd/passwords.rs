@@ -1,8 +1,8 @@
-//! Passwords are hashed and compared on threads of their own: that is slow on purpose.
+//! Password hashing and verification. Both are slow by design, so they run on blocking threads.
 //!
 //! ```text
-//! $2a$10$...                             bcrypt, as etcd keeps them: a snapshot carries users from one to the other
-//! $pbkdf2-sha256$ROUNDS$SALT$HASH        of passwords longer than bcrypt takes; salt and hash in hexadecimal
+//! $2a$10$...                             bcrypt, as in etcd, so snapshots can carry users in both directions
+//! $pbkdf2-sha256$ROUNDS$SALT$HASH        for passwords too long for bcrypt; salt and hash in hexadecimal
 //! ```
 
 use std::num::NonZeroU32;
@@ -18,9 +18,9 @@ use super::jwt::Signer;
 use crate::data_dir::random_u64;
 use crate::inbox::Door;
 
-/// As etcd's: 2^10 rounds, a twentieth of a second or so.
+/// etcd's default: 2^10 rounds, about 50 ms.
 const COST: u32 = 10;
-/// What is known of a user may have been hashed more slowly than ours, but within reason: 2^14 rounds take a second.
+/// The highest cost accepted in a stored hash: 2^14 rounds take about a second.
 const COST_MAX: u32 = 14;
 /// The longest password that bcrypt takes.
 const BCRYPT_BYTES_MAX: usize = 71;
@@ -29,7 +29,7 @@ const ROUNDS: u32 = 100_000;
 const ROUNDS_MAX: u32 = 10_000_000;
 const HASH_BYTES: usize = 32;
 
-/// Hashes a password and tells the group.
+/// Hashes a password and sends the result to the group.
 pub(super) fn hash(door: Door<Arrival>, call: CallId, password: String) {
     tokio::task::spawn_local(async move {
         let hashed = tokio::task::spawn_blocking(move || hashed(&password, &salt())).await;
@@ -38,7 +38,7 @@ pub(super) fn hash(door: Door<Arrival>, call: CallId, password: String) {
     });
 }
 
-/// Compares a password with a hash and tells the group what its user will be known by: a secret, if none is signed.
+/// Verifies a password and sends the group a new token: a JWT if there is a signer, otherwise a random secret.
 pub(super) fn check(
     door: Door<Arrival>,
     call: CallId,
@@ -57,7 +57,7 @@ pub(super) fn check(
     });
 }
 
-/// Hashes a password as the key/value store keeps it; takes a while.
+/// Hashes a password in the store's format. This is slow and blocks the thread.
 pub fn hash_password(password: &str) -> String {
     hashed(password, &salt())
 }
@@ -112,7 +112,7 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// KV-8: users of etcd's keep their passwords; those of clusters of ours from before bcrypt too.
+    /// KV-8: both bcrypt hashes, as imported from etcd, and PBKDF2 hashes are verified.
     #[test]
     fn a_password_matches_its_own_hash_and_no_other() {
         let long = "x".repeat(BCRYPT_BYTES_MAX + 1);
@@ -122,7 +122,7 @@ mod tests {
             assert!(matches(password, &hash));
             assert!(!matches("Secret", &hash) && !matches(&format!("{password}x"), &hash));
         }
-        // Of John the Ripper's test vectors, which other implementations share.
+        // A widely used bcrypt test vector from John the Ripper.
         let known = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
         assert!(matches("U*U", known) && !matches("U*V", known));
         for foreign in [

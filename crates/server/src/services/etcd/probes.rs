@@ -1,4 +1,4 @@
-//! Whether this server is well, as probes ask: `/health`, and `/livez` and `/readyz` with what they are made of.
+//! Health checks: `/health`, `/livez`, `/readyz` and their individual checks.
 
 use hyper::{Response, StatusCode};
 use quorate_etcd::Refusal;
@@ -10,7 +10,7 @@ use super::body::Body;
 use super::listen::Api;
 use super::pages::plain;
 
-/// The values of a name in a query.
+/// All values of a query parameter.
 fn asked<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value)
@@ -38,7 +38,7 @@ async fn unhealthy(api: &Api, query: &str) -> Option<String> {
     read_error(api, has("serializable", "true")).await
 }
 
-/// Why a key cannot be read; users are not asked who they are. An election delays the answer and is no error.
+/// Tries an unauthenticated read and returns the reason if it fails. An election only delays the result.
 async fn read_error(api: &Api, serializable: bool) -> Option<String> {
     let request = Call::Range(pb::RangeRequest { serializable, ..probe() });
     let context = Context { requires_leader: !serializable, ..Context::default() };
@@ -48,12 +48,12 @@ async fn read_error(api: &Api, serializable: bool) -> Option<String> {
         Err(refusal) if refusal.code() == quorate_etcd::Code::Unavailable => {
             Some(format!("RANGE ERROR:{refusal}"))
         }
-        // A user would be told more.
+        // An authentication error still shows that the server works.
         Err(_) => None,
     }
 }
 
-/// What `/livez` and `/readyz` look at.
+/// The individual checks of `/livez` and `/readyz`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Check {
     DataCorruption,
@@ -63,9 +63,9 @@ enum Check {
 }
 
 impl Check {
-    /// This server answers.
+    /// The server responds.
     const ALIVE: [Self; 1] = [Self::SerializableRead];
-    /// It could answer a client now.
+    /// The server can serve clients.
     const READY: [Self; 4] =
         [Self::DataCorruption, Self::SerializableRead, Self::LinearizableRead, Self::NonLearner];
 
@@ -78,7 +78,7 @@ impl Check {
         }
     }
 
-    /// Why it fails, if it does.
+    /// Runs the check and returns the reason if it fails.
     async fn error(self, api: &Api) -> Option<String> {
         match self {
             Self::DataCorruption => {
@@ -97,7 +97,7 @@ impl Check {
     }
 }
 
-/// The checks that a path stands for, all of them or the one that it names; `None` if it is no such path.
+/// The checks that a path selects; `None` for an unknown path.
 fn checks(path: &str) -> Option<Vec<Check>> {
     let (kind, one) = path.strip_prefix('/')?.split_once('/').unwrap_or((&path[1..], ""));
     let all = match kind {
@@ -115,7 +115,7 @@ pub(super) fn is_probe(path: &str) -> bool {
     checks(path).is_some()
 }
 
-/// Answers such a path.
+/// Runs the checks that a path selects.
 pub(super) async fn probed(api: &Api, path: &str, query: &str) -> Response<Body> {
     let (mut lines, mut failed) = (String::new(), false);
     for check in checks(path).unwrap_or_default() {

@@ -1,11 +1,11 @@
-//! Large ranges: one message of gRPC, made and sent piece by piece, all of one revision.
+//! Large ranges: one gRPC message, read and sent in chunks at a single revision.
 //!
-//! A message begins with its length, so the range is measured first, a slice at a time; then each piece is read when the
-//! client has taken the one before. In memory there is never more than a piece or two, whatever the range holds. If
-//! compaction overtakes the revision before the first byte is out, the range begins anew; after that the call fails.
+//! A message starts with its length, so the range is first measured in steps. Each chunk is then read after the client
+//! has taken the previous one, which keeps at most two in memory. If the revision is compacted before the first byte is
+//! sent, the range restarts. If that happens later, the call fails.
 //!
-//! What is sorted by something else than its keys, or filtered, is made as a whole. Of large replies, whole or not, only so many are
-//! made and sent at a time (`large`).
+//! Ranges that are filtered, or not sorted by key, are built in one piece. `large` limits how many large replies of
+//! either kind exist at a time.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -22,22 +22,22 @@ use super::large::Place;
 use super::listen::Api;
 use super::outgoing::Outgoing;
 
-/// Bytes of a piece; a range that is not larger is answered as a whole.
+/// The chunk size. Smaller ranges are answered in one piece.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// Keys that are measured in one step of the service: a few milliseconds.
 const KEYS_PER_STEP: u64 = 20_000;
-/// How often a range begins anew.
+/// Attempts for a range whose revision is compacted while it is measured.
 const TRIES: usize = 3;
 
 /// The answer to a range.
 enum Ranged {
-    /// A message.
+    /// A complete message.
     Whole(Reply),
-    /// The first piece of a frame with a message in it, and what is left of the range.
+    /// The first chunk of the frame, and the rest of the range.
     Pieces(Bytes, Rest, Place),
 }
 
-/// What is left of a range.
+/// The unread part of a range.
 struct Rest {
     request: pb::RangeRequest,
     next: Bytes,
@@ -46,14 +46,14 @@ struct Rest {
 }
 
 impl Rest {
-    /// Asks for what comes next, at the revision at which the range began, of this server.
+    /// The request for the next chunk: a local read at the range's revision.
     fn request(&self) -> pb::RangeRequest {
         let limit = self.limit.unwrap_or(0);
         let request = pb::RangeRequest { limit, serializable: true, ..self.request.clone() };
         rest_of(request, &self.next)
     }
 
-    /// So many keys were read. Whether there is more.
+    /// Moves past `keys` keys. Returns whether more remain.
     fn advance(&mut self, keys: usize, next: Option<Bytes>) -> bool {
         self.limit = self.limit.map(|limit| limit - keys as i64);
         match next {
@@ -75,7 +75,7 @@ pub(super) async fn answer(api: &Api, context: &Context, message: Bytes, out: Ou
     }
 }
 
-/// Answers `KV/RangeStream`: one message after the other, all of one revision. The last tells what there is to tell of all.
+/// Answers `KV/RangeStream`. All messages share one revision, and the last carries the header and count.
 pub(super) async fn stream(api: &Api, context: &Context, message: Bytes, out: &Sender) {
     if let Err(status) = streamed(api, context, message, out).await {
         let _ = out.send(Err(status)).await; // the client may have gone
@@ -119,7 +119,7 @@ async fn streamed(
     Ok(())
 }
 
-/// What etcd does not do in this call.
+/// Rejects the sort orders and filters that etcd does not support in `RangeStream`.
 fn refuse_orders(request: &pb::RangeRequest) -> Result<(), Status> {
     let is_filtered = request.min_mod_revision != 0
         || request.max_mod_revision != 0
@@ -164,7 +164,7 @@ fn is_compacted(status: &Status) -> bool {
     status.refusal() == Some(Refusal::Compacted)
 }
 
-/// Only a range that proves to be large waits for a place, and then with nothing of it in memory.
+/// Reads the first chunk. If the range is large and no permit is free, drops the chunk, waits and tries again.
 async fn begin(api: &Api, context: &Context, request: pb::RangeRequest) -> Result<Ranged, Status> {
     let mut place = api.large.take_now();
     loop {
@@ -179,7 +179,7 @@ async fn begin(api: &Api, context: &Context, request: pb::RangeRequest) -> Resul
     }
 }
 
-/// There is more than the first piece: the head of the frame with that in it, and what is left.
+/// Measures a range of several chunks. Returns the start of its frame and the unread part.
 async fn in_pieces(
     api: &Api,
     context: &Context,
@@ -196,8 +196,7 @@ async fn in_pieces(
     Ok((head(bytes, &first)?, rest))
 }
 
-/// The frame's prefix and the first piece. Fields of a message may come in any order, and those that repeat in several
-/// places: so a message is its pieces one after the other.
+/// The frame prefix and the first chunk. Protobuf merges concatenated messages, so later chunks can be appended.
 fn head(bytes: u64, first: &[u8]) -> Result<Bytes, Status> {
     let length = u32::try_from(bytes).map_err(|_| {
         Status::new(Code::ResourceExhausted, "a reply has at most 4 GiB: set a limit")
@@ -232,7 +231,7 @@ async fn send(api: &Api, context: &Context, mut rest: Rest, head: Bytes, out: Ou
             Err(status) => return out.fail(&status),
         };
         let keys = read.kvs.len();
-        // The header and the count were told with the first piece.
+        // The first chunk carried the header and the count.
         let kvs = pb::RangeResponse { kvs: read.kvs, ..Default::default() };
         ready = kvs.encode_to_vec().into();
         if !rest.advance(keys, next) {
@@ -259,7 +258,7 @@ async fn piece(
 mod tests {
     use super::*;
 
-    /// KV-9: what etcd does not stream is refused in its words, counts too.
+    /// KV-9: unsupported options fail with etcd's messages, even if only a count is requested.
     #[test]
     fn orders_and_filters_are_not_streamed() {
         let all = pb::RangeRequest { key: "a".into(), ..Default::default() };

@@ -1,4 +1,4 @@
-//! etcd's API as a service of the node: its port, how it starts, and how it ends.
+//! Plugs the etcd service into the node: its port, startup and shutdown.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ use crate::services::{
 };
 use crate::tls::ClientTls;
 
-/// The service, on or off.
+/// Describes the etcd service, whether or not it runs.
 pub(crate) struct Etcd;
 
 const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, leap: 0 }];
@@ -53,7 +53,7 @@ impl Service for Etcd {
             true => listen(address, "etcd clients"),
             false => listen_in_plain(address, "etcd clients"),
         };
-        // Without a port this member serves no clients, and still holds its part of the data.
+        // A member without an etcd port still replicates the data.
         let listener = node.own.etcd.map(open).transpose()?;
         Ok(Some(Box::new(move |node| start(node, listener, security, signed))))
     }
@@ -78,7 +78,7 @@ impl Service for Etcd {
         &GROUPS
     }
 
-    /// Where clients find the member; an empty text if it serves none.
+    /// The member's advertised client address; empty if it has no etcd port.
     fn published(&self, member: &MemberAddress) -> Option<String> {
         let Some(listens) = member.etcd else { return Some(String::new()) };
         let found_at = || reachable(&listens.to_string(), &member.member);
@@ -140,7 +140,7 @@ fn server_config(node: &Starting<'_>) -> Result<ServerConfig, ServeError> {
     })
 }
 
-/// The service while clients may come.
+/// The running service.
 struct Open {
     api: Rc<Api>,
     desk: Desk,
@@ -158,7 +158,7 @@ impl Running for Open {
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {
-        // The smallest read that waits for a barrier and that anybody may ask.
+        // The cheapest linearizable read that needs no credentials.
         let read = Request::AuthStatus(Default::default());
         Box::pin(async { self.desk.call(&Context::default(), read).await.is_ok() })
     }

@@ -1,11 +1,11 @@
-//! `Maintenance/Snapshot`: the key/value state as it is now, as etcd's database file, in pieces.
+//! `Maintenance/Snapshot`: streams the current state as an etcd database file.
 //!
 //! ```text
 //! the database, whole pages of 4096 bytes | SHA-256 of all that
 //! ```
 //!
-//! The node takes a snapshot of its own, as it does once its log is long; a thread makes a database of it, in a file that has no name any
-//! more, so that nothing stays behind whatever happens; that is sent. In memory there is never more than a few pieces.
+//! The node takes a regular snapshot, and a thread converts it into a temporary database file. The file is unlinked at
+//! once, so a crash leaves nothing behind. Only a few chunks are in memory at a time.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek};
@@ -66,7 +66,7 @@ async fn send_until(api: &Api, context: &Context, out: &Sender) -> Result<(), St
     Ok(())
 }
 
-/// Once it is open it stays readable, also if the next one takes its place.
+/// Takes a snapshot and opens it. The open file stays readable if a newer snapshot replaces it.
 async fn take(api: &Api) -> Result<(File, EntryId), Status> {
     let (taken, last) = oneshot::channel();
     api.about.inbox.push(Incoming::TakeSnapshot(GroupId::KEY_VALUE, taken));
@@ -75,7 +75,7 @@ async fn take(api: &Api) -> Result<(File, EntryId), Status> {
     Ok((File::open(path).map_err(|error| failed(&error))?, last))
 }
 
-/// Makes a database of a snapshot file; gives it, to be read from its beginning, and its size.
+/// Converts a snapshot into an etcd database. Returns the rewound file and its size.
 fn make(taken: File, origin: &Origin, log: &Path) -> io::Result<(File, u64)> {
     let (_, _, content) = SnapshotContent::open(BufReader::with_capacity(BUFFER_BYTES, taken))?;
     let mut file = nameless(log)?;
@@ -85,8 +85,8 @@ fn make(taken: File, origin: &Origin, log: &Path) -> io::Result<(File, u64)> {
     Ok((file, made.bytes))
 }
 
-/// A file beside the log that is gone when it is closed, also by a crash. Its name is one that the next start removes, should the
-/// process end between making it and removing it.
+/// Creates an unlinked temporary file in the log directory. If the process dies before unlinking it, the next start
+/// removes it because of its suffix.
 fn nameless(log: &Path) -> io::Result<File> {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let name = format!("etcd-{}.unfinished", NUMBER.fetch_add(1, Ordering::Relaxed));
@@ -96,7 +96,7 @@ fn nameless(log: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// The members as etcd keeps them.
+/// Encodes the members in etcd's database format.
 fn members(members: &[pb::Member]) -> Vec<(u64, Vec<u8>)> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -116,7 +116,7 @@ fn members(members: &[pb::Member]) -> Vec<(u64, Vec<u8>)> {
     members.iter().map(kept).collect()
 }
 
-/// The next bytes of a file, on a thread of their own.
+/// Reads the next chunk on a blocking thread.
 async fn read(mut file: File, wanted: usize) -> io::Result<(File, Vec<u8>)> {
     let read = move || {
         let mut piece = vec![0; wanted];

@@ -1,4 +1,4 @@
-//! How the key/value store is on a node, for `/status`.
+//! The etcd section of `/status`.
 
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use serde::{Deserialize, Serialize};
@@ -9,33 +9,33 @@ use crate::admin::{ClientsStatus, Metrics};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// Its clients on this node. Streams do not count as outstanding.
+    /// The clients of this node. Streams do not count as outstanding.
     #[serde(flatten)]
     pub clients: ClientsStatus,
     /// The newest revision.
     pub revision: i64,
-    /// Revisions below cannot be read; -1 if none was compacted.
+    /// The oldest readable revision; -1 before the first compaction.
     pub compacted: i64,
-    /// Keys that exist.
+    /// The number of live keys.
     pub keys: u64,
-    /// Bytes of all keys and values kept, older revisions included ...
+    /// The size of all keys and values, including old revisions.
     pub bytes: u64,
-    /// ... and how many there may be before writes are refused; 0 from builds that did not tell.
+    /// The size above which writes are refused; 0 if the node's version does not report it.
     pub quota_bytes: u64,
     /// Leases of the whole cluster.
     pub leases: usize,
-    /// Calls of its clients that were answered since the start.
+    /// Calls answered since the node started.
     pub answered: u64,
-    /// Proposals that came into no log, or of which nothing was heard in time, since the start.
+    /// Proposals that were dropped or timed out since the node started.
     pub proposals_failed: u64,
-    /// Alarms that are raised: the member and the alarm's number in etcd's API.
+    /// Active alarms, as member id and etcd alarm type.
     pub alarms: Vec<(u64, i32)>,
     /// Hash of the state: equal on all nodes with the same applied index.
     pub digest: String,
 }
 
 impl Status {
-    /// Adds how full the store is, and etcd's alarms, which stay raised until somebody disarms them.
+    /// Adds the store's size, quota and alarms. An alarm stays active until it is disarmed.
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
         metrics.gauge(
             "quorate_kv_bytes",
@@ -56,7 +56,7 @@ impl Status {
 mod tests {
     use super::*;
 
-    /// KV-8: an alarm that stops writes is seen by who looks at metrics alone.
+    /// KV-8: an alarm that blocks writes is visible in the metrics.
     #[test]
     fn alarms_are_metrics() {
         let status = Status { alarms: vec![(2, AlarmType::Nospace as i32)], ..Status::default() };

@@ -1,7 +1,7 @@
-//! Calls whose replies are streams: ranges in pieces, watches, keep-alives, snapshots, observers of an election.
+//! Streaming calls: ranges, watches, keep-alives, snapshots, election observers and health watches.
 //!
-//! Each stream is one task. While its client does not read, the task reads no further requests of it either, and the
-//! service sends it no more events than it has room for.
+//! Each stream has one task. If the client stops reading, the task stops reading its requests, and the service stops
+//! sending events once the stream's buffer is full.
 
 use std::rc::Rc;
 
@@ -20,10 +20,10 @@ use super::listen::Api;
 use super::outgoing::Outgoing;
 use super::{locks, ranges, snapshots};
 
-/// Keep-alives of one stream that wait for their answers.
+/// The limit on unanswered keep-alives per stream.
 const KEEP_ALIVES_MAX: usize = 64;
 
-/// The methods.
+/// The streaming methods.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Range,
@@ -35,7 +35,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The stream that a method is.
+    /// The kind of a method; `None` if it is not a stream.
     pub(super) fn of(method: &str) -> Option<Self> {
         Some(match method {
             "/etcdserverpb.KV/RangeStream" => Self::Range,
@@ -48,7 +48,7 @@ impl Kind {
         })
     }
 
-    /// What gRPC calls such a method: whether only the server sends many messages, or the client too.
+    /// The value of the `grpc_type` metric label.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Watch | Self::KeepAlive => "bidi_stream",
@@ -57,7 +57,7 @@ impl Kind {
     }
 }
 
-/// Serves a stream until one side has had enough.
+/// Serves a stream until either side closes it.
 pub(super) async fn serve(
     api: Rc<Api>,
     kind: Kind,
@@ -89,7 +89,7 @@ pub(super) async fn serve(
         Kind::Health => match health(&api, &mut requests).await {
             Ok(health) => {
                 let _ = out.send(Ok(health.into())).await; // the client may have gone
-                // A node that serves goes on serving; the stream ends with it.
+                // The status never changes while the node runs.
                 out.closed().await;
             }
             Err(status) => end(&out, status).await,
@@ -97,14 +97,14 @@ pub(super) async fn serve(
     }
 }
 
-/// Whoever watches a service that is not known hears so, and goes on: only `Check` refuses it.
+/// `Health/Watch` reports an unknown service as a status, whereas `Health/Check` fails.
 async fn health(api: &Api, requests: &mut Requests) -> Result<Vec<u8>, Status> {
     let HealthCheckRequest { service } = decode(requests.only().await?)?;
     let unknown = |_| HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
     Ok(api.health(&service).unwrap_or_else(unknown).encode_to_vec())
 }
 
-/// Requests go in; what comes of them needs nobody in between.
+/// Forwards gRPC watch requests. The front writes the responses directly to the connection.
 async fn watch_straight(api: &Api, context: &Context, mut requests: Requests, out: Outgoing) {
     let (asking, watcher) = api.desk.watches_straight(context, out);
     loop {
@@ -116,13 +116,13 @@ async fn watch_straight(api: &Api, context: &Context, mut requests: Requests, ou
         match request.map(|request| request.and_then(decode::<pb::WatchRequest>)) {
             Some(Ok(request)) => asking.watch(request),
             Some(Err(status)) => return watcher.fail(&status),
-            // A client that only stops asking still watches.
+            // Watches continue after the client half-closes.
             None => return watcher.reads().await,
         }
     }
 }
 
-/// Requests go in, responses come out, until one side has had enough. A client that only stops asking still watches.
+/// Relays watch requests and responses for the gateway. Watches continue after the request body ends.
 async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
     let mut asking = true;
     loop {
@@ -152,7 +152,7 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
     }
 }
 
-/// One answer for each request. A client that has said all gets the answers that are outstanding, and the end.
+/// Answers each keep-alive. After the last request, sends the outstanding answers and ends the stream.
 async fn keep_alive(mut stream: Stream, context: &Context, mut requests: Requests, out: Sender) {
     let (mut asking, mut outstanding, mut failed) = (true, 0, None);
     while asking || outstanding > 0 {

@@ -1,9 +1,8 @@
-//! Whose turn it is: the queue behind etcd's server-side locks and elections. Everybody puts a key under one prefix, with a
-//! lease; the oldest key is the first; whoever is not waits for the key before its own to go.
+//! The queue behind server-side locks and elections. Each client puts a leased key under a common prefix. The oldest
+//! key holds the lock, and every other client waits for its predecessor's key to be deleted.
 //!
-//! A client that goes away while it waits loses its place, unless it has asked again meanwhile, here or at another server. A client
-//! that vanishes or hangs loses its place with its lease: only the client renews that, also while its call is open. Nothing here is
-//! state of the server: keys in the store are all there is.
+//! A client that disconnects while waiting loses its place, unless it has already retried on any server. A client that
+//! hangs loses its place when its lease expires: the server never renews a lease for it. All state is in the keys.
 
 use bytes::Bytes;
 use quorate_etcd::grpc::Status;
@@ -22,22 +21,22 @@ use quorate_etcd::{Code, Refusal, prefix_end};
 use super::desk::{Desk, Stream};
 use super::front::Told;
 
-/// Seconds of the lease that somebody gets who brings none.
+/// The TTL in seconds of the lease granted when a request has none.
 const LEASE_TTL: i64 = 60;
 
-/// A place in a queue; given up when it is dropped, unless it was taken for good.
+/// A place in a queue. Dropping it deletes the key, unless `keep` was called.
 pub(super) struct Place {
     pub(super) key: Bytes,
     pub(super) lease: i64,
-    /// The revision at which the key was made: the order of the queue.
+    /// The key's create revision, which orders the queue.
     pub(super) created: i64,
-    /// The revision at which this call has written it. A later one is the client's next call for the same place.
+    /// The revision at which this call wrote the key. A later revision means that the client has retried.
     written: i64,
     giving_up: Option<(Desk, Context)>,
 }
 
 impl Place {
-    /// The client has it now.
+    /// Leaves the key to the client.
     fn keep(mut self) -> Self {
         self.giving_up = None;
         self
@@ -54,7 +53,7 @@ impl Drop for Place {
     }
 }
 
-/// Gets in line under a prefix, or finds the place that this lease has already, and waits for the turn.
+/// Joins the queue, or resumes this lease's place in it, and waits until it is first.
 pub(super) async fn take(
     desk: &Desk,
     context: &Context,
@@ -68,12 +67,12 @@ pub(super) async fn take(
     Ok((place.keep(), header))
 }
 
-/// Every key of a queue begins with it.
+/// The prefix of a queue's keys.
 pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
 
-/// The first in line; `None` if there is nobody.
+/// The first key in the queue; `None` if the queue is empty.
 pub(super) async fn first(
     desk: &Desk,
     context: &Context,
@@ -84,7 +83,7 @@ pub(super) async fn first(
     Ok((kvs.into_iter().next(), header))
 }
 
-/// Does something if a key is still the one that was made at that revision: whether it was done.
+/// Runs `op` if the key still has this create revision. Returns whether it ran.
 pub(super) async fn if_still(
     desk: &Desk,
     context: &Context,
@@ -121,7 +120,7 @@ async fn get_in_line(
         pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
     let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
     let mut request = if_created(&key, 0, Op::RequestPut(put.clone()));
-    // It is written again, so that an earlier call that ends late does not take the place away from this one.
+    // Rewrite an existing key, so that the late cleanup of an earlier call does not delete it.
     let again = [Op::RequestRange(get), Op::RequestPut(put)];
     request.failure.extend(again.map(|op| pb::RequestOp { request: Some(op) }));
     let reply = txn(desk, context, request).await?;
@@ -136,7 +135,7 @@ async fn get_in_line(
     Ok(Place { key, lease, created, written, giving_up })
 }
 
-/// Waits until every key of the prefix that is older is gone, the youngest of them first.
+/// Waits until all older keys under the prefix are deleted, watching the newest of them.
 async fn wait_for_turn(
     desk: &Desk,
     context: &Context,
@@ -153,7 +152,7 @@ async fn wait_for_turn(
     let (own, seen) = range(desk, context, own).await?;
     match own.first() {
         Some(own) if own.create_revision == place.created => Ok(seen),
-        // The lease ended while it waited.
+        // The lease expired during the wait.
         _ => Err(Status::new(Code::Unknown, "mutex: session is expired")),
     }
 }
@@ -173,7 +172,7 @@ async fn wait_until_gone(
     Ok(())
 }
 
-/// Watches a range from a revision on.
+/// Watches a range, starting at a revision.
 pub(super) fn watch(
     desk: &Desk,
     context: &Context,
@@ -190,7 +189,7 @@ pub(super) fn watch(
     stream
 }
 
-/// What happened next; `None` if that was compacted meanwhile, so that one has to look again.
+/// The next events; `None` if they were compacted and the caller must read again.
 pub(super) async fn next_events(stream: &mut Stream) -> Result<Option<Vec<Event>>, Status> {
     match stream.told().await {
         Some(Told::Watch(response, bytes)) => {
@@ -222,7 +221,7 @@ fn if_created(key: &Bytes, created: i64, op: Op) -> pb::TxnRequest {
     if_equal(key, TargetUnion::CreateRevision(created), op)
 }
 
-/// Does something if a key was created, or else was written last, at that revision.
+/// A transaction that runs `op` if the key has the given create or mod revision.
 fn if_equal(key: &Bytes, revision: TargetUnion, op: Op) -> pb::TxnRequest {
     let is_created = matches!(revision, TargetUnion::CreateRevision(_));
     let target = if is_created { CompareTarget::Create } else { CompareTarget::Mod };

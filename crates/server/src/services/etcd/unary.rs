@@ -1,4 +1,4 @@
-//! Calls with one reply, by their gRPC names: bytes in, bytes out, for gRPC and JSON alike.
+//! Dispatches unary calls by gRPC path, for both gRPC and the JSON gateway.
 
 use bytes::Bytes;
 use prost::Message;
@@ -15,7 +15,7 @@ use super::locks;
 use super::ranges::PIECE_BYTES;
 
 impl Api {
-    /// One call.
+    /// Decodes and runs one call.
     pub(super) async fn unary(
         &self,
         method: &str,
@@ -35,7 +35,7 @@ impl Api {
         }
     }
 
-    /// A client id is opened (KV-4).
+    /// Registers a client id for exactly-once calls (KV-4).
     pub(super) async fn open_client(
         &self,
         context: &Context,
@@ -44,8 +44,8 @@ impl Api {
         self.call(context, 0, Request::OpenClient(id)).await
     }
 
-    /// A call on the store, whose request has so many bytes. Slow readers keep places for large replies for long: whoever has room already
-    /// does not wait for one, so that room becomes free without them.
+    /// Runs a call on the store. It takes the large-reply permit before it reserves `bytes` of request memory, so that
+    /// slow readers cannot tie up the request budget.
     pub(super) async fn call(
         &self,
         context: &Context,
@@ -59,12 +59,12 @@ impl Api {
         Ok(Reply { place: place.filter(|_| is_large), ..reply })
     }
 
-    /// Waits until there is room for a request of so many bytes.
+    /// Reserves memory for a request, waiting if necessary.
     async fn room_for(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
         self.room.acquire_many(kib(bytes)).await.ok()
     }
 
-    /// Calls that are about this member and its cluster, not about keys.
+    /// Dispatches maintenance, cluster and health calls.
     async fn about_members(
         &self,
         method: &str,
@@ -107,7 +107,7 @@ impl Api {
     }
 }
 
-/// As gRPC servers word it.
+/// gRPC's standard error for an unknown method or service.
 pub(super) fn unknown(method: &str) -> Status {
     let (service, method) = method.trim_start_matches('/').split_once('/').unwrap_or(("", method));
     let is_ours = service.starts_with("etcdserverpb.");
@@ -123,7 +123,7 @@ pub(super) fn unknown(method: &str) -> Status {
 mod tests {
     use super::*;
 
-    /// KV-9: an unknown method is told apart from an unknown service, in gRPC's words.
+    /// KV-9: unknown methods and unknown services get gRPC's two distinct messages.
     #[test]
     fn what_is_not_offered_is_named() {
         let text = |method| unknown(method).message.into_owned();

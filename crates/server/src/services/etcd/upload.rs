@@ -1,4 +1,4 @@
-//! The body of a request that is not gRPC, as it comes: by HTTP/1.1, HTTP/2 or a WebSocket.
+//! The body of a non-gRPC request, streamed from HTTP/1.1, HTTP/2 or a WebSocket.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -20,9 +20,9 @@ use super::json;
 pub(super) enum Upload {
     Http1(Incoming),
     Http2(RequestBody),
-    /// Its messages, each a piece of the body.
+    /// Each WebSocket message is one chunk.
     WebSocket(mpsc::Receiver<Bytes>),
-    /// It is here.
+    /// A body that was already read.
     Whole(Option<Bytes>),
 }
 
@@ -33,7 +33,7 @@ impl From<Bytes> for Upload {
 }
 
 impl Upload {
-    /// The next piece; `None` when the client has said all. May be given up at any time.
+    /// Reads the next chunk; `None` at the end of the body. Cancel safe.
     async fn next(&mut self) -> Option<Result<Bytes, Gone>> {
         match self {
             Self::Http1(body) => loop {
@@ -50,7 +50,7 @@ impl Upload {
         }
     }
 
-    /// All of it. A WebSocket has no end that its client could wait behind: one message is all.
+    /// Reads the whole body. A WebSocket cannot half-close, so its first message counts as the body.
     pub(super) async fn whole(mut self, bytes_max: usize) -> Result<Bytes, Status> {
         if let Self::WebSocket(messages) = &mut self {
             return Ok(messages.recv().await.unwrap_or_default());
@@ -66,7 +66,7 @@ impl Upload {
     }
 }
 
-/// The messages of a body that is JSON, each read as soon as it is complete.
+/// Parses a body into JSON messages as they arrive.
 pub(super) struct JsonMessages {
     upload: Upload,
     values: Values,
@@ -78,7 +78,7 @@ impl JsonMessages {
         Self { upload, values: Values::new(value_bytes_max), message }
     }
 
-    /// The next one; `None` when the client has said all. May be given up at any time.
+    /// Reads the next message; `None` at the end of the body. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         loop {
             match self.values.next_value() {

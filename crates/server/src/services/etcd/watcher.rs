@@ -1,4 +1,4 @@
-//! A client that watches over gRPC: what it is told goes straight into its connection, for thousands may be told the same at once.
+//! A gRPC watch stream. Responses are written directly to the connection, which keeps fan-out cheap.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ use super::front::Arrival;
 use super::outgoing::Outgoing;
 use crate::inbox::Door;
 
-/// The service hears that bytes have left when there are so many; it lets sixteen times as many be on their way.
+/// Sent bytes are reported to the service in batches of this size, a sixteenth of its limit per stream.
 const REPORTED_BYTES: usize = 64 << 10;
 
 /// One stream of watches.
@@ -19,9 +19,9 @@ pub(crate) struct Watcher {
     out: Outgoing,
     stream: StreamId,
     door: Door<Arrival>,
-    /// Bytes that have left, of which the service has not heard.
+    /// Bytes sent but not yet reported to the service.
     left: Cell<usize>,
-    /// Bytes that wait for the client to read.
+    /// Bytes held back by flow control.
     waiting: Cell<usize>,
 }
 
@@ -31,7 +31,7 @@ impl Watcher {
         Self { out, stream, door, left: Cell::new(0), waiting: Cell::new(0) }
     }
 
-    /// What the client is told, framed, and what that comes to for the service.
+    /// Queues a framed response. `bytes` is its size as the service counts it.
     pub(super) fn hear(&self, framed: Bytes, bytes: usize) {
         self.waiting.set(self.waiting.get() + bytes);
         if self.out.put(framed) {
@@ -39,7 +39,7 @@ impl Watcher {
         }
     }
 
-    /// The service ends it.
+    /// Ends the stream with an error from the service.
     pub(super) fn end(&self, refusal: Refusal) {
         self.fail(&refusal.into());
     }
@@ -58,7 +58,7 @@ impl Watcher {
         self.door.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
     }
 
-    /// Lets the service know as the client reads, until that has gone. May be given up at any time.
+    /// Reports the client's read progress to the service until the stream closes. Cancel safe.
     pub(super) async fn reads(&self) {
         while self.out.is_open() {
             if self.waiting.get() > 0 && self.out.has_room() {

@@ -1,6 +1,6 @@
-//! The gateway's streams as WebSockets (RFC 6455): one message of JSON in each of their messages, both ways.
+//! Gateway streams over WebSockets (RFC 6455). Each WebSocket message carries one JSON message.
 //!
-//! Single calls are answered too, as by etcd: the first message is the request. Framing is the library's.
+//! As in etcd, unary calls work too: the first message is the request. `tungstenite` does the framing.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -30,25 +30,25 @@ use super::gateway;
 use super::listen::Api;
 use super::upload::Upload;
 
-/// What a server adds to its client's key (section 1.3).
+/// Appended to the client's key in the handshake (section 1.3).
 const ACCEPT_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const VERSION: &str = "13";
-/// Browsers can set no header for their WebSockets, but this one: `Bearer, TOKEN`.
+/// Browsers cannot set WebSocket headers, so they pass a token as the subprotocol list `Bearer, TOKEN`.
 const BEARER: &str = "Bearer";
-/// A cookie with a token, for the same reason.
+/// Browsers can also pass the token in this cookie.
 const TOKEN_COOKIE: &str = "token=";
-/// Bytes that are read at a time: there may be thousands of connections.
+/// The read buffer is small because there can be thousands of connections.
 const READ_BYTES: usize = 4096;
-/// A client may take so long to answer that the connection is closed.
+/// How long to wait for the client's close frame.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A request that was accepted as the beginning of a WebSocket.
+/// An accepted WebSocket handshake.
 pub(super) struct Upgrade {
     method: &'static str,
     headers: HeaderMap,
 }
 
-/// Accepts a request for a WebSocket, if it is one and names a call.
+/// Accepts the request if it is a WebSocket handshake for a gateway path.
 pub(super) fn upgrade<B>(request: &Request<B>) -> Option<(Upgrade, Response<Body>)> {
     let headers = request.headers();
     let method = gateway::method(&unescape(request.uri().path()))?;
@@ -78,8 +78,8 @@ fn is_wanted(headers: &HeaderMap) -> bool {
     has_word(headers, &CONNECTION, "upgrade") && has_word(headers, &UPGRADE, "websocket")
 }
 
-/// Whether a program asks for a WebSocket, and no web page. Libraries name the server itself as the origin, by whatever name it has,
-/// and only browsers can be led here by another site.
+/// Whether a WebSocket handshake comes from a client library, which sends the server's own name as the origin. Only
+/// browsers need the cross-site check.
 pub(super) fn is_from_program(headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let origin = text(ORIGIN).split("//").last().unwrap_or_default();
@@ -97,7 +97,7 @@ fn accept_key(key: &HeaderValue) -> HeaderValue {
     HeaderValue::try_from(BASE64_STANDARD.encode(hash)).expect("base64 is visible ASCII")
 }
 
-/// The token behind the protocol's name.
+/// The token in the subprotocol list.
 fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     let token = protocols.strip_prefix(BEARER)?.trim_start_matches([',', ' ']);
@@ -110,7 +110,7 @@ fn cookie(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_str(token).ok()
 }
 
-/// Serves a call until one side has had enough. `rest` was read behind the request.
+/// Serves a call until either side closes. `rest` holds the bytes read after the handshake.
 pub(super) async fn serve<S>(
     api: Rc<Api>,
     client: &Rc<Client>,
@@ -145,12 +145,12 @@ pub(super) async fn serve<S>(
         () = &mut hearing => return, // the client has gone
     };
     if told.is_ok() {
-        // What was said last may be lost if the connection is closed while something of the client is unread.
+        // Closing a socket with unread input resets it, which could discard the last message.
         let _ = tokio::time::timeout(CLOSE_PATIENCE, hearing).await;
     }
 }
 
-/// Hands over what the client says, until it has gone.
+/// Forwards the client's messages until it disconnects.
 async fn hear<S>(
     mut source: SplitStream<WebSocketStream<S>>,
     client: &Client,
@@ -161,7 +161,7 @@ async fn hear<S>(
     while let Some(Ok(message)) = source.next().await {
         client.heard();
         if message.is_text() || message.is_binary() {
-            // A word ends with its message.
+            // The newline keeps a JSON token from continuing into the next message.
             let line = [&message.into_data()[..], b"\n"].concat();
             let _ = pieces.send(line.into()).await; // the call may be over
         }

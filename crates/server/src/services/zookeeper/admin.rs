@@ -1,5 +1,5 @@
-//! ZooKeeper's AdminServer on the administrators' port: `/commands` links to all commands, `/commands/NAME` answers one, and
-//! `POST /commands/snapshot` takes a snapshot and leaves it on the disk.
+//! ZooKeeper's AdminServer routes on the admin port. `/commands` lists the commands, `/commands/NAME` runs one, and
+//! `POST /commands/snapshot` writes a snapshot to disk.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -12,7 +12,7 @@ use super::commands;
 use crate::admin::{Administrators, Silent, json_type, refuse_backup};
 use crate::dashboard::Look;
 
-/// The routes. A snapshot holds everything, like a backup.
+/// The routes. A snapshot contains all data, so it needs the same rights as a backup.
 pub(super) fn routes(may_back_up: bool) -> Router<Administrators> {
     let snapshot = if may_back_up { post(take_snapshot) } else { post(refuse_backup) };
     Router::new()
@@ -21,10 +21,10 @@ pub(super) fn routes(may_back_up: bool) -> Router<Administrators> {
         .route("/commands/{name}", get(give_command))
 }
 
-/// The name of a command that an administrator asks.
+/// The name of an AdminServer command.
 struct Command(String);
 
-/// The command, if that is what somebody wants to see.
+/// The command name, if this query is an AdminServer command.
 pub(super) fn command_of(look: &Look) -> Option<String> {
     match look {
         Look::Own(own) => own.downcast_ref().map(|Command(name)| name.clone()),

@@ -22,9 +22,9 @@ use crate::tls::renewal::Renewed;
 use crate::tls::subject;
 use crate::tls::unsecured::Unsecured;
 
-/// How much is read at once, and how much may wait to be cut beyond one packet.
+/// The size of one read, which also bounds the buffered input beyond one packet.
 const READ_BYTES: usize = 16 << 10;
-/// A client whose connection ends gets this long to take what was written.
+/// How long a closing connection waits for the client to read pending output.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// The core's handle on one client.
@@ -34,7 +34,7 @@ pub(crate) struct Client {
     tap: Rc<Tap>,
 }
 
-/// Whether the connection is read from.
+/// Pauses and resumes reading from a connection.
 #[derive(Debug, Default)]
 struct Tap {
     closed: Cell<bool>,
@@ -55,17 +55,17 @@ impl Client {
         self.tap.changed.notify_one();
     }
 
-    /// Calls once everything that was pushed so far is out.
+    /// Runs `call` once all output queued so far is sent.
     pub(crate) fn when_out(&self, call: impl FnOnce() + 'static) {
         self.outbox.when_out(call);
     }
 
-    /// Whether something that was written has not left yet.
+    /// Whether output is waiting to be sent.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.outbox.backlog() > 0
     }
 
-    /// The connection ends, after what was written; a client that does not take it is not waited for.
+    /// Closes the connection once pending output is sent, or after `LINGER`.
     pub(crate) fn end(self) {
         self.outbox.flush();
         self.outbox.close();
@@ -78,15 +78,14 @@ impl Client {
     }
 }
 
-/// What clients are held to.
+/// Per-connection limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientLimits {
     pub(crate) packet_bytes_max: usize,
     pub(crate) backlog_bytes_max: usize,
 }
 
-/// Where clients come in. All doors of a node number their connections together, and share the limit of how many
-/// there may be.
+/// Accepts clients. The plain and TLS ports share connection ids and the connection limit.
 #[derive(Clone)]
 pub(crate) struct Reception {
     limits: ClientLimits,
@@ -96,11 +95,11 @@ pub(crate) struct Reception {
     unsecured: Rc<Unsecured>,
 }
 
-/// How long a client may take for its TLS handshake.
+/// The time limit for a TLS handshake.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Reception {
-    /// Takes as many clients at once as `connections_max`; 0 is no limit.
+    /// Allows `connections_max` concurrent clients; 0 means no limit.
     pub(crate) fn new(limits: ClientLimits, connections_max: usize, door: Door<Arrival>) -> Self {
         let places = match connections_max {
             0 => Semaphore::MAX_PERMITS,
@@ -115,8 +114,7 @@ impl Reception {
         }
     }
 
-    /// Takes connections, through TLS where it is given. At the limit nobody new is attended to: who
-    /// knocks waits, most of them in the kernel's queue, until somebody leaves.
+    /// Accepts connections, with TLS if `tls` is set. At the connection limit, new clients wait in the listen backlog.
     pub(crate) async fn accept(self, listener: TcpListener, tls: Option<Renewed<ServerConfig>>) {
         loop {
             match listener.accept().await {
@@ -129,7 +127,7 @@ impl Reception {
                     });
                 }
                 Err(error) => {
-                    // Most likely no more files may be open: others will be closed.
+                    // Usually file descriptors ran out. Wait for some to be closed.
                     tracing::warn!(%error, "cannot accept a client");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -172,7 +170,7 @@ impl Reception {
             () = outbox.ended() => End::Broken,
         };
         if end == End::HalfClosed {
-            // Whoever asked and then said that this was all still waits for the answer.
+            // A client that half-closes still expects its responses.
             self.door.push(Arrival::Request(ClientRequest::HalfClosed { connection }));
             outbox.ended().await;
         }
@@ -187,16 +185,16 @@ fn secret() -> Result<[u8; 16], getrandom::Error> {
     Ok(secret)
 }
 
-/// Why nothing more is read from a client.
+/// The reason that reading stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum End {
-    /// The client has sent everything, and may still read: TCP cannot tell that from a client that is gone.
+    /// EOF. The client may still be reading: TCP does not distinguish a half-close from a close.
     HalfClosed,
-    /// The connection failed, or the client sent what does not make sense.
+    /// The connection failed, or the client sent a malformed packet.
     Broken,
 }
 
-/// One client's way in.
+/// The read side of a connection.
 struct Reader<'a> {
     channel: &'a Channel,
     connection: ConnectionId,
@@ -205,13 +203,13 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads packets until the client closes or sends what does not make sense.
+    /// Reads packets until EOF, an error or a malformed packet.
     async fn read(&self, packet_bytes_max: usize) -> End {
         let mut framer = Framer::new(packet_bytes_max);
         let mut buffer = BytesMut::new();
         let mut more = false;
         loop {
-            // Nothing is read from a client that the service told to wait.
+            // Backpressure: the service has paused this client.
             while self.tap.closed.get() {
                 self.tap.changed.notified().await;
             }
@@ -226,13 +224,13 @@ impl Reader<'_> {
                 Ok(_) => more = self.channel.may_hold_more(),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     more = false;
-                    // Who is silent holds no memory for it.
+                    // An idle connection holds no buffer.
                     if buffer.is_empty() {
                         buffer = BytesMut::new();
                     }
                     continue;
                 }
-                // Many a TLS client leaves out the goodbye.
+                // Many TLS clients omit close_notify.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return End::HalfClosed,
                 Err(_) => return End::Broken,
             }
@@ -242,7 +240,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns whether the client makes sense so far.
+    /// Forwards all complete packets. Returns false if one is malformed.
     fn take_packets(&self, framer: &mut Framer, buffer: &mut BytesMut) -> bool {
         let connection = self.connection;
         loop {

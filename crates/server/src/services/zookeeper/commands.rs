@@ -1,7 +1,7 @@
-//! The commands of ZooKeeper's AdminServer. What they say is made by `zk`; here is what only the node knows.
+//! The AdminServer's index page and `last_snapshot` command. `quorate_zk` answers most other commands.
 //!
-//! Not here: `snapshot`, which takes its time (`backup`); `restore`, which would change what is replicated under its clients'
-//! hands: `quorate restore` begins a new cluster.
+//! `snapshot` is in `admin`. `restore` is not offered, because it would replace the state under connected clients:
+//! `quorate restore` creates a new cluster instead.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 
 use crate::admin::NodeStatus;
 
-/// The names of the command that tells of the newest snapshot.
+/// The name and alias of the command that describes the newest snapshot.
 const LAST_SNAPSHOT: [&str; 2] = ["last_snapshot", "lsnp"];
 
-/// Whether this is a command that the service does not know.
+/// Whether this is `last_snapshot`, which the node answers itself.
 pub(super) fn is_last_snapshot(name: &str) -> bool {
     LAST_SNAPSHOT.contains(&name)
 }
 
-/// A page that links to all of them.
+/// A page that links to all commands.
 pub(super) fn index() -> axum::response::Html<String> {
     let mut names: Vec<&str> = admin_commands().chain([LAST_SNAPSHOT[0]]).collect();
     names.sort_unstable();
@@ -28,7 +28,7 @@ pub(super) fn index() -> axum::response::Html<String> {
     axum::response::Html(names.iter().map(link).collect())
 }
 
-/// Which transaction the newest snapshot ends with, and when it was finished, in seconds since 1970; -1 if there is none.
+/// The newest snapshot's last zxid and its completion time in Unix seconds. Both are -1 if there is no snapshot.
 pub(super) fn last_snapshot(status: &NodeStatus, log: &Path) -> Value {
     let zxid =
         status.services.zookeeper.snapshot_zxid.as_deref().and_then(|zxid| zxid.strip_prefix("0x"));
@@ -41,7 +41,7 @@ pub(super) fn last_snapshot(status: &NodeStatus, log: &Path) -> Value {
     })
 }
 
-/// When the file was written.
+/// The modification time of the newest snapshot file.
 fn finished_at(status: &NodeStatus, log: &Path) -> Option<u64> {
     let group = status.groups.iter().find(|group| group.id == GroupId::COORDINATION.0)?;
     let name = format!("snapshot-{}-{}-", group.id, group.snapshot?);

@@ -1,17 +1,17 @@
-//! The configuration in ZooKeeper's names, for the word `conf` and the AdminServer's `configuration`.
+//! The configuration under ZooKeeper's key names, for `conf` and the AdminServer's `configuration`.
 
 use std::path::Path;
 
 use super::front::election_port;
 use crate::config::ServeConfig;
 
-/// Names and values, in ZooKeeper's order: tools read them as lines.
+/// Keys and values in ZooKeeper's order, because tools parse them by line.
 pub(super) fn conf(config: &ServeConfig) -> Vec<(String, String)> {
     let (own, zookeeper) = (config.own_address(), &config.services.zookeeper);
     let member = own.map_or("", |own| &*own.member);
     let port = |port: Option<u16>| port.map_or("-1".to_string(), |port| port.to_string());
     let tick_ms = (zookeeper.session_timeout_min_ms / 2).max(1);
-    // A member that says nothing for so long is taken for lost.
+    // The number of ticks after which a silent member counts as lost.
     let silence = config.election_timeout_max_ms.div_ceil(u64::from(tick_ms));
     let directory = std::path::absolute(&config.data_dir);
     let directory = directory.as_deref().unwrap_or(Path::new("")).display().to_string();

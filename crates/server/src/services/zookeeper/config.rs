@@ -19,7 +19,7 @@ use crate::node::ServeError;
 use crate::restored::first_request;
 use crate::tls::ClientTls;
 
-/// What ZooKeeper's clients are served, and who they may be.
+/// Settings, limits and credentials of the ZooKeeper service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
@@ -29,17 +29,17 @@ pub struct Config {
     pub session_timeout_max_ms: u32,
     /// `user:base64(sha1(user:password))` of the superuser; none by default.
     pub super_digest: Option<String>,
-    /// Passwords by user of clients that prove themselves by SASL DIGEST-MD5; none by default.
+    /// SASL DIGEST-MD5 passwords by user name; none by default.
     pub sasl_passwords: BTreeMap<String, String>,
     /// The SASL user that is the superuser; none by default.
     pub sasl_super_user: Option<String>,
     /// The subject of the certificate whose owner is the superuser; none by default.
     pub x509_super_user: Option<String>,
-    /// The four-letter words that clients may ask, `*` for all. By default all but `wchc` and `wchp`.
+    /// The allowed four-letter words, or `*` for all. The default is all except `wchc` and `wchp`.
     pub four_letter_words: Vec<String>,
     /// Connections from one address; 0 is no limit.
     pub connections_per_address_max: usize,
-    /// Connections in all; 0 is no limit. Beyond, new ones wait until others leave.
+    /// Total connections; 0 is no limit. At the limit, new connections wait.
     pub connections_max: usize,
     /// TLS, on the members' `zookeeper_tls` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,19 +48,19 @@ pub struct Config {
     pub reconfig_enabled: bool,
     /// Whether all reads are linearizable: each asks the leader first.
     pub linearizable_reads: bool,
-    /// Whether clients that ask for it may read what is here while there is no quorum.
+    /// Whether read-only clients are served from local state while there is no quorum.
     pub read_only_mode: bool,
-    /// How often the leader looks for containers that are empty again, and for znodes whose time to live is over.
+    /// How often the leader checks for empty containers and expired TTL znodes.
     pub container_check_ms: u64,
     /// Largest packet taken from a client (ZooKeeper's `jute.maxbuffer`).
     pub packet_bytes_max: usize,
-    /// Answers that list something stay below this size; a larger one is refused. 0 is no limit.
+    /// The maximum size of a response that lists znodes; a larger one is refused. 0 is no limit.
     pub listing_bytes_max: usize,
-    /// Bytes that may wait for a client that does not read; beyond, its connection is closed.
+    /// The maximum unsent output per client. Above it, the connection is closed.
     pub client_backlog_bytes_max: usize,
 }
 
-/// Keys that may stand outside of the table, and their names in it.
+/// Top-level aliases, and the keys of this table that they map to.
 pub(super) const OUTSIDE: [(&str, &str); 17] = [
     ("session_timeout_min_ms", "session_timeout_min_ms"),
     ("session_timeout_max_ms", "session_timeout_max_ms"),
@@ -106,7 +106,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Finds the mistakes that the types allow.
+    /// Validates the values.
     pub(super) fn check(&self, node: &ServeConfig) -> Result<(), ConfigError> {
         let own = node.own_address();
         let listens = own.is_some_and(|own| own.zookeeper_tls.is_some());
@@ -136,12 +136,12 @@ impl Config {
         ]
     }
 
-    /// Makes relative paths start at the directory of the configuration file.
+    /// Resolves relative paths against the directory of the configuration file.
     pub(super) fn resolve(&mut self, directory: &Path) {
         self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
     }
 
-    /// The four-letter words that clients may ask.
+    /// The allowed four-letter words.
     pub(crate) fn open_words(&self) -> Result<OpenWords, ConfigError> {
         let words = self.four_letter_words.iter().map(String::as_str);
         OpenWords::named(words).map_err(|word| {
@@ -151,7 +151,7 @@ impl Config {
         })
     }
 
-    /// What the service goes by on this node.
+    /// Builds the `quorate_zk` server configuration for this node.
     pub(super) fn server(&self, node: &ServeConfig) -> Result<ServerConfig, ServeError> {
         let mut server = ServerConfig::new(NodeId(node.node), first_request()?);
         server.session_timeout_min_ms = self.session_timeout_min_ms;
@@ -163,8 +163,8 @@ impl Config {
         server.open_words = self.open_words()?;
         let base = configured(&node.members);
         server.servers = ensemble(&base);
-        // Some clients connect to what is written there, and to nothing else: where one of these says no more than
-        // "everywhere" or nothing, and for a server alone, it stays empty.
+        // Some clients connect only to the addresses in `/zookeeper/config`. It stays empty for a standalone server,
+        // and if any member's client address is missing or a wildcard.
         let is_reachable = |address: SocketAddr| !address.ip().is_unspecified();
         let reachable =
             node.members.iter().all(|member| member.zookeeper.is_some_and(is_reachable));

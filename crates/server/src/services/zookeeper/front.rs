@@ -1,4 +1,4 @@
-//! The coordination group's clients: between the service of `zk` and their sockets.
+//! The coordination group's front: passes requests to `quorate_zk` and routes its replies to connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -23,38 +23,38 @@ use crate::group::{Front, Inspect};
 use crate::inbox::Door;
 use crate::registry::{Enrolment, Goal};
 
-/// What reaches the group from its clients and administrators.
+/// A message to the group from a client connection or the admin port.
 pub(crate) enum Arrival {
     /// A client connected; its requests follow.
     Connected { connection: ConnectionId, client: Client },
-    /// Something that a client asks.
+    /// A client request.
     Request(ClientRequest),
-    /// A four-letter word that an administrator asks by HTTP.
+    /// A four-letter word from the admin port.
     Word { word: [u8; 4], answer: Answer },
-    /// Somebody waits until this node has everything that was acknowledged before; then `answer` is called.
+    /// Calls `answer` once this node has applied all previously acknowledged writes.
     Barrier { answer: Answer },
     /// A command of ZooKeeper's AdminServer.
     Command { name: String, answer: Answer },
-    /// Somebody without a socket takes the part of a client (`dashboard`); what they are sent goes there.
+    /// An in-process client of the dashboard connected. Its output goes to `told`.
     Visit { connection: ConnectionId, told: mpsc::UnboundedSender<Bytes> },
 }
 
-/// Takes the text that answers an administrator.
+/// Receives the output of an admin command.
 pub(super) type Answer = Box<dyn FnOnce(String)>;
 
-/// Who is sent something, if not a client.
+/// The destination of output for a connection without a socket.
 enum Listener {
     Question(Answer),
     Visitor(mpsc::UnboundedSender<Bytes>),
 }
 
-/// Numbers of connections that are none: questions of administrators, from here on.
+/// The first connection id for admin commands.
 const QUESTIONS_FROM: u64 = 1 << 63;
 
 /// The front of the coordination group.
 pub(super) struct ZooKeeperFront {
     door: Door<Arrival>,
-    /// Rings once clients may come.
+    /// Notified when the node can accept clients.
     serving: Rc<Notify>,
     enrolment: Enrolment,
     clients: BTreeMap<ConnectionId, Client>,
@@ -62,7 +62,7 @@ pub(super) struct ZooKeeperFront {
     written: BTreeSet<ConnectionId>,
     listeners: BTreeMap<ConnectionId, Listener>,
     next_question: u64,
-    /// The node is about to stop: clients are not read from any more.
+    /// Set during graceful shutdown, when reading from clients stops.
     draining: bool,
     disk: DiskGauge,
 }
@@ -87,7 +87,7 @@ impl ZooKeeperFront {
         }
     }
 
-    /// Notes who came and who went; what is left is for the service.
+    /// Updates the connection tables, and returns the request for the service.
     fn arrived(&mut self, arrival: Arrival) -> Option<ClientRequest> {
         match arrival {
             Arrival::Connected { connection, client } => {
@@ -118,7 +118,7 @@ impl ZooKeeperFront {
         }
     }
 
-    /// Opens a connection for one command of an administrator. What the service writes to it becomes the answer.
+    /// Opens a connection without a socket for one admin command. Its output goes to `answer`.
     fn question(&mut self, answer: Answer) -> ConnectionId {
         let connection = ConnectionId(self.next_question);
         self.next_question += 1;
@@ -159,7 +159,7 @@ impl ZooKeeperFront {
         }
     }
 
-    /// Members belong to the node: it changes them, and tells.
+    /// Asks the node to change the member list, and reports the outcome to the service.
     fn reconfigure(&self, id: RequestId, wanted: Reconfiguration) {
         let (door, enrolment) = (self.door.clone(), self.enrolment.clone());
         tokio::task::spawn_local(async move {
@@ -245,11 +245,10 @@ impl Inspect<Server> for ZooKeeperFront {
     }
 }
 
-/// What is published of a member for ZooKeeper's clients stands under this name.
+/// The roster key under which a member publishes its ZooKeeper server line.
 pub(crate) const PUBLISHED: &str = "zookeeper";
 
-/// What `/zookeeper/config` is to hold. A member that publishes nothing for these clients is named without a port for
-/// them.
+/// The content of `/zookeeper/config`. A member without a published server line is listed without a client port.
 pub(crate) fn ensemble(roster: &Roster) -> String {
     let line = |(id, member): (&NodeId, &Member)| {
         let published = member.published.get(PUBLISHED).map(|text| in_its_role(*id, member, text));
@@ -264,7 +263,7 @@ pub(crate) fn ensemble(roster: &Roster) -> String {
     config_text(lines.iter().map(|(id, value)| (*id, &**value)), roster.version.0)
 }
 
-/// The text of a server with the part that it has by now, whatever it had when it was written.
+/// Rewrites a published server line with the member's current role.
 fn in_its_role(id: NodeId, member: &Member, text: &str) -> String {
     match ServerLine::parse(&format!("server.{}={text}", id.0)) {
         Some(line) => ServerLine { observer: !member.votes, ..line }.value(),
@@ -272,14 +271,14 @@ fn in_its_role(id: NodeId, member: &Member, text: &str) -> String {
     }
 }
 
-/// Members have one port for everything, but Java clients refuse a line whose two ports are the same, and Curator then
-/// follows no change of the ensemble: so the port beside it is named, at which nobody listens.
+/// The election port to report, on which nothing listens. Members use a single port, but Java clients reject a server
+/// line with two equal ports, and Curator then ignores ensemble changes.
 pub(crate) fn election_port(member: &str) -> u16 {
     let port = member.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
     port.map_or(0, |port| port.checked_add(1).unwrap_or(port - 1))
 }
 
-/// What ZooKeeper's reconfig asks for, in the node's words.
+/// Converts a ZooKeeper reconfig request into a roster change.
 fn change(wanted: Reconfiguration) -> Change {
     let edit = match wanted.edit {
         EnsembleEdit::Replace(lines) => Edit::Replace(list(lines)),
@@ -336,14 +335,14 @@ fn host_facts(uptime: Duration, voters: usize, room: Room, disk: &DiskGauge) -> 
 mod tests {
     use super::*;
 
-    /// ZK-17: Java's QuorumServer wants two ports that differ.
+    /// ZK-17: Java's QuorumServer requires two different ports.
     #[test]
     fn the_two_ports_of_a_server_line_differ() {
         let ports = ["10.0.0.1:7400", "[fd00::2]:65535"].map(election_port);
         assert_eq!(ports, [7401, 65534]);
     }
 
-    /// ZK-18: whoever is promoted is told as a participant.
+    /// ZK-18: a promoted observer is listed as a participant.
     #[test]
     fn a_server_is_published_in_its_role() {
         let line = ServerLine::parse("server.4=h4:1:2:observer;c4:3").expect("it reads");
@@ -353,7 +352,7 @@ mod tests {
         assert_eq!(text, "server.4=h4:1:2:participant;c4:3\nversion=1");
     }
 
-    /// ZK-18: what a client wrote of a server is what clients read of it, under the version of the list.
+    /// ZK-18: clients read back the server lines that they wrote, with the roster's version.
     #[test]
     fn a_server_is_published_as_it_was_given() {
         let lines = ["server.4=h4:1:2:observer;c4:3", "server.1=h1:1:2:participant;0.0.0.0:3"];

@@ -1,10 +1,10 @@
-//! ZooKeeper's metrics under its own names, which people's dashboards know: the keys of the word `mntr` without their `zk_`.
+//! Metrics under ZooKeeper's names, for existing dashboards: the keys of `mntr` without the `zk_` prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::Metrics;
 
-/// Adds what `mntr` tells: distributions as summaries with quantiles, everything else as gauges.
+/// Converts `mntr` output: distributions become summaries, and other numbers become gauges.
 pub(super) fn add(metrics: &mut Metrics, mntr: &str) {
     let pairs = mntr.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
     let numbers: BTreeMap<&str, &str> =
@@ -21,7 +21,7 @@ pub(super) fn add(metrics: &mut Metrics, mntr: &str) {
     }
 }
 
-/// A distribution in milliseconds, of which `mntr` tells the count, the sum and quantiles.
+/// Adds a summary in milliseconds from the count, sum and quantiles in `mntr`.
 fn summary(metrics: &mut Metrics, name: &str, numbers: &BTreeMap<&str, &str>) {
     metrics.head(name, "as in ZooKeeper, in milliseconds", "summary");
     let number = |part: &str| numbers.get(&*format!("{part}_{name}")).copied().unwrap_or("0");
@@ -53,7 +53,7 @@ mod tests {
         assert!(!text.contains("3.9.3"), "{text}");
     }
 
-    /// ZK-18: distributions as ZooKeeper's provider tells them, so that `rate(fsynctime_sum) / rate(fsynctime_count)` means something.
+    /// ZK-18: summaries match ZooKeeper's, so `rate(fsynctime_sum) / rate(fsynctime_count)` works.
     #[test]
     fn distributions_are_summaries() {
         let text = text(

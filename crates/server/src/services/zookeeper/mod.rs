@@ -2,16 +2,16 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `service` | what the node knows of it: ports, start, end |
+//! | `service` | ports, startup and shutdown |
 //! | `config`, `zoo_cfg` | its table in the configuration; ZooKeeper's own configuration file |
-//! | `front` | the group's side: requests of clients, and the replies to them |
-//! | `clients` | connections of clients |
-//! | `status`, `metrics` | how it is |
+//! | `front` | passes requests to the group and routes its replies |
+//! | `clients` | client connections |
+//! | `status`, `metrics` | `/status` and Prometheus metrics |
 //! | `admin`, `commands` | the commands of ZooKeeper's AdminServer |
-//! | `conf` | the configuration in ZooKeeper's names |
-//! | `dashboard` | znodes and clients for people |
+//! | `conf` | the configuration under ZooKeeper's key names |
+//! | `dashboard` | the Znodes page and the client list |
 //!
-//! Not here: what a request means (`quorate_zk`).
+//! `quorate_zk` implements the semantics of the requests.
 
 mod admin;
 mod clients;

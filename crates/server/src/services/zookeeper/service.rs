@@ -1,4 +1,4 @@
-//! ZooKeeper's protocol as a service of the node: its ports, how it starts, and how it ends.
+//! Plugs the ZooKeeper service into the node: its ports, startup and shutdown.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ use crate::services::{
 use crate::tls::ClientTls;
 use crate::tls::renewal::Renewed;
 
-/// The service, on or off.
+/// Describes the ZooKeeper service, whether or not it runs.
 pub(crate) struct ZooKeeper;
 
 /// A zxid is a position in the group's log.
@@ -93,7 +93,7 @@ impl Service for ZooKeeper {
         }
     }
 
-    /// By ZooKeeper's `reconfig`.
+    /// Clients can change members with `reconfig`.
     fn clients_edit_members(&self) -> bool {
         true
     }
@@ -119,7 +119,7 @@ impl Service for ZooKeeper {
     }
 }
 
-/// The ports for clients, open: one of them, or both.
+/// The client listeners. At least one is present.
 struct Ports {
     plain: Option<TcpListener>,
     secure: Option<(TcpListener, Renewed<TlsConfig>)>,
@@ -147,7 +147,7 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
     };
     let reception = Reception::new(limits, config.connections_max, door.clone());
     if config.read_only_mode {
-        // Some clients may come before this node has caught up: the service knows which.
+        // Read-only clients may connect before this node has caught up. The service decides which to admit.
         serving.notify_one();
     }
     let acceptor = tokio::task::spawn_local(accept(reception, serving, ports));
@@ -155,7 +155,7 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
     Ok(Box::new(Open { door, acceptor, visitor }))
 }
 
-/// Accepts clients once the node is up to date: before, it has nothing to tell them.
+/// Accepts clients once the node has caught up.
 async fn accept(reception: Reception, serving: Rc<Notify>, ports: Ports) {
     serving.notified().await;
     tracing::info!("serving clients");
@@ -169,11 +169,11 @@ async fn accept(reception: Reception, serving: Rc<Notify>, ports: Ports) {
     tokio::join!(accept(plain), accept(secure));
 }
 
-/// The service while clients may come.
+/// The running service.
 struct Open {
     door: Door<Arrival>,
     acceptor: JoinHandle<()>,
-    /// The way for changes from the dashboard.
+    /// Applies edits from the dashboard.
     visitor: Visitor,
 }
 
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
     use crate::services::moved;
 
-    /// ZK-18: ZooKeeper's clients read the new address, whoever changed it.
+    /// ZK-18: ZooKeeper clients see a new member address, even if it was changed through another API.
     #[test]
     fn a_member_moves_for_all_services() {
         let line = "h1:1:2:participant;c1:3".to_string();

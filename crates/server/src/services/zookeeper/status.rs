@@ -1,4 +1,4 @@
-//! How ZooKeeper's service is on a node, for `/status`.
+//! The ZooKeeper section of `/status`.
 
 use quorate_contracts::StateMachine;
 use quorate_raft::Replica;
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::ClientsStatus;
 
-/// Sessions, znodes and their clients. In `/status` these stand among the node's own keys.
+/// Sessions, znodes and clients. These fields appear at the top level of `/status`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// Its clients on this node.
+    /// The clients of this node.
     #[serde(flatten)]
     pub clients: ClientsStatus,
     /// Last transaction applied, in hexadecimal.
     pub zxid: String,
-    /// What the newest snapshot stands for, likewise.
+    /// The last transaction in the newest snapshot, in hexadecimal.
     pub snapshot_zxid: Option<String>,
     /// Sessions of the whole cluster.
     pub sessions: usize,
@@ -28,9 +28,9 @@ pub struct Status {
     pub data_bytes: u64,
     /// Hash of the state: equal on all nodes with the same applied index.
     pub digest: String,
-    /// Packets that clients sent ...
+    /// Packets received from clients.
     pub packets_received: u64,
-    /// ... and were sent.
+    /// Packets sent to clients.
     pub packets_sent: u64,
 }
 

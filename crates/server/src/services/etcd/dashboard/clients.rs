@@ -1,17 +1,17 @@
-//! The etcd clients of this node, in the words that the dashboard has for the clients of every service.
+//! This node's etcd clients, in the format of the dashboard's client list.
 
 use quorate_etcd::server::Server;
 use serde_json::{Value, json};
 
 use super::super::connected::CallerView;
 
-/// Some of the clients, of whom there are `total`.
+/// Lists `some` of the `total` clients.
 pub(crate) fn clients(some: &[CallerView], total: usize, server: &Server) -> Value {
     let clients: Vec<Value> = some.iter().map(|one| client(one, server)).collect();
     json!({ "clients": clients, "clients_total": total })
 }
 
-/// Its watches are streams here, on each of which there may be many.
+/// The `watches` field counts streams. One stream can carry many watches.
 fn client(client: &CallerView, server: &Server) -> Value {
     json!({
         "service": "etcd", "peer": client.peer.ip().to_string(), "port": client.peer.port(),

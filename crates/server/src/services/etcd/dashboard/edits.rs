@@ -1,4 +1,4 @@
-//! Changes of keys from the dashboard, each by one transaction.
+//! Key edits from the dashboard. Each edit is one transaction.
 
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -12,11 +12,11 @@ use super::super::desk::Desk;
 use crate::dashboard::{Author, Made, NotMade, base64, in_time, read_edit};
 use crate::services::LocalFuture;
 
-/// A change, and the revision that it was made for.
+/// An edit, with the revision that it expects the key to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(tag = "act", deny_unknown_fields)]
 enum Edit {
-    /// Revision 0 is of a key that is not there yet.
+    /// Revision 0 means that the key must not exist.
     #[serde(rename = "put_key")]
     Put {
         key: String,
@@ -28,7 +28,7 @@ enum Edit {
     Delete { key: String, mod_revision: u32 },
 }
 
-/// Makes a change; tells the revision that it made.
+/// Applies an edit and returns the new revision.
 pub(crate) fn edit(desk: &Desk, edit: &Value, author: &Author) -> LocalFuture<'static, Made> {
     let (desk, edit, author) = (desk.clone(), read_edit(edit), author.clone());
     Box::pin(in_time(async move { make(&desk, edit?, &author).await }))
@@ -41,7 +41,7 @@ async fn make(desk: &Desk, edit: Edit, author: &Author) -> Made {
             let put = pb::PutRequest {
                 key: key.clone().into(),
                 value: value.into(),
-                // The lease that it has goes on.
+                // An existing key keeps its lease.
                 ignore_lease: mod_revision > 0,
                 ..Default::default()
             };
@@ -55,7 +55,7 @@ async fn make(desk: &Desk, edit: Edit, author: &Author) -> Made {
     }
 }
 
-/// Does it if the key was last changed at this revision.
+/// Runs `act` if the key was last modified at `revision`.
 async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> Made {
     let unchanged = pb::Compare {
         result: CompareResult::Equal.into(),
@@ -83,7 +83,7 @@ async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> Made {
 mod tests {
     use super::*;
 
-    /// Without a revision, a change could undo what its author has not read.
+    /// Without a revision, an edit could overwrite a value that its author has not seen.
     #[test]
     fn a_change_names_the_revision_that_it_was_made_for() {
         let edit = |text: &str| serde_json::from_str::<Edit>(text).ok();

@@ -1,4 +1,4 @@
-// The key/value store: keys by prefix, as they are or as they were at a revision, leases and watches; changes where they are allowed.
+// The Keys page: keys by prefix at any revision, leases, watches, and edits if they are allowed.
 
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
@@ -6,9 +6,9 @@ import { actions, confirm, editor, notice, rights, send } from "./edits.js";
 import { askWatches } from "./watches.js";
 
 let begun = false;
-/** How the parts of the list that were turned over began, each with how many keys were before it; the last one is shown. */
+/** The cursor and offset of each page visited. The last one is on screen. */
 let turned = [{ from: null, before: 0 }];
-/** Further parts are of the same revision as the first: nothing is missed or seen twice. */
+/** The first page. Later pages use its revision, so no key is missed or repeated. */
 let first = null;
 
 export function openPage() {
@@ -25,7 +25,7 @@ export function openPage() {
   list();
 }
 
-/** The revision that is asked for; 0 is the newest. */
+/** The selected revision; 0 is the newest. */
 function revision() {
   return Math.max(0, Math.floor(Number(byId("keys-revision").value) || 0));
 }
@@ -49,7 +49,7 @@ async function list() {
   }
 }
 
-/** Shows the next part of the list, or the one before. */
+/** Shows the next or the previous page. */
 async function turn(next) {
   const parts = next ? [...turned, next] : turned.slice(0, -1);
   const { from } = parts.at(-1);
@@ -97,7 +97,7 @@ function show(told) {
   say(byId("leases-note"), told.error ? "" : count(told.leases_total, told.leases.length, "granted"));
 }
 
-/** Who watches keys of a list, or a range that has some of them, through whichever node. */
+/** Shows the watches, on all nodes, that overlap the listed prefix. */
 async function showWatched(list) {
   const { lists, total, silence } = list.error ? { lists: [] } : await askWatches(`keys/${encodeURIComponent(list.prefix)}`);
   if (list !== first) return;
@@ -108,7 +108,7 @@ async function showWatched(list) {
   say(byId("watched-note"), [lists.length && count(total, listed, "set"), silence].filter(Boolean).join("; "));
 }
 
-/** Where in the list we are, and the ways on and back. */
+/** Updates the paging controls. */
 function showTurns({ keys = [], next }) {
   const { before } = turned.at(-1);
   byId("keys-turns").hidden = !next && turned.length === 1;
@@ -132,14 +132,14 @@ function inWords(told) {
   return `${whole(first.count)} ${first.count === 1 ? "key" : "keys"}. The newest revision is ${whole(told.revision)}${compacted}.`;
 }
 
-/** Shows a key's value; `note` is said above it, `raw` are the bytes of a key that is no text. */
+/** Shows a key's value with `note` above it. `raw` holds the bytes of a key that is not UTF-8. */
 async function open(key, note = null, raw = null) {
   const told = await ask("key", key, revision(), raw ? `?raw=${raw}` : "").catch(() => ({ error: "The node does not answer; ask again." }));
   const work = make("div", { class: "bar actions" });
   const head = make("div", { class: "title" }, make("h2", { class: "mono", text: key }), work);
   const kv = told.keys?.[0];
   byId("key").replaceChildren(...(note ? [note] : []), head, ...(kv ? showData(kv.value, kv.value_bytes) : [make("p", { class: "soft", text: told.error ?? "There is no such key." })]));
-  // What was is not changed any more.
+  // Past revisions are read-only.
   if (kv && revision() === 0 && kv.is_text) actions(work, choices(kv, head));
 }
 
@@ -154,7 +154,7 @@ function choices(kv, head) {
   return [isWhole && ["Edit", () => form(change(kv))], ["Delete", () => form(remove(kv)), "danger"]].filter(Boolean);
 }
 
-/** Shows a key and the list as they are after a change. */
+/** Reloads the key and the list after an edit. */
 function settle(key, note) {
   list();
   return open(key, note);
@@ -190,7 +190,7 @@ function create() {
 function remove({ key, value, value_bytes: size, mod_revision: changed, lease }) {
   const act = async () => {
     const result = await send({ act: "delete_key", key, mod_revision: changed });
-    // A key comes back without its lease, and only if all of its value is here.
+    // Undo is offered only if the key had no lease and its whole value was loaded.
     const undo = () => send({ act: "put_key", key, mod_revision: 0, value });
     const isPlain = lease === "0" && unpack(value).length === size;
     if (result.done) settle(key, notice(`${key} is deleted.`, isPlain && undo, () => settle(key, notice("It is back, with its value, as a new key."))));

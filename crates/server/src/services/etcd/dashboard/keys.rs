@@ -1,6 +1,5 @@
-//! What the dashboard shows of the key/value store: keys by prefix at a revision, some at a time, and leases; who watches keys is
-//! in `watches`. Where authentication is on nobody reads without a password: keys are shown then only to who may have all of
-//! them as a backup.
+//! Dashboard views of the store: pages of keys by prefix and revision, and leases. If etcd authentication is on, only
+//! users who may take a backup can see keys.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD as CURSOR};
@@ -10,34 +9,34 @@ use quorate_etcd::store::Store;
 use quorate_etcd::{LeaseId, prefix_end};
 use serde_json::{Value, json};
 
-/// Keys that are listed at a time; the page says how many there are.
+/// Keys per page.
 const KEYS_MAX: i64 = 100;
 const LEASES_MAX: usize = 100;
-/// Keys that are named of each lease.
+/// Keys listed per lease.
 const LEASE_KEYS_MAX: usize = 5;
 /// Bytes of a value that are shown.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The key with which a list goes on; `None` is its beginning.
+/// The first key of a page; `None` for the first page.
 pub(crate) type Cursor = Option<Vec<u8>>;
 
-/// As of when, and for whom.
+/// The revision to read, and the viewer's rights.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct At {
     /// 0 is the newest.
     pub(crate) revision: i64,
-    /// Who looks may have everything.
+    /// Whether the viewer may read all keys.
     pub(crate) all: bool,
 }
 
-/// Bytes that a query names: as `from` where a list goes on, which `next` of the part before said; as `raw` a key that is no text.
+/// Decodes a binary query parameter: `from` (a page cursor) or `raw` (a key that is not UTF-8).
 pub(super) fn named(name: &str, query: Option<&str>) -> Option<Vec<u8>> {
     CURSOR.decode(query?.strip_prefix(name)?.strip_prefix('=')?).ok()
 }
 
-/// Some of the keys that begin like this, without their values, and where to go on; leases.
+/// One page of keys with this prefix, without values, plus the next cursor and the leases.
 pub(super) fn list(prefix: &str, from: Option<&[u8]>, at: At, store: &Store) -> Value {
-    // As the API has it, the empty key is none, and "from the least one on" is all of them.
+    // The API rejects an empty key, so a range over all keys starts at "\0".
     let first = if prefix.is_empty() { b"\0".as_slice() } else { prefix.as_bytes() };
     let request = RangeRequest {
         key: from.unwrap_or(first).to_vec().into(),
@@ -62,7 +61,7 @@ fn lease(id: LeaseId, ttl: i64, store: &Store) -> Value {
     json!({ "id": format!("{:x}", id.0), "ttl": ttl, "keys": first.collect::<Vec<_>>(), "keys_total": total })
 }
 
-/// Bytes that are text, or nearly.
+/// Decodes UTF-8, replacing invalid bytes.
 pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
@@ -76,7 +75,7 @@ pub(super) fn one(key: &[u8], at: At, store: &Store) -> Value {
 const LOCKED: &str = "Authentication is on for etcd's clients, so keys are shown only to who may take a backup: an admin of this \
     port (`admin_access`), or, where that is not set, whoever reaches it on the loopback.";
 
-/// What is said instead to those who may not see keys; `all` may.
+/// The error to return if the viewer may not see keys.
 pub(super) fn locked(store: &Store, all: bool) -> Option<Value> {
     (store.auth().is_enabled() && !all).then(|| json!({ "error": LOCKED, "locked": true }))
 }
@@ -90,7 +89,7 @@ fn read(store: &Store, request: &RangeRequest, at: At) -> Value {
         Err(refusal) => return json!({ "error": refusal.to_string() }),
     };
     let last = found.kvs.last().filter(|_| found.more);
-    // The least key behind it.
+    // The smallest key after the last one listed.
     let next = last.map(|last| CURSOR.encode([&last.key[..], b"\0"].concat()));
     json!({
         "revision": store.revision().0,
@@ -173,7 +172,7 @@ mod tests {
         assert_eq!(one(b"c", at(0), &store)["keys"], json!([]));
     }
 
-    /// Page by page, all keys are seen once, in their order; those of other prefixes never.
+    /// Paging returns each key of the prefix once, in order, and no other key.
     #[test]
     fn a_long_list_goes_on_where_it_ended() {
         let mut store = Store::default();
@@ -192,7 +191,7 @@ mod tests {
         assert_eq!(seen, names);
     }
 
-    /// The list shows such a key as well as text can, and names its bytes.
+    /// The list gives both a lossy text form and the exact bytes.
     #[test]
     fn a_key_that_is_no_text_is_read_by_its_bytes() {
         let mut store = Store::default();
@@ -205,7 +204,7 @@ mod tests {
         assert_eq!(one(&key, at(0), &store)["keys"][0]["value"], BASE64.encode("x"));
     }
 
-    /// Nobody reads without a password then, but who may have the whole store as a backup.
+    /// Only users who may back up the whole store can read without an etcd password.
     #[test]
     fn with_authentication_on_keys_are_for_admins() {
         let mut store = filled();

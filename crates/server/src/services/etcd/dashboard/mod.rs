@@ -1,10 +1,10 @@
-//! What the dashboard shows of keys and leases, and how it changes keys.
+//! The dashboard's Keys page and its routes.
 //!
 //! | path | what it gives |
 //! | --- | --- |
-//! | `/dashboard/keys/REVISION/PREFIX` | JSON: some keys, and leases; revision 0 is the newest; `?from=` what `next` said goes on |
-//! | `/dashboard/key/REVISION/KEY` | JSON: a key with its value; `?raw=` names a key that is no text |
-//! | `/dashboard/watches/keys/PREFIX` | JSON: who watches such keys, through each node |
+//! | `/dashboard/keys/REVISION/PREFIX` | JSON: a page of keys, and leases; revision 0 is the newest; `?from=` takes `next` |
+//! | `/dashboard/key/REVISION/KEY` | JSON: a key with its value; `?raw=` names a key that is not UTF-8 |
+//! | `/dashboard/watches/keys/PREFIX` | JSON: the watches on these keys, by node |
 
 mod clients;
 mod edits;
@@ -33,7 +33,7 @@ pub(super) const PAGE: Page = Page {
     script: include_str!("keys.js"),
 };
 
-/// Its data.
+/// The routes that supply the page's data.
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
         .route("/dashboard/keys/{revision}/", get(give_all_keys))
@@ -43,11 +43,11 @@ pub(super) fn routes() -> Router<Dashboard> {
         .route("/dashboard/watches/keys/{*prefix}", get(give_watches))
 }
 
-/// What only this service has to show.
+/// A dashboard query specific to this service.
 enum Shown {
-    /// Some of the keys that begin like this.
+    /// A page of keys with this prefix.
     Keys { prefix: String, from: keys::Cursor, at: keys::At },
-    /// One of them, with its value.
+    /// One key with its value.
     Key { key: Vec<u8>, at: keys::At },
 }
 
@@ -99,7 +99,7 @@ async fn give_watches(
     dashboard.show_watches(watched(&prefix, all)).await
 }
 
-/// The watches on keys that begin like this; `all` says that who asks may see keys whatever etcd's clients need.
+/// Builds the query for watches under a prefix. `all` means that the viewer may read all keys.
 fn watched(prefix: &str, all: bool) -> Watched {
     let mut what = WireWriter::default();
     what.bytes(prefix.as_bytes());
@@ -107,7 +107,7 @@ fn watched(prefix: &str, all: bool) -> Watched {
     Watched { group: GroupId::KEY_VALUE, what: what.finish() }
 }
 
-/// What somebody wants to see of the store; `None` if there is no such thing.
+/// Answers a dashboard query; `None` if it does not apply to the store.
 pub(super) fn show(look: &Look, store: &Store, server: &Server) -> Option<Value> {
     match look {
         Look::Watches(what) => {
@@ -130,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    /// Members of other builds ask and are asked in the same words.
+    /// The encoding must stay compatible with members that run other versions.
     #[test]
     fn the_question_between_members_stays_as_it_is() {
         assert_eq!(watched("a", true).to_bytes(), Bytes::from_static(b"\x02\0\0\0\x01a\x01"));

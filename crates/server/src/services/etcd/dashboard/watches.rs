@@ -1,5 +1,5 @@
-//! Who watches keys. A server knows only the watches of its own clients, so every member is asked, and each shows no more than it would
-//! show of the keys themselves.
+//! Dashboard view of watches. A member knows only its own clients' watches, so the dashboard queries every member. The
+//! access rules are the same as for keys.
 
 use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use super::keys::{locked, text};
 
-/// Watched ranges of keys that each member lists; it says how many watches there are.
+/// Watched ranges listed per member.
 const LISTED_MAX: usize = 100;
-/// Bytes of a watched key that are shown. So every answer is far smaller than a call's may be.
+/// Watched keys are truncated to this length, so the response fits in one RPC.
 const KEY_BYTES_MAX: usize = 256;
 
-/// The keys and ranges that are watched through this node and have to do with a prefix, each with how many watch it.
+/// This node's watched keys and ranges that overlap a prefix, each with its watch count.
 pub(super) fn watches(prefix: &str, all: bool, store: &Store, server: &Server) -> Value {
     if let Some(locked) = locked(store, all) {
         return locked;
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(keys(&told("a/2")), ["\0", "a/"]);
     }
 
-    /// However long the keys are, and however many, the answer fits into a call's.
+    /// The response fits in one RPC, regardless of the number and length of keys.
     #[test]
     fn an_answer_is_bounded() {
         let names: Vec<String> =

@@ -1,4 +1,4 @@
-//! The arithmetic of signed tokens, by `ring`, which is under TLS anyway.
+//! JWT signatures implemented with `ring`, which TLS already depends on.
 
 use std::sync::Once;
 
@@ -20,15 +20,15 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Makes it known to the library, which asks for it once in a process.
+/// Installs this provider as `jsonwebtoken`'s process-wide default.
 pub(super) fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let _ = PROVIDER.install_default(); // somebody may have been before us
+        let _ = PROVIDER.install_default(); // another provider may be installed
     });
 }
 
-/// Reads what tokens are signed with.
+/// Parses a signing key.
 pub(super) fn signing_key(algorithm: Algorithm, file: &[u8]) -> Result<EncodingKey> {
     match algorithm.family() {
         AlgorithmFamily::Hmac => EncodingKey::from_secret(file),
@@ -38,7 +38,7 @@ pub(super) fn signing_key(algorithm: Algorithm, file: &[u8]) -> Result<EncodingK
     }
 }
 
-/// Reads what tokens are verified with.
+/// Parses a verification key.
 pub(super) fn verifying_key(algorithm: Algorithm, file: &[u8]) -> Result<DecodingKey> {
     match algorithm.family() {
         AlgorithmFamily::Hmac => DecodingKey::from_secret(file),
@@ -48,7 +48,7 @@ pub(super) fn verifying_key(algorithm: Algorithm, file: &[u8]) -> Result<Decodin
     }
 }
 
-/// What belongs to a key that tokens are signed with.
+/// Derives the verification key from a signing key.
 pub(super) fn public_of(algorithm: Algorithm, key: &EncodingKey) -> Result<DecodingKey> {
     let der = key.as_bytes();
     Ok(match algorithm.family() {

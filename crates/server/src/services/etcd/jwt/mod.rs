@@ -1,5 +1,5 @@
-//! Signed tokens (JWT, RFC 7519): each says itself who its user is, so members keep none, and a client goes on with its own after they
-//! have restarted. What one says is what etcd's say: `username`, `revision` (of users and roles, when it was signed) and `exp`.
+//! Self-contained tokens (JWT, RFC 7519). Members do not store them, so they stay valid across restarts. The claims are
+//! etcd's: `username`, `revision` (the auth revision at signing) and `exp`.
 
 mod crypto;
 
@@ -17,22 +17,22 @@ use thiserror::Error;
 
 use crate::tls::renewal::{Renewal, Renewed};
 
-/// Tokens that were verified and are remembered, since each call brings one.
+/// The size of the cache of verified tokens, which saves a signature check per call.
 const REMEMBERED_MAX: usize = 10_000;
 
 /// Signed tokens for etcd clients (`[etcd_jwt]`), as etcd's `--auth-token jwt,...`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EtcdJwt {
-    /// How they are signed: `RS256`, `ES256`, `EdDSA`, `HS256` and so on.
+    /// The signature algorithm: `RS256`, `ES256`, `EdDSA`, `HS256` and so on.
     pub algorithm: Algorithm,
-    /// What they are verified with (PEM; a certificate will do). Made of the private key if that is here.
+    /// The verification key or a certificate (PEM). By default it is derived from the private key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<PathBuf>,
-    /// What they are signed with (PEM); for `HS...` the secret itself. Without it others sign, and this member verifies.
+    /// The signing key (PEM), or the secret for `HS...`. Without it this member only verifies tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub private_key: Option<PathBuf>,
-    /// For how long one is good, in seconds.
+    /// The lifetime of a token in seconds.
     #[serde(default = "five_minutes")]
     pub ttl_s: u64,
 }
@@ -55,7 +55,7 @@ pub enum JwtError {
     Mismatch { public: PathBuf, private: PathBuf },
 }
 
-/// What a token says.
+/// The payload of a token.
 #[derive(Debug, Serialize, Deserialize)]
 struct Claims {
     username: String,
@@ -64,7 +64,7 @@ struct Claims {
     exp: u64,
 }
 
-/// What tokens are signed and verified with.
+/// The loaded keys and token settings.
 #[derive(Debug)]
 struct Keys {
     algorithm: Algorithm,
@@ -74,12 +74,12 @@ struct Keys {
 }
 
 impl EtcdJwt {
-    /// Whether its keys read and belong together.
+    /// Checks that the keys can be loaded and match each other.
     pub fn check(&self) -> Result<(), JwtError> {
         self.keys().map(drop)
     }
 
-    /// Paths in a file are meant from where the file is.
+    /// Resolves relative paths against the directory of the configuration file.
     pub(crate) fn resolve(&mut self, directory: &Path) {
         for path in self.public_key.iter_mut().chain(&mut self.private_key) {
             *path = directory.join(&*path);
@@ -128,7 +128,7 @@ impl EtcdJwt {
 }
 
 impl Keys {
-    /// A token for a user; `None` if others sign them.
+    /// Signs a token for a user; `None` without a private key.
     fn sign(&self, caller: &Caller) -> Result<Option<String>, jsonwebtoken::errors::Error> {
         let Some(key) = &self.signing else { return Ok(None) };
         let claims = Claims {
@@ -142,7 +142,7 @@ impl Keys {
     fn verify(&self, token: &str) -> Result<Claims, jsonwebtoken::errors::Error> {
         let mut validation = Validation::new(self.algorithm);
         validation.leeway = 0;
-        validation.validate_aud = false; // nobody in particular, as etcd's
+        validation.validate_aud = false; // etcd's tokens have no audience
         decode::<Claims>(token, &self.verifying, &validation).map(|token| token.claims)
     }
 }
@@ -151,16 +151,16 @@ fn unix_s() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Signs tokens and knows whose they are, by the keys as they are now.
+/// Signs and verifies tokens with the current keys.
 pub(crate) struct Signed {
     keys: Renewed<Keys>,
-    /// Tokens that were verified by these keys: whose they are, and until when.
+    /// The user and expiry time of each token verified with the keys in `by`.
     verified: BTreeMap<String, (Caller, u64)>,
     by: Arc<Keys>,
 }
 
 impl Signed {
-    /// What the configuration asks for. Keys are read again when their files change.
+    /// Loads the configured keys. They are reloaded when their files change.
     pub(crate) fn new(jwt: &EtcdJwt, renewal: &mut Renewal) -> Result<Self, JwtError> {
         let files = jwt.public_key.iter().chain(&jwt.private_key).cloned().collect();
         let jwt = jwt.clone();
@@ -168,7 +168,7 @@ impl Signed {
         Ok(Self { by: keys.current(), keys, verified: BTreeMap::new() })
     }
 
-    /// Looks at the token of a call: if it is a good one of these, the service is told whose.
+    /// If the call carries a valid JWT, replaces it with the user that it names.
     pub(crate) fn recognize(&mut self, context: &mut Context) {
         let Some(Token::Secret(token)) = &context.token else { return };
         if let Some(caller) = self.caller(token) {
@@ -195,13 +195,13 @@ impl Signed {
         Some(caller)
     }
 
-    /// How a user who has authenticated gets a token.
+    /// A signer with the current keys.
     pub(crate) fn signer(&self) -> Signer {
         Signer(self.keys.current())
     }
 }
 
-/// Signs one token, on whichever thread.
+/// Signs tokens on any thread.
 pub(crate) struct Signer(Arc<Keys>);
 
 impl Signer {

@@ -1,4 +1,4 @@
-//! Tokens signed, verified, remembered and forgotten, by keys in files.
+//! Tests of signing, verification, caching and key rotation.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED2551
 
 use super::*;
 
-/// A directory of this test's own.
+/// A fresh temporary directory.
 fn directory() -> PathBuf {
     let name = format!("quorate-jwt-{:x}", crate::data_dir::random_u64().unwrap());
     let directory = std::env::temp_dir().join(name);
@@ -45,7 +45,7 @@ fn sign(signed: &Signed) -> String {
     }
 }
 
-/// KV-8: whoever has the public key knows the user, and nobody else's signature will do.
+/// KV-8: the public key is enough to identify the user, and tokens signed with other keys are rejected.
 #[test]
 fn a_token_says_whose_it_is_to_those_who_can_verify_it() {
     let directory = directory();
@@ -68,7 +68,7 @@ fn a_token_says_whose_it_is_to_those_who_can_verify_it() {
         let other = file(&directory, &name("other"), other.serialize_pem());
         cases.push((algorithm, public, private, other));
     }
-    // RSA keys are not made here: these were, by openssl, for this test.
+    // These RSA test keys were generated with openssl.
     let rsa = |name| Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keys").join(name));
     for algorithm in [Algorithm::RS256, Algorithm::RS512, Algorithm::PS384] {
         cases.push((algorithm, rsa("rsa.pub"), rsa("rsa.key"), rsa("other-rsa.key")));
@@ -106,7 +106,7 @@ fn a_token_is_good_for_its_time() {
     assert!(keys.verify(&token(unix_s() - 1)).is_err());
 }
 
-/// A token that was remembered is forgotten with the key that verified it.
+/// Rotating the key clears the cache of verified tokens.
 #[test]
 fn a_new_key_makes_old_tokens_void() {
     let directory = directory();
@@ -120,7 +120,7 @@ fn a_new_key_makes_old_tokens_void() {
     assert_eq!(read(&mut signed, &old), None);
     let new = sign(&signed);
     assert_eq!(read(&mut signed, &new), Some(bob()));
-    // What does not read changes nothing.
+    // An invalid key file leaves the current key in use.
     file(&directory, "secret", "");
     renewal.read_again();
     assert_eq!(read(&mut signed, &new), Some(bob()));

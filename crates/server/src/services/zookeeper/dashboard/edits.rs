@@ -1,4 +1,4 @@
-//! Changes of znodes from the dashboard. Each goes through a session of this node that lives as long as the change.
+//! Znode edits from the dashboard. Each edit uses its own short-lived session.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -19,11 +19,11 @@ use crate::dashboard::{Author, Made, NotMade, base64, in_time, read_edit};
 use crate::inbox::Door;
 use crate::services::LocalFuture;
 
-/// A change, and the version that it was made for.
+/// An edit, with the version that it expects the znode to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(tag = "act", deny_unknown_fields)]
 enum Edit {
-    /// A znode that everybody may use, and that must not be there yet.
+    /// Creates a znode with an open ACL. It must not exist yet.
     #[serde(rename = "create_znode")]
     Create {
         path: String,
@@ -37,16 +37,16 @@ enum Edit {
         data: Vec<u8>,
         version: u32,
     },
-    /// One without children.
+    /// Deletes a znode that has no children.
     #[serde(rename = "delete_znode")]
     Delete { path: String, version: u32 },
 }
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
-/// Numbers of the connections of those who edit: between clients and questions.
+/// The first connection id for edits. The range lies between those of clients and admin commands.
 const VISITS_FROM: u64 = 1 << 62;
 
-/// The way from the dashboard to the service.
+/// An in-process ZooKeeper client for the dashboard.
 #[derive(Clone)]
 pub(crate) struct Visitor {
     door: Door<Arrival>,
@@ -58,7 +58,7 @@ impl Visitor {
         Self { door, next_visit: Rc::new(Cell::new(VISITS_FROM)) }
     }
 
-    /// Makes a change.
+    /// Applies an edit.
     pub(crate) fn edit(&self, edit: &Value, author: &Author) -> LocalFuture<'static, Made> {
         let (visitor, edit, author) = (self.clone(), read_edit(edit), author.clone());
         Box::pin(in_time(async move { visitor.make(edit?, &author).await }))
@@ -87,7 +87,7 @@ impl Visitor {
         }
     }
 
-    /// One session, one request.
+    /// Opens a session, sends one request and closes the session.
     async fn visit(&self, opcode: i32, op: &Op<'_>, author: &Author) -> Made {
         let connection = ConnectionId(self.next_visit.get());
         self.next_visit.set(connection.0 + 1);
@@ -120,12 +120,12 @@ impl Visitor {
     }
 }
 
-/// A connection as the service sees one, with nobody's socket behind it. It ends when it is dropped.
+/// An in-process connection without a socket. Dropping it closes it.
 struct Visit<'a> {
     connection: ConnectionId,
     door: &'a Door<Arrival>,
     told: mpsc::UnboundedReceiver<Bytes>,
-    /// What came and was not read yet.
+    /// Received bytes that are not parsed yet.
     rest: Bytes,
 }
 
@@ -136,7 +136,7 @@ impl Visit<'_> {
         self.door.push(Arrival::Request(request));
     }
 
-    /// A packet with its length in front, as it would travel.
+    /// Sends a packet, given with its length prefix.
     fn send(&self, packet: Bytes) {
         let (connection, packet) = (self.connection, packet.slice(LENGTH_BYTES..));
         self.ask(ClientRequest::Packet { connection, packet });
@@ -167,12 +167,12 @@ fn request(xid: i32, opcode: i32, body: impl FnOnce(&mut JuteWriter)) -> Bytes {
     out.finish()
 }
 
-/// A version as the protocol has it, where -1 would be any.
+/// Converts a version to the wire type. It must not wrap to -1, which matches any version.
 fn numbered(version: u32) -> Result<i32, NotMade> {
     i32::try_from(version).map_err(|_| NotMade::Moved)
 }
 
-/// What the answer's error means; none is no answer.
+/// Interprets the reply's error code. `None` means that no reply came.
 fn outcome(error: Option<i32>) -> Made {
     let refused = |why: &str| Err(NotMade::Refused(why.to_owned()));
     const MOVED: [ErrorCode; 3] = [ErrorCode::BadVersion, ErrorCode::NodeExists, ErrorCode::NoNode];
@@ -208,7 +208,7 @@ mod tests {
         let set = edit(r#"{"act": "set_znode", "path": "/a", "data": "eA==", "version": 3}"#);
         let expected = Edit::Set { path: "/a".into(), data: b"x".to_vec(), version: 3 };
         assert_eq!(set, Some(expected));
-        // -1 would be any version (`KeeperException`), and so would no version at all.
+        // An edit must not be unconditional, so -1 and a missing version are both rejected.
         assert_eq!(edit(r#"{"act": "delete_znode", "path": "/a", "version": -1}"#), None);
         assert_eq!(edit(r#"{"act": "delete_znode", "path": "/a"}"#), None);
     }

@@ -1,9 +1,9 @@
-//! What the dashboard shows of znodes, and how it changes them.
+//! The dashboard's Znodes page and its routes.
 //!
 //! | path | what it gives |
 //! | --- | --- |
 //! | `/dashboard/znodes/PATH` | JSON: a znode and its children |
-//! | `/dashboard/watches/znodes/PATH` | JSON: who watches it, through each node |
+//! | `/dashboard/watches/znodes/PATH` | JSON: the watches on it, by node |
 
 mod edits;
 mod znodes;
@@ -29,7 +29,7 @@ pub(super) const PAGE: Page = Page {
     script: include_str!("znodes.js"),
 };
 
-/// Its data.
+/// The routes that supply the page's data.
 pub(super) fn routes() -> Router<Dashboard> {
     Router::new()
         .route("/dashboard/znodes/", get(give_znode))
@@ -56,7 +56,7 @@ async fn give_watches(
     dashboard.show_watches(watched(&path(below))).await
 }
 
-/// The path of a znode, from what the address has behind the slash; the root has nothing.
+/// Builds a znode path from the rest of the URL, which is absent for the root.
 fn path(below: Option<Path<String>>) -> String {
     format!("/{}", below.map_or(String::new(), |Path(below)| below))
 }
@@ -68,7 +68,7 @@ fn watched(path: &str) -> Watched {
     Watched { group: GroupId::COORDINATION, what: what.finish() }
 }
 
-/// What somebody wants to see; `None` if there is no such thing.
+/// Answers a dashboard query; `None` if nothing matches.
 pub(super) fn show(look: &Look, tree: &Tree, server: &Server) -> Option<Value> {
     match look {
         Look::Clients => Some(znodes::clients(tree, server)),
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// Members of other builds ask and are asked in the same words.
+    /// The encoding must stay compatible with members that run other versions.
     #[test]
     fn the_question_between_members_stays_as_it_is() {
         assert_eq!(watched("/app").to_bytes(), Bytes::from_static(b"\x01\0\0\0\x04/app"));

@@ -1,4 +1,4 @@
-// The znodes: a tree that is asked for as it is opened, and everything about the one that is chosen; changes where they are allowed.
+// The Znodes page: a lazily loaded tree, details of the selected znode, and edits if they are allowed.
 
 import { byId, bytes, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
@@ -15,7 +15,7 @@ export function openPage() {
   byId("znode-tree").addEventListener("keydown", onKey);
   byId("znode-form").addEventListener("submit", (event) => {
     event.preventDefault();
-    // `app/x` and `/app/x/` are meant as `/app/x`.
+    // `app/x` and `/app/x/` both mean `/app/x`.
     reveal(`/${byId("znode-path").value.trim().split("/").filter(Boolean).join("/")}`);
   });
   root.tabIndex = 0;
@@ -23,7 +23,7 @@ export function openPage() {
   choose(root);
 }
 
-/** A znode's place below the address that shows znodes. */
+/** A znode's URL, relative to /dashboard/. */
 function placeOf(path) {
   return `znodes${path.split("/").map(encodeURIComponent).join("/")}`;
 }
@@ -49,7 +49,7 @@ function item(path, name, children, ephemeral) {
   return element;
 }
 
-/** Opens a branch with the children that it has now. */
+/** Expands a branch and reloads its children. */
 async function open(element) {
   const answer = await ask(element.path).catch(() => null);
   if (!answer?.children) return;
@@ -81,7 +81,7 @@ async function choose(element) {
   await show(element.path);
 }
 
-/** Opens every branch on the way to a path; returns its place in the tree, if it has one. */
+/** Expands every ancestor of a path. Returns the path's tree item, if there is one. */
 async function reveal(path) {
   let element = root;
   for (const name of path.split("/").filter(Boolean)) {
@@ -99,7 +99,7 @@ function visible() {
   return [...byId("znode-tree").querySelectorAll("[role='treeitem']")];
 }
 
-/** The keys of a tree, as screen readers' users know them. */
+/** Standard keyboard navigation for an ARIA tree. */
 function onKey(event) {
   const element = event.target.closest("[role='treeitem']");
   const all = visible();
@@ -117,7 +117,7 @@ function onKey(event) {
   keys[event.key]();
 }
 
-/** Shows a znode; `note` is said above it. */
+/** Shows a znode with `note` above it. */
 async function show(path, note = null) {
   chosen = path;
   byId("znode-path").value = path;
@@ -158,7 +158,7 @@ function describe(znode) {
   ];
 }
 
-/** Who watches a znode, through whichever node, in words. */
+/** Describes the watches on a znode, across all nodes. */
 async function watchesOf(path) {
   const { lists, total, silence } = await askWatches(placeOf(path));
   const listed = lists.flatMap(({ node, watches }) => watches.map(({ kind, session }) => `${kind}${session ? ` by ${session}` : ""} at ${node}`));
@@ -167,7 +167,7 @@ async function watchesOf(path) {
   return [words, silence].filter(Boolean).join("; ");
 }
 
-/** What may be done with a znode. The forms take the place of everything below its name. */
+/** The actions available for a znode. Their forms replace everything below the heading. */
 function choices(znode, head) {
   const { path, stat } = znode;
   const back = () => show(path);
@@ -220,7 +220,7 @@ function remove({ path, data, data_bytes: size, stat, acl }, cancel) {
   const parent = path.slice(0, path.lastIndexOf("/")) || "/";
   const act = async () => {
     const result = await send({ act: "delete_znode", path, version: stat.version });
-    // What comes back is open to everybody and persistent: only a znode that was so is what it was.
+    // Undo creates a persistent znode with an open ACL, so it is offered only for such znodes.
     const isPlain = stat.ephemeral_owner === "0x0" && acl.length === 1 && acl[0].scheme === "world" && acl[0].perms === "rwcda" && unpack(data).length === size;
     const undo = () => send({ act: "create_znode", path, data });
     if (result.done) await settle(parent, notice(`${path} is deleted.`, isPlain && undo, () => settle(path, notice("It is back, with its data, as a new znode."))));
@@ -229,7 +229,7 @@ function remove({ path, data, data_bytes: size, stat, acl }, cancel) {
   return confirm(`Delete ${path}, version ${stat.version}, with ${bytes(size)} of data?`, "Delete", act, cancel);
 }
 
-/** Shows a path in a tree that has changed. */
+/** Reloads the tree after an edit and shows a path. */
 async function settle(path, note) {
   const element = await reveal(path);
   if (element) await open(element);

@@ -1,5 +1,5 @@
-//! What the dashboard shows of znodes, sessions and their clients. Znodes as everybody sees them: who asks the administrators' port has
-//! proven nothing to ZooKeeper.
+//! Dashboard views of znodes, sessions and clients. Znodes are read as `world:anyone`, because users of the admin port
+//! have no ZooKeeper identity.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use crate::dashboard::LISTED_MAX;
 
-/// Watches of a znode that each member lists; it says how many there are.
+/// Watches listed per znode and member.
 const WATCHES_MAX: usize = 100;
 /// Bytes of a znode's data that are shown.
 const DATA_BYTES_MAX: usize = 64 << 10;
 
-/// A znode and its children, if it is there.
+/// A znode and its children; `None` if it does not exist.
 pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
     let znode = tree.znode(path)?;
     let Ok(readable) = tree.readable(path, &[anyone()]) else {
@@ -36,7 +36,7 @@ pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
     }))
 }
 
-/// The newest ones, in the order of their names.
+/// The newest children, sorted by name.
 fn children(path: &str, znode: &Znode<'_>, tree: &Tree) -> Vec<Value> {
     let mut names: Vec<&str> = znode.children().take(LISTED_MAX).collect();
     names.sort_unstable();
@@ -101,7 +101,7 @@ fn client(client: ClientView) -> Value {
     })
 }
 
-/// Who watches a znode through this node. One that is not known here yet may turn out to be closed.
+/// This node's watches on a znode. An unknown znode is hidden too: this node may lag, and its ACL may deny access.
 pub(super) fn watches(path: &str, tree: &Tree, server: &Server) -> Value {
     if tree.readable(path, &[anyone()]).is_err() {
         return json!({ "hidden": true });
@@ -114,7 +114,7 @@ fn watch(watch: WatchView) -> Value {
     json!({ "kind": watch.kind, "session": watch.session.map(|session| hex(session.0)) })
 }
 
-/// As ZooKeeper's own tools print ids; a number of 64 bits would lose its last digits in JavaScript.
+/// Formats an id as ZooKeeper's tools do. A 64-bit number would lose precision in JavaScript.
 fn hex(id: i64) -> String {
     format!("0x{id:x}")
 }
@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
 
-    /// A tree with a znode for everybody at `/open`, and one for bob alone at `/closed`.
+    /// A tree in which anyone can read `/open` and only bob can read `/closed`.
     fn tree() -> Tree {
         let mut tree = Tree::new();
         let mut apply = |at: u64, body: Body<'_>| {
@@ -149,7 +149,7 @@ mod tests {
         tree
     }
 
-    /// Whoever may not look at a znode is not told who watches it, whichever member is asked.
+    /// No member reveals the watches on a znode that the viewer cannot read.
     #[test]
     fn watches_are_hidden_with_their_znode() {
         let (tree, server) = (tree(), Server::new(ServerConfig::new(NodeId(1), RequestId(1))));

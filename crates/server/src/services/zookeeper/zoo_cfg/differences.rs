@@ -1,10 +1,10 @@
-//! What is left of a `zoo.cfg` once everything was taken over that means something here.
+//! Warnings for the `zoo.cfg` settings that Quorate does not apply.
 
 use std::path::Path;
 
 use super::settings::{Setting, Settings};
 
-/// Keys that are accepted and change nothing: what they tune is not there, or tunes itself. `*` stands for anything.
+/// Keys that are ignored silently, because they tune something that is absent or automatic. `*` is a wildcard.
 const WITHOUT_EFFECT: &[&str] = &[
     "admin.httpVersion",
     "admin.idleTimeout",
@@ -89,7 +89,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "znode.container.*",
 ];
 
-/// Keys that would change what the node does, with the value that does, and what the node does instead. `*` stands for anything.
+/// Settings that cause a warning: the key, the value, and what Quorate does instead. `*` is a wildcard.
 const DIFFERENT: &[(&str, &str, &str)] = &[
     (
         "DigestAuthenticationProvider.digestAlg",
@@ -136,7 +136,7 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     ("ssl.quorum.hostnameVerification", "false", "a member's certificate must name its host"),
 ];
 
-/// Ways to authenticate; what follows if there is a difference.
+/// Supported authentication providers, with a warning if their behaviour differs.
 const PROVIDERS: [(&str, Option<&str>); 4] = [
     ("DigestAuthenticationProvider", None),
     ("IPAuthenticationProvider", None),
@@ -149,7 +149,7 @@ const PROVIDERS: [(&str, Option<&str>); 4] = [
     ),
 ];
 
-/// Says what does not do what it did.
+/// Warns about the remaining settings, and about ZooKeeper data in the data directory.
 pub(super) fn warnings(settings: &Settings, data_dir: &Path) -> Vec<String> {
     let mut warnings: Vec<String> = settings.rest().filter_map(difference).collect();
     if data_dir.join("version-2").exists() {
@@ -177,7 +177,7 @@ fn difference(setting: &Setting) -> Option<String> {
     (!is_tuning).then(|| format!("{shown} is not known here, and has no effect"))
 }
 
-/// Whether a key is one of a kind.
+/// Whether a key matches a pattern with at most one `*`.
 fn matches(known: &str, key: &str) -> bool {
     match known.split_once('*') {
         Some((begin, end)) => {

@@ -1,5 +1,5 @@
-//! Where this node listens: `clientPort`, `secureClientPort`, the admin port, and what the lines `server.N` say of them. Nothing
-//! listens where ZooKeeper did not.
+//! Listen addresses from `clientPort`, `secureClientPort`, `admin.*` and `server.N`. The node never listens on a wider
+//! address than ZooKeeper would.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -10,14 +10,14 @@ use crate::config::{ConfigError, MemberAddress};
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ADMIN_PORT_DEFAULT: u16 = 8_080;
 
-/// The addresses of this node; the other members have the same as far as their lines do not say.
+/// This node's addresses. They are also the defaults for members whose `server.N` line has none.
 pub(super) struct Listening {
-    /// Every interface.
+    /// The wildcard address.
     pub(super) everywhere: IpAddr,
     plain: Option<SocketAddr>,
     tls: Option<SocketAddr>,
     admin: SocketAddr,
-    /// Members are let in at every address.
+    /// Whether the member port listens on all interfaces.
     members_everywhere: bool,
 }
 
@@ -27,7 +27,7 @@ impl Listening {
         servers: &[Server],
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
-        // Where servers have addresses of IPv6, their clients do too; this one takes both kinds.
+        // If servers use IPv6, their clients probably do too. `::` accepts both address families.
         let everywhere = match servers.iter().any(Server::is_ipv6) {
             true => Ipv6Addr::UNSPECIFIED.into(),
             false => Ipv4Addr::UNSPECIFIED.into(),
@@ -54,7 +54,7 @@ impl Listening {
         })
     }
 
-    /// The members as they are configured here.
+    /// Converts the server lines into member entries.
     pub(super) fn members(
         &self,
         own: u64,
@@ -85,7 +85,8 @@ impl Listening {
         })
     }
 
-    /// Where a server's clients come to: by its line, and else by the settings of this server. Of two that agree the narrower one counts.
+    /// A server's client address, from its `server.N` line or else from `setting`. If this node has both and they are
+    /// compatible, the narrower one is used.
     fn clients_of(
         &self,
         server: &Server,
@@ -103,7 +104,7 @@ impl Listening {
                 let cause = format!("no address is known for {} here", host.unwrap_or_default());
                 return Err(line.refused(&cause));
             }
-            // It is what clients are told; nobody listens there on this machine.
+            // Another server's address is only advertised, never bound.
             Some(None) => everywhere,
         };
         let Some(setting) = setting.filter(|_| is_own) else { return Ok(Some(found)) };
@@ -118,7 +119,7 @@ impl Listening {
     }
 }
 
-/// A port for clients and the address beside it.
+/// Reads a client port and its `...Address` key.
 fn clients(
     settings: &mut Settings,
     key: &str,
@@ -139,7 +140,7 @@ mod tests {
     use super::super::ZooCfg;
     use super::super::tests::{read, refusal};
 
-    /// Clients come where they were let in before, and nowhere else: the plain and the TLS address of the own server.
+    /// The plain and TLS ports bind the same addresses as in ZooKeeper.
     #[test]
     fn nothing_listens_where_zookeeper_did_not() {
         const SECURE: &str = "ssl.keyStore.location=a.pem\nssl.clientAuth=none\n";

@@ -1,4 +1,4 @@
-//! Where scrapers find the metrics: ZooKeeper's provider for Prometheus has a port of its own, with TLS or without.
+//! The `metricsProvider.*` settings: a separate Prometheus port, with or without TLS.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -41,9 +41,9 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Scrapers must show a certificate unless the file says otherwise.
+/// Scrapers need a client certificate unless the file turns that off.
 fn client_certificate(settings: &mut Settings) -> Result<ClientCertificate, ConfigError> {
-    settings.take("metricsProvider.ssl.want.client.auth"); // who shows none is let in all the same
+    settings.take("metricsProvider.ssl.want.client.auth"); // an optional certificate restricts nothing
     let needs = settings.take("metricsProvider.ssl.need.client.auth");
     let needs = needs.map_or(Ok(true), |setting| setting.flag())?;
     Ok(if needs { ClientCertificate::Need } else { ClientCertificate::None })
@@ -54,7 +54,7 @@ mod tests {
     use super::super::ZooCfg;
     use super::super::tests::read;
 
-    /// ZK-18: where scrapers found ZooKeeper's metrics, they find ours.
+    /// ZK-18: metrics are served at the same address as ZooKeeper's.
     #[test]
     fn metrics_have_zookeepers_port() {
         let provider = "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n";

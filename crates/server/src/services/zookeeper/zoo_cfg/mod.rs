@@ -1,19 +1,17 @@
-//! ZooKeeper's own configuration, `zoo.cfg`, read as it is: the keys that mean something here take effect, those
-//! that tune what tunes itself are accepted, and the rest is warned about.
+//! Reads an unmodified `zoo.cfg`. Supported keys take effect, tuning keys are ignored, and other keys cause a warning.
 //!
 //! | file | what it reads |
 //! | --- | --- |
 //! | `properties` | the format: Java's properties |
 //! | `settings` | values by key, as numbers, flags and addresses |
-//! | `servers` | who the members are |
-//! | `listening` | where they listen for clients and administrators |
-//! | `security` | certificates, and what is demanded of clients and members |
-//! | `metrics` | where scrapers come to |
-//! | `differences` | what is left over |
+//! | `servers` | the member list |
+//! | `listening` | client and admin addresses |
+//! | `security` | TLS and authentication requirements |
+//! | `metrics` | the Prometheus port |
+//! | `differences` | all remaining keys, for warnings |
 //!
-//! Where ZooKeeper listens on every interface unless told otherwise, so does a node that is configured by its file;
-//! except for the admin port, which stays on loopback. A setting that demands authentication, encryption or a narrower address works or
-//! stops the start.
+//! As in ZooKeeper, ports listen on all interfaces by default. The exception is the admin port, which defaults to
+//! loopback. A setting that requires authentication, encryption or a narrower address either works or prevents startup.
 
 mod differences;
 mod listening;
@@ -33,12 +31,12 @@ use listening::Listening;
 use servers::{Server, is_observer, node_id, server_lines};
 use settings::Settings;
 
-/// What a `zoo.cfg` says.
+/// A parsed `zoo.cfg`.
 #[derive(Debug)]
 pub struct ZooCfg {
-    /// The same in our words.
+    /// The equivalent Quorate configuration.
     pub config: ServeConfig,
-    /// What is not as it was in ZooKeeper.
+    /// Differences from ZooKeeper's behaviour.
     pub warnings: Vec<String>,
 }
 
@@ -65,7 +63,7 @@ impl ZooCfg {
         Ok(Self { config, warnings: reader.warnings })
     }
 
-    /// Where a ZooKeeper keeps its snapshots (`dataDir`), and its log if that is elsewhere (`dataLogDir`).
+    /// Reads ZooKeeper's snapshot directory (`dataDir`) and optional log directory (`dataLogDir`).
     pub fn directories(path: &Path) -> Result<(PathBuf, Option<PathBuf>), ConfigError> {
         let mut settings = Settings::read(path)?;
         let data_dir = PathBuf::from(settings.need("dataDir")?.text);
@@ -74,7 +72,7 @@ impl ZooCfg {
     }
 }
 
-/// Which of the servers this is: a server that stands alone needs no `myid`.
+/// This server's id. A standalone server needs no `myid`.
 fn own_id(data_dir: &Path, servers: &[Server]) -> Result<u64, ConfigError> {
     if let [alone] = servers {
         return Ok(alone.id);
@@ -155,7 +153,7 @@ impl Reader {
         config.x509_super_user = text("X509AuthenticationProvider.superUser");
     }
 
-    /// The words of a whitelist; those that are not here are said.
+    /// Parses the four-letter-word whitelist and warns about unsupported words.
     fn words(&mut self, list: &str) -> Vec<String> {
         let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
         let (known, unknown): (Vec<&str>, Vec<&str>) =
@@ -165,7 +163,7 @@ impl Reader {
         known.into_iter().map(String::from).collect()
     }
 
-    /// `peerType` says once more what the list of servers says; all members must go by the same list.
+    /// Warns if `peerType` contradicts the server list. The list wins, because all members must agree on the voters.
     fn check_role(&mut self, servers: &[Server]) -> Result<(), ConfigError> {
         let Some(role) = self.settings.take("peerType") else { return Ok(()) };
         let observes = is_observer(&role.text)

@@ -1,11 +1,11 @@
-//! Java's properties, the format of a `zoo.cfg`, read as `java.util.Properties.load` reads them.
+//! Parses Java properties, the format of `zoo.cfg`, by the rules of `java.util.Properties.load`.
 //!
 //! ```text
 //! # comment          ! comment
-//! key=value          key: value          key value          blanks around the separator do not count
+//! key=value          key: value          key value          whitespace around the separator is ignored
 //! a\:b=c             \t \n \r \f \u00e4                     escapes; a backslash before anything else is dropped
 //! key=one,\
-//!     two                                                   a line that ends in a backslash goes on in the next one
+//!     two                                                   a trailing backslash continues the line
 //! ```
 
 /// A key, its value, and the line on which it begins.
@@ -16,7 +16,7 @@ pub(super) struct Property {
     pub(super) line: usize,
 }
 
-/// Reads the text of a file. An error is the line, and what is wrong there.
+/// Parses a file. An error holds the line number and the cause.
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, (usize, String)> {
     let lines = logical_lines(&text.replace("\r\n", "\n").replace('\r', "\n"));
     let properties = lines.into_iter().map(|(line, text)| {
@@ -31,7 +31,7 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\x0c')
 }
 
-/// Lines without comments, those that go on put together; with their numbers.
+/// Drops comments and joins continuation lines. Returns each line with its number.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
     let mut goes_on = false;
@@ -101,7 +101,7 @@ mod tests {
         properties.map(|Property { key, value, line }| (key, value, line)).collect()
     }
 
-    /// The examples of `java.util.Properties.load`, and what templates and editors make of a zoo.cfg.
+    /// The examples from the documentation of `java.util.Properties.load`, and forms common in generated files.
     #[test]
     fn files_are_read_as_java_reads_them() {
         for (text, key, value) in [

@@ -1,5 +1,5 @@
-//! What a `zoo.cfg` demands of encryption and authentication. Each such setting works, or stops the start: a node that let in clients which
-//! ZooKeeper kept out would be worse than none.
+//! The encryption and authentication settings of `zoo.cfg`. Each one either works or prevents startup, so the node
+//! never admits clients that ZooKeeper would reject.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use super::settings::{Setting, Settings};
 use crate::config::{ConfigError, ServeConfig};
 use crate::tls::{ClientCertificate, ClientTls, MemberTls};
 
-/// Takes over the certificates of clients, members and administrators, and refuses what would not be as it is demanded.
+/// Reads the TLS settings for clients, members and the admin port. Fails if a requirement cannot be enforced.
 pub(super) fn read(
     settings: &mut Settings,
     config: &mut ServeConfig,
@@ -16,7 +16,7 @@ pub(super) fn read(
     let (clients, members) =
         (Stores::read(settings, "ssl")?, Stores::read(settings, "ssl.quorum")?);
     let client_certificate = client_certificate(settings)?;
-    settings.take("ssl.quorum.clientAuth"); // members always show theirs
+    settings.take("ssl.quorum.clientAuth"); // members always present a certificate
     let listens = config.own_address().is_some_and(|own| own.zookeeper_tls.is_some());
     if listens {
         let tls = clients.server(client_certificate);
@@ -39,7 +39,7 @@ fn missing(cause: &str) -> ConfigError {
     ConfigError::Invalid(cause.to_owned())
 }
 
-/// A key and a trust store: PEM files, which hold the certificates and, for a key store, the key.
+/// A key store (certificate and private key) and a trust store, both PEM files.
 pub(super) struct Stores {
     key: Option<PathBuf>,
     trust: Option<PathBuf>,
@@ -53,7 +53,7 @@ impl Stores {
         })
     }
 
-    /// What clients are accepted with; `None` without a key store.
+    /// The TLS settings for a listener; `None` without a key store.
     pub(super) fn server(&self, client_certificate: ClientCertificate) -> Option<ClientTls> {
         let (certificate, key) = (self.key.clone()?, self.key.clone()?);
         Some(ClientTls { certificate, key, ca: self.trust.clone(), crl: None, client_certificate })
@@ -92,7 +92,7 @@ fn client_certificate(settings: &mut Settings) -> Result<ClientCertificate, Conf
     }
 }
 
-/// The AdminServer speaks TLS with the members' certificates.
+/// Reads the AdminServer's TLS settings. As in ZooKeeper, it uses the quorum certificates.
 fn administrators(
     settings: &mut Settings,
     stores: &Stores,
@@ -109,7 +109,7 @@ fn administrators(
     Ok(())
 }
 
-/// Checks of certificates that are not made here, and why there is no such check.
+/// Unsupported certificate checks, with their error messages.
 const UNCHECKED: [(&str, &str); 3] = [
     (
         "crl",
@@ -122,10 +122,10 @@ const UNCHECKED: [(&str, &str); 3] = [
     ),
 ];
 
-/// Classes that decide in ZooKeeper which certificates are good.
+/// Keys that name Java classes for custom certificate validation.
 const CLASSES: [&str; 2] = ["authProvider", "context.supplier.class"];
 
-/// Refuses what makes TLS stricter than it is here, on a port that speaks it.
+/// Fails if a port uses TLS and its settings require checks that Quorate does not make.
 fn refuse_unchecked(
     settings: &mut Settings,
     prefix: &str,
@@ -154,7 +154,7 @@ fn refuse_unchecked(
     }
 }
 
-/// Refuses to serve clients that ZooKeeper would have asked who they are.
+/// Fails if the file requires client authentication that Quorate cannot enforce.
 fn refuse_anonymous_clients(
     settings: &mut Settings,
     config: &ServeConfig,
@@ -175,14 +175,14 @@ fn refuse_anonymous_clients(
     }
 }
 
-/// Whether every client of this server shows a certificate.
+/// Whether every client of this server must present a certificate.
 fn need_certificates(config: &ServeConfig) -> bool {
     let needs = |tls: &ClientTls| tls.client_certificate == ClientCertificate::Need;
     config.own_address().is_some_and(|own| own.zookeeper.is_none())
         && config.services.zookeeper.tls.as_ref().is_some_and(needs)
 }
 
-/// Members prove who they are by certificates, or not at all.
+/// Fails if the file requires SASL between members, unless mutual TLS authenticates them instead.
 fn refuse_anonymous_members(
     settings: &mut Settings,
     config: &ServeConfig,
@@ -216,7 +216,7 @@ mod tests {
     const MEMBERS: &str = "clientPort=2181\nsslQuorum=TRUE\nssl.quorum.keyStore.location=a.pem\n\
                            ssl.quorum.trustStore.location=ca.pem\n";
 
-    /// ZK-18: what ZooKeeper kept out is not let in. The message has the line, and a way out.
+    /// ZK-18: a requirement that cannot be enforced prevents startup. The error names the line and an alternative.
     #[test]
     fn demands_that_cannot_be_met_stop_the_start() {
         for (ports, demand, told) in [

@@ -1,4 +1,4 @@
-//! Who the members are: `server.N`, groups and weights.
+//! The member list: `server.N`, groups and weights.
 
 use std::net::IpAddr;
 
@@ -6,10 +6,10 @@ use super::settings::{Setting, Settings};
 use crate::config::ConfigError;
 
 const MEMBER_PORT_DEFAULT: u16 = 2_888;
-/// Ids begin with 1 here. ZooKeeper has none above 255, so that this one is free on every server alike.
+/// The node id for `server.0`, because node ids start at 1. ZooKeeper documents ids up to 255, so 256 is normally free.
 const INSTEAD_OF_ZERO: u64 = 256;
 
-/// The id that a server has here.
+/// Maps a ZooKeeper server id to a node id.
 pub(super) fn node_id(server: u64) -> u64 {
     if server == 0 { INSTEAD_OF_ZERO } else { server }
 }
@@ -24,11 +24,11 @@ pub(super) struct Server {
     pub(super) is_observer: bool,
     pub(super) plain: Option<Endpoint>,
     pub(super) tls: Option<Endpoint>,
-    /// `None` if there is no such line.
+    /// `None` for a standalone server without a `server.N` line.
     pub(super) line: Option<Setting>,
 }
 
-/// An address as it is written, not looked up yet.
+/// An unresolved address.
 #[derive(Debug)]
 pub(super) struct Endpoint {
     pub(super) host: Option<String>,
@@ -56,7 +56,7 @@ pub(super) fn server_lines(
     Ok(servers)
 }
 
-/// Groups and weights make hierarchical quorums, which are not here. A server of weight 0 decides nothing in ZooKeeper either.
+/// Warns that hierarchical quorums are unsupported. A server of weight 0 has no vote, so it becomes an observer.
 fn weigh(
     settings: &mut Settings,
     servers: &mut [Server],
@@ -99,7 +99,7 @@ impl Server {
         });
         let (host, ports) = hosts.next().unwrap_or(Err(wrong("it has no host")))?;
         let port = ports.split(':').next().and_then(|port| port.trim().parse().ok());
-        // Any of several addresses may say the role, which is one for all.
+        // The role can follow any of a server's addresses.
         let mut roles = vec![role_in(ports)];
         for address in hosts {
             roles.push(role_in(address?.1));
@@ -119,18 +119,18 @@ impl Server {
         })
     }
 
-    /// Whether its address is one of IPv6, and no name.
+    /// Whether the host is an IPv6 literal.
     pub(super) fn is_ipv6(&self) -> bool {
         self.host.starts_with('[')
     }
 }
 
-/// What stands behind `port:election`.
+/// The role that follows `port:election`.
 fn role_in(ports: &str) -> Option<&str> {
     ports.split(':').nth(2).map(str::trim)
 }
 
-/// Whether a role is an observer's; case does not count. `None`: it is no role.
+/// Whether a role is `observer`, ignoring case; `None` for an unknown role.
 pub(super) fn is_observer(role: &str) -> Option<bool> {
     match role.to_ascii_lowercase().as_str() {
         "" | "participant" => Some(false),
@@ -153,7 +153,7 @@ impl Endpoint {
     }
 }
 
-/// `host:rest`, where the host may be an IPv6 address in brackets; it keeps them.
+/// Splits `host:rest`. An IPv6 literal keeps its brackets.
 fn split_host(text: &str) -> Option<(String, &str)> {
     let text = text.trim();
     let (host, rest) = match text.strip_prefix('[') {
@@ -176,7 +176,7 @@ mod tests {
     use super::super::ZooCfg;
     use super::super::tests::read;
 
-    /// Who votes, by roles in any case and by weights; ids begin with 1 here.
+    /// Roles (in any case) and weights determine the voters, and `server.0` is renumbered.
     #[test]
     fn voters_are_those_that_decided_in_zookeeper() {
         let ensemble = |lines: &str| {
@@ -191,7 +191,7 @@ mod tests {
         );
         assert_eq!((own, roles), (256, vec![(1, true), (2, false), (256, false)]));
         assert_eq!(warnings, ["server.0 is node 256, and server.256 to clients: ids begin with 1"]);
-        // The list decides, as in ZooKeeper: it is the same for all members.
+        // As in ZooKeeper, the server list overrides `peerType`.
         let (_, roles, warnings) =
             ensemble("server.0=a:1:2\nserver.1=b:1:2|c:1:2:observer\npeerType=observer");
         assert_eq!(roles, [(1, true), (256, false)]);

@@ -1,4 +1,4 @@
-//! The settings of a `zoo.cfg`, each with its place: taken out one after the other, so that what is left over was not understood.
+//! The settings of a `zoo.cfg`. Reading a setting removes it, so the remaining ones are the unsupported ones.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -8,7 +8,7 @@ use std::str::FromStr;
 use super::properties::{self, Property};
 use crate::config::ConfigError;
 
-/// A value, and where it stands.
+/// A key and value, with their file and line.
 #[derive(Clone, Debug)]
 pub(super) struct Setting {
     pub(super) key: String,
@@ -22,12 +22,12 @@ impl Setting {
         ConfigError::ZooCfg { path: self.path.clone(), line: self.line, cause: cause.into() }
     }
 
-    /// Likewise, with the setting itself before the cause.
+    /// An error that quotes the setting before the cause.
     pub(super) fn refused(&self, cause: &str) -> ConfigError {
         self.wrong(format!("{}: {cause}", self.shown()))
     }
 
-    /// The setting as it stands, for messages; of a password only the key.
+    /// `key=value` for messages. Passwords are omitted.
     pub(super) fn shown(&self) -> String {
         let Self { key, text, .. } = self;
         if key.to_ascii_lowercase().contains("password") {
@@ -41,13 +41,13 @@ impl Setting {
         self.wrong(format!("{} is not a number", self.shown()))
     }
 
-    /// Case does not count. ZooKeeper takes what is misspelt for false in some of these; here it stops the start.
+    /// Parses a boolean, ignoring case. A misspelt value is an error, although ZooKeeper sometimes reads it as false.
     pub(super) fn flag(&self) -> Result<bool, ConfigError> {
         let word = self.text.to_ascii_lowercase();
         word.parse().map_err(|_| self.refused("write `true` or `false`"))
     }
 
-    /// An address as numbers or by name.
+    /// Resolves an IP address or host name.
     pub(super) fn address(&self) -> Result<IpAddr, ConfigError> {
         let found = resolve(&self.text, 0).map(|address| address.ip());
         found.ok_or_else(|| self.refused("no address is known for this name here"))
@@ -61,7 +61,7 @@ pub(super) struct Settings {
     values: BTreeMap<String, Setting>,
 }
 
-/// ZooKeeper's own name for most settings, as a property of Java's, begins with this.
+/// The prefix that most settings have as Java system properties.
 const JAVA_PREFIX: &str = "zookeeper.";
 
 impl Settings {
@@ -77,7 +77,7 @@ impl Settings {
             line,
             cause,
         })?;
-        // A key without the prefix counts, whichever comes first.
+        // A key without the prefix overrides the prefixed one, regardless of their order.
         let (prefixed, plain): (Vec<_>, Vec<_>) =
             read.into_iter().partition(|property| property.key.trim().starts_with(JAVA_PREFIX));
         let setting = |Property { key, value, line }| {
@@ -90,7 +90,7 @@ impl Settings {
         Ok(Self { path: path.to_path_buf(), values })
     }
 
-    /// Adds those of another file, which win.
+    /// Merges in another file, whose settings take precedence.
     pub(super) fn extend(&mut self, other: Self) {
         self.values.extend(other.values);
     }
@@ -99,13 +99,13 @@ impl Settings {
         self.values.remove(key)
     }
 
-    /// Takes all whose key begins like this, in the order of their keys.
+    /// Takes all settings with this key prefix, sorted by key.
     pub(super) fn take_all(&mut self, prefix: &str) -> Vec<Setting> {
         let taken = self.values.extract_if(.., |key, _| key.starts_with(prefix));
         taken.map(|(_, setting)| setting).collect()
     }
 
-    /// What is left.
+    /// The settings not taken yet.
     pub(super) fn rest(&self) -> impl Iterator<Item = &Setting> {
         self.values.values()
     }
@@ -127,7 +127,7 @@ impl Settings {
         setting.text.parse().map(Some).map_err(|_| setting.no_number())
     }
 
-    /// The same where -1 stands for the default.
+    /// Takes a number, where -1 selects the default.
     pub(super) fn number_or_default<T: FromStr>(
         &mut self,
         key: &str,
@@ -138,7 +138,7 @@ impl Settings {
         self.number(key)
     }
 
-    /// The same where a number may be hexadecimal or octal (`Integer.decode`).
+    /// Takes a decimal, hexadecimal or octal number, like Java's `Integer.decode`.
     pub(super) fn decoded<T: TryFrom<i64>>(&mut self, key: &str) -> Result<Option<T>, ConfigError> {
         let Some(setting) = self.take(key) else { return Ok(None) };
         let text = setting.text.to_ascii_lowercase();
@@ -152,7 +152,7 @@ impl Settings {
         number.map(Some).ok_or_else(|| setting.no_number())
     }
 
-    /// A limit on a count, where 0 and less mean that there is none.
+    /// Takes a limit. Zero and negative values mean no limit.
     pub(super) fn limit(&mut self, key: &str) -> Result<Option<usize>, ConfigError> {
         Ok(self.number::<i64>(key)?.map(|limit| usize::try_from(limit).unwrap_or(0)))
     }
@@ -161,7 +161,7 @@ impl Settings {
         self.take(key).map_or(Ok(false), |setting| setting.flag())
     }
 
-    /// A setting that is there and true.
+    /// Takes a boolean setting, and returns it if it is true.
     pub(super) fn demand(&mut self, key: &str) -> Result<Option<Setting>, ConfigError> {
         let Some(setting) = self.take(key) else { return Ok(None) };
         Ok(setting.flag()?.then_some(setting))
@@ -172,7 +172,7 @@ impl Settings {
     }
 }
 
-/// An address of a host, of IPv4 if it has one, as Java chooses.
+/// Resolves a host, preferring IPv4 as Java does.
 pub(super) fn resolve(host: &str, port: u16) -> Option<SocketAddr> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if host.is_empty() {

@@ -1,4 +1,4 @@
-//! Files as they stand in the field, and what becomes of them.
+//! Tests with typical `zoo.cfg` files.
 
 use super::*;
 use crate::tls::ClientCertificate;
@@ -33,12 +33,12 @@ pub(super) fn read(files: &[(&str, &str)]) -> ZooCfg {
     Files::new(files).read().unwrap()
 }
 
-/// Why this file is refused.
+/// The error message for an invalid file.
 pub(super) fn refusal(text: &str) -> String {
     Files::new(&[("zoo.cfg", text)]).read().unwrap_err().to_string()
 }
 
-/// ZK-18: a file as it stands in the field.
+/// ZK-18: a typical three-server file.
 #[test]
 fn an_ensembles_file_is_read_as_is() {
     let ZooCfg { config, warnings } = read(&[
@@ -71,7 +71,7 @@ fn an_ensembles_file_is_read_as_is() {
     assert_eq!(config.members.len(), 3);
 }
 
-/// ZK-18: servers in a file of their own, with their clients' ports.
+/// ZK-18: servers and their client ports can come from `dynamicConfigFile`.
 #[test]
 fn a_dynamic_file_holds_the_servers() {
     let ZooCfg { config, warnings } = read(&[
@@ -116,7 +116,7 @@ fn pem_stores_become_tls() {
     assert_eq!(config.members[0].zookeeper_tls.unwrap().to_string(), "0.0.0.0:2281");
 }
 
-/// ZK-18: who may do what.
+/// ZK-18: access settings carry over.
 #[test]
 fn superusers_and_open_words_are_taken_over() {
     let ZooCfg { config, warnings } = read(&[(
@@ -132,7 +132,7 @@ fn superusers_and_open_words_are_taken_over() {
     assert_eq!(zookeeper.sasl_super_user.as_deref(), Some("admin"));
 }
 
-/// Whatever does not do what it did is said, with what holds instead; of passwords no message repeats the value.
+/// Each ignored setting causes a warning that says what happens instead. No warning reveals a password.
 #[test]
 fn what_has_no_effect_is_said() {
     let ZooCfg { warnings, .. } = read(&[(
@@ -156,7 +156,7 @@ fn what_has_no_effect_is_said() {
     }
 }
 
-/// A mistake is told with its file and line.
+/// An error names the file and line.
 #[test]
 fn mistakes_are_named() {
     for (text, told) in [
@@ -182,7 +182,7 @@ fn mistakes_are_named() {
 const THREE: &str =
     "server.1=localhost:2888:3888\nserver.2=localhost:2889:3889\nserver.3=localhost:2890:3890\n";
 
-/// ZK-18: one file in the forms that people and their templates give it.
+/// ZK-18: all properties syntaxes give the same configuration.
 #[test]
 fn a_file_means_the_same_in_every_form() {
     let plain = format!("tickTime=2000\ndataDir=HERE\nclientPort=2181\n{THREE}");
@@ -206,7 +206,7 @@ fn a_file_means_the_same_in_every_form() {
     }
 }
 
-/// A server that stands alone is the one of its only line, with `myid` or without.
+/// With a single `server.N` line, that line gives the id.
 #[test]
 fn the_only_server_needs_no_myid() {
     let text = "dataDir=HERE\nclientPort=2181\nserver.3=localhost:2888:3888\n";
