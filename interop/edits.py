@@ -73,7 +73,7 @@ class Editing:
         self.says("znode", "is deleted")
         assert self.held("/settings/grüße") is None
         self.click("znode", "Undo")
-        self.says("znode", "It is back")
+        self.says("znode", "Restored as a new")
         assert self.held("/settings/grüße") == b"hello\n"
 
         # Bytes that are no text come back as they were, but for the one that was changed.
@@ -105,7 +105,7 @@ class Editing:
         self.click("key", "Delete")
         self.says("key", "is deleted")
         self.click("key", "Undo")
-        self.says("key", "It is back")
+        self.says("key", "Restored as a new")
         assert not self.page.problems, self.page.problems
 
 

@@ -76,7 +76,7 @@ impl Config {
                 bytes("quota_bytes", self.quota_bytes, 4 * KIB),
             ]);
         }
-        let what = format!("`request_bytes_max` of `[etcd]` is above {REQUEST_BYTES_MAX}");
+        let what = format!("`request_bytes_max` in `[etcd]` must not exceed {REQUEST_BYTES_MAX}");
         Err(ConfigError::Invalid(what))
     }
 

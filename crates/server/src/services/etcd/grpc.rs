@@ -58,7 +58,10 @@ impl Requests {
                 Some(Err(_)) => return None,
                 None if unframer.is_empty() => return None,
                 None => {
-                    let status = Status::new(Code::Internal, "grpc: the request ends in a message");
+                    let status = Status::new(
+                        Code::Internal,
+                        "grpc: the request ended in the middle of a message",
+                    );
                     return Some(Err(status));
                 }
             }
@@ -68,7 +71,8 @@ impl Requests {
     /// Reads the message of a call that takes exactly one.
     pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
         let next = tokio::time::timeout(REQUEST_PATIENCE, self.next()).await;
-        let late = || Status::new(Code::DeadlineExceeded, "grpc: the request did not come in time");
+        let late =
+            || Status::new(Code::DeadlineExceeded, "grpc: timed out waiting for the request");
         match (next.map_err(|_| late())?, self) {
             (Some(message), _) => message,
             // An empty body is an empty message.

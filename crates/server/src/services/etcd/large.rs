@@ -249,8 +249,8 @@ pub(super) mod tests {
 
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        let mut client = TcpStream::connect(address).await.expect("somebody listens");
-        let (socket, peer) = listener.accept().await.expect("somebody has come");
+        let mut client = TcpStream::connect(address).await.expect("the listener is open");
+        let (socket, peer) = listener.accept().await.expect("the client connected");
         listen::set_up(&socket, patience).expect("the kernel knows these options");
         let text = r#"{"key":"AA==","range_end":"AA=="}"#;
         let head = format!("POST /v3/kv/range HTTP/1.1\r\nContent-Length: {}\r\n", text.len());
@@ -267,7 +267,7 @@ pub(super) mod tests {
         };
         let served = listen::serve(api.clone(), socket, peer, None);
         let both = async { tokio::join!(served, answered) };
-        timeout(Duration::from_secs(60), both).await.expect("it is given up");
+        timeout(Duration::from_secs(60), both).await.expect("the stalled client is dropped");
         assert_eq!(places.available_permits(), REPLIES_MAX);
     }
 

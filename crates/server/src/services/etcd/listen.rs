@@ -137,7 +137,7 @@ pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, security: Option
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot take a connection of an etcd client");
+                tracing::warn!(%error, "cannot accept an etcd connection");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -152,7 +152,7 @@ async fn welcome(
     security: Option<Security>,
 ) -> io::Result<()> {
     if let Err(error) = set_up(&socket, READ_PATIENCE) {
-        tracing::debug!(%error, "an etcd client's connection");
+        tracing::debug!(%error, "cannot set socket options on an etcd connection");
     }
     let Some(security) = security else {
         serve(api, socket, peer, None).await;
@@ -219,7 +219,7 @@ pub(super) async fn serve<S>(
             http2::serve(stream, &first, calls).await;
         }
         Ok(()) => http1::serve(api, client, first.freeze(), stream).await,
-        Err(_) => tracing::debug!("an etcd client's connection ended before it asked anything"),
+        Err(_) => tracing::debug!("an etcd client's connection ended before its first request"),
     }
 }
 

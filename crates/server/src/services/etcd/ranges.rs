@@ -140,7 +140,7 @@ fn chunk(response: pb::RangeResponse) -> Bytes {
 }
 
 fn not_a_range() -> Status {
-    Status::new(Code::Internal, "a range was answered with something else")
+    Status::new(Code::Internal, "unexpected response to a range request")
 }
 
 async fn ranged(api: &Api, context: &Context, message: Bytes) -> Result<Ranged, Status> {
@@ -199,7 +199,7 @@ async fn in_pieces(
 /// The frame prefix and the first chunk. Protobuf merges concatenated messages, so later chunks can be appended.
 fn head(bytes: u64, first: &[u8]) -> Result<Bytes, Status> {
     let length = u32::try_from(bytes).map_err(|_| {
-        Status::new(Code::ResourceExhausted, "a reply has at most 4 GiB: set a limit")
+        Status::new(Code::ResourceExhausted, "the response would exceed 4 GiB: set a limit")
     })?;
     let mut head = BytesMut::with_capacity(5 + first.len());
     head.put_u8(0);
@@ -214,7 +214,7 @@ async fn measure(api: &Api, context: &Context, rest: &Rest) -> Result<u64, Statu
     loop {
         let request = Request::RangeBytes(rest.request(), KEYS_PER_STEP);
         let Response::RangeBytes(more, keys, next) = *api.desk.call(context, request).await? else {
-            return Err(Status::new(Code::Internal, "a measurement has no measure"));
+            return Err(Status::new(Code::Internal, "unexpected response while measuring a range"));
         };
         bytes += more;
         if !rest.advance(keys as usize, next) {

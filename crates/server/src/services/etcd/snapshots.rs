@@ -133,5 +133,5 @@ async fn give(out: &Sender, blob: Bytes, remaining_bytes: u64) -> bool {
 }
 
 fn failed(error: &io::Error) -> Status {
-    Status::new(Code::Internal, format!("cannot make the snapshot: {error}"))
+    Status::new(Code::Internal, format!("cannot create the snapshot: {error}"))
 }

@@ -39,10 +39,14 @@ impl Status {
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
         metrics.gauge(
             "quorate_kv_bytes",
-            "keys and values kept, older revisions included",
+            "size of all keys and values, including old revisions",
             self.bytes,
         );
-        metrics.gauge("quorate_kv_quota_bytes", "beyond it writes are refused", self.quota_bytes);
+        metrics.gauge(
+            "quorate_kv_quota_bytes",
+            "size above which writes are refused",
+            self.quota_bytes,
+        );
         let name = "quorate_kv_alarm";
         metrics.head(name, "1 while this alarm of the key/value store is raised", "gauge");
         for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {

@@ -259,5 +259,5 @@ async fn range(
 }
 
 fn no_such_reply() -> Status {
-    Status::new(Code::Internal, "a call was answered with another call's reply")
+    Status::new(Code::Internal, "unexpected response type")
 }

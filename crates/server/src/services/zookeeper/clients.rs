@@ -251,7 +251,7 @@ impl Reader<'_> {
                 }
                 Ok(None) => return true,
                 Err(reason) => {
-                    tracing::info!(connection = connection.0, %reason, "a client's connection is closed");
+                    tracing::info!(connection = connection.0, %reason, "closing a client connection after an invalid packet");
                     return false;
                 }
             };

@@ -112,7 +112,7 @@ impl Config {
         let listens = own.is_some_and(|own| own.zookeeper_tls.is_some());
         let serves = own.is_some_and(|own| own.zookeeper.or(own.zookeeper_tls).is_some());
         let wrong = if self.tls.is_some() != listens {
-            "`tls` of `[zookeeper]` and this member's `zookeeper_tls` belong together: one is missing"
+            "set both `[zookeeper.tls]` and this member's `zookeeper_tls`, or neither"
         } else if !serves {
             "this member's entry in `members` needs `zookeeper`, `zookeeper_tls` or both"
         } else if self.session_timeout_min_ms > self.session_timeout_max_ms {
@@ -145,8 +145,7 @@ impl Config {
     pub(crate) fn open_words(&self) -> Result<OpenWords, ConfigError> {
         let words = self.four_letter_words.iter().map(String::as_str);
         OpenWords::named(words).map_err(|word| {
-            let what =
-                format!("`four_letter_words`: there is no word `{word}`; `*` is all of them");
+            let what = format!("`four_letter_words`: unknown word `{word}`; `*` allows all words");
             ConfigError::Invalid(what)
         })
     }

@@ -345,7 +345,7 @@ mod tests {
     /// ZK-18: a promoted observer is listed as a participant.
     #[test]
     fn a_server_is_published_in_its_role() {
-        let line = ServerLine::parse("server.4=h4:1:2:observer;c4:3").expect("it reads");
+        let line = ServerLine::parse("server.4=h4:1:2:observer;c4:3").expect("a valid server line");
         let mut members = list(vec![line]);
         members.entry(NodeId(4)).and_modify(|member| member.votes = true);
         let text = ensemble(&Roster { version: RosterVersion(1), members });
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn a_server_is_published_as_it_was_given() {
         let lines = ["server.4=h4:1:2:observer;c4:3", "server.1=h1:1:2:participant;0.0.0.0:3"];
-        let lines = lines.map(|line| ServerLine::parse(line).expect("it reads"));
+        let lines = lines.map(|line| ServerLine::parse(line).expect("a valid server line"));
         let mut members = list(lines.to_vec());
         members.insert(NodeId(7), Member { address: "h7:7400".into(), ..Member::default() });
         let roster = Roster { version: RosterVersion(0x2c), members };

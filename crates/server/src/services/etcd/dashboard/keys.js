@@ -45,7 +45,7 @@ async function list() {
     show(first);
     showWatched(first);
   } catch {
-    say(byId("keys-note"), "The node does not answer; ask again.");
+    say(byId("keys-note"), "The node did not respond. Try again.");
   }
 }
 
@@ -58,7 +58,7 @@ async function turn(next) {
     if (!told.error) turned = parts;
     show(told);
   } catch {
-    say(byId("keys-note"), "The node does not answer; ask again.");
+    say(byId("keys-note"), "The node did not respond. Try again.");
   }
 }
 
@@ -91,8 +91,8 @@ function rangeOf({ key, end, is_prefix: isPrefix }) {
 function show(told) {
   say(byId("keys-note"), told.error ?? inWords(told));
   if (told.locked) offerToSignIn();
-  fillTable(byId("keys"), COLUMNS, told.keys ?? [], told.error ? "Nothing is shown." : "No key begins like that.");
-  fillTable(byId("leases"), LEASES, told.leases ?? [], told.error ? "Nothing is shown." : "No lease is granted.");
+  fillTable(byId("keys"), COLUMNS, told.keys ?? [], told.error ? "Nothing is shown." : "No keys have this prefix.");
+  fillTable(byId("leases"), LEASES, told.leases ?? [], told.error ? "Nothing is shown." : "There are no leases.");
   showTurns(told);
   say(byId("leases-note"), told.error ? "" : count(told.leases_total, told.leases.length, "granted"));
 }
@@ -103,7 +103,7 @@ async function showWatched(list) {
   if (list !== first) return;
   const watched = lists.flatMap(({ node, watches }) => watches.map((watch) => ({ ...watch, node })));
   watched.sort((a, b) => (a.key > b.key) - (a.key < b.key));
-  fillTable(byId("watched"), WATCHED, watched, lists.length ? "Nobody watches keys that begin like that." : "Nothing is shown.");
+  fillTable(byId("watched"), WATCHED, watched, lists.length ? "There are no watches on this prefix." : "Nothing is shown.");
   const listed = watched.reduce((sum, watch) => sum + watch.count, 0);
   say(byId("watched-note"), [lists.length && count(total, listed, "set"), silence].filter(Boolean).join("; "));
 }
@@ -128,13 +128,13 @@ function count(all, listed, word) {
 }
 
 function inWords(told) {
-  const compacted = told.compacted > 0 ? `; what was before ${whole(told.compacted)} is compacted` : "";
+  const compacted = told.compacted > 0 ? `; revisions before ${whole(told.compacted)} are compacted` : "";
   return `${whole(first.count)} ${first.count === 1 ? "key" : "keys"}. The newest revision is ${whole(told.revision)}${compacted}.`;
 }
 
 /** Shows a key's value with `note` above it. `raw` holds the bytes of a key that is not UTF-8. */
 async function open(key, note = null, raw = null) {
-  const told = await ask("key", key, revision(), raw ? `?raw=${raw}` : "").catch(() => ({ error: "The node does not answer; ask again." }));
+  const told = await ask("key", key, revision(), raw ? `?raw=${raw}` : "").catch(() => ({ error: "The node did not respond. Try again." }));
   const work = make("div", { class: "bar actions" });
   const head = make("div", { class: "title" }, make("h2", { class: "mono", text: key }), work);
   const kv = told.keys?.[0];
@@ -165,7 +165,7 @@ function change({ key, value, mod_revision: changed }) {
   const save = async (raw) => {
     const result = await send({ act: "put_key", key, mod_revision: changed, value: pack(raw) });
     const undo = () => send({ act: "put_key", key, mod_revision: result.revision, value: pack(before) });
-    if (result.done) settle(key, notice(`Saved at revision ${result.revision}.`, undo, () => settle(key, notice("Undone: it holds what it held before."))));
+    if (result.done) settle(key, notice(`Saved at revision ${result.revision}.`, undo, () => settle(key, notice("Undone: the previous value is restored."))));
     return result;
   };
   const newest = async () => {
@@ -182,7 +182,7 @@ function create() {
     const result = await send({ act: "put_key", key, mod_revision: 0, value: pack(raw) });
     const undo = () => send({ act: "delete_key", key, mod_revision: result.revision });
     if (result.done) settle(key, notice(`Created at revision ${result.revision}.`, undo, () => settle(key, notice("Undone."))));
-    return result.moved ? { error: `${key} is there already` } : result;
+    return result.moved ? { error: `${key} already exists` } : result;
   };
   return editor({ before: new Uint8Array(), name: "Name of the new key", save, cancel });
 }
@@ -193,7 +193,7 @@ function remove({ key, value, value_bytes: size, mod_revision: changed, lease })
     // Undo is offered only if the key had no lease and its whole value was loaded.
     const undo = () => send({ act: "put_key", key, mod_revision: 0, value });
     const isPlain = lease === "0" && unpack(value).length === size;
-    if (result.done) settle(key, notice(`${key} is deleted.`, isPlain && undo, () => settle(key, notice("It is back, with its value, as a new key."))));
+    if (result.done) settle(key, notice(`${key} is deleted.`, isPlain && undo, () => settle(key, notice("Restored as a new key with the same value."))));
     return result;
   };
   return confirm(`Delete ${key}, with ${bytes(size)}?`, "Delete", act, () => open(key));

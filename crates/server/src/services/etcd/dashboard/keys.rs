@@ -72,8 +72,8 @@ pub(super) fn one(key: &[u8], at: At, store: &Store) -> Value {
     read(store, &RangeRequest { key, revision: at.revision, ..RangeRequest::default() }, at)
 }
 
-const LOCKED: &str = "Authentication is on for etcd's clients, so keys are shown only to who may take a backup: an admin of this \
-    port (`admin_access`), or, where that is not set, whoever reaches it on the loopback.";
+const LOCKED: &str = "etcd authentication is on, so only users who may take a backup can see keys: admins of this \
+    port (`admin_access`) or, if that is not set, anyone who connects over loopback.";
 
 /// The error to return if the viewer may not see keys.
 pub(super) fn locked(store: &Store, all: bool) -> Option<Value> {

@@ -20,7 +20,7 @@ use crate::tls::renewal::{Renewal, Renewed};
 /// The size of the cache of verified tokens, which saves a signature check per call.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// Signed tokens for etcd clients (`[etcd_jwt]`), as etcd's `--auth-token jwt,...`.
+/// Signed tokens for etcd clients (`[etcd.jwt]`), like etcd's `--auth-token jwt,...`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EtcdJwt {
@@ -43,13 +43,13 @@ fn five_minutes() -> u64 {
 
 /// Tokens cannot be signed or verified.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the messages say it")]
+#[expect(missing_docs, reason = "the messages document the variants")]
 pub enum JwtError {
     #[error("{path}: {error}")]
     Unreadable { path: PathBuf, error: std::io::Error },
-    #[error("{path} is no key for {algorithm:?}: {error}")]
+    #[error("{path} is not a valid key for {algorithm:?}: {error}")]
     Unusable { path: PathBuf, algorithm: Algorithm, error: jsonwebtoken::errors::Error },
-    #[error("`etcd_jwt` names no key: it needs a `private_key`, or a `public_key` to verify with")]
+    #[error("`[etcd.jwt]` needs a `private_key` to sign tokens, or a `public_key` to verify them")]
     NoKey,
     #[error("{public} is not the public key of {private}")]
     Mismatch { public: PathBuf, private: PathBuf },
@@ -185,8 +185,11 @@ impl Signed {
         if let Some((caller, until)) = self.verified.get(token) {
             return (*until > now).then(|| caller.clone());
         }
-        let Claims { username: user, revision: auth_revision, exp } =
-            self.by.verify(token).inspect_err(|error| tracing::debug!(%error, "a token")).ok()?;
+        let Claims { username: user, revision: auth_revision, exp } = self
+            .by
+            .verify(token)
+            .inspect_err(|error| tracing::debug!(%error, "invalid token"))
+            .ok()?;
         let caller = Caller { user, auth_revision };
         if self.verified.len() >= REMEMBERED_MAX {
             self.verified.clear();

@@ -135,5 +135,5 @@ fn what_is_wrong_with_keys_is_told_with_their_file() {
     assert!(missing.unwrap_err().to_string().contains("missing: "));
     let other_kind = file(&directory, "ec.key", KeyPair::generate().unwrap().serialize_pem());
     let told = jwt(Algorithm::EdDSA, &None, &other_kind).check().unwrap_err().to_string();
-    assert!(told.contains("ec.key is no key for EdDSA"), "{told}");
+    assert!(told.contains("ec.key is not a valid key for EdDSA"), "{told}");
 }

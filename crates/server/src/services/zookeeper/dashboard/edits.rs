@@ -105,7 +105,7 @@ impl Visitor {
             ..ConnectRequest::default()
         };
         visit.send(hello.encode());
-        let no_session = || NotMade::Refused("the node takes no new sessions just now".to_owned());
+        let no_session = || NotMade::Refused("the node is not accepting new sessions".to_owned());
         let greeting = visit.answer().await.ok_or_else(no_session)?;
         if ConnectResponse::decode(&greeting).map_or(0, |response| response.session) == 0 {
             return Err(no_session());
@@ -182,19 +182,19 @@ fn outcome(error: Option<i32>) -> Made {
         Some(code) if code == ErrorCode::OperationTimeout as i32 => Err(NotMade::Unknown),
         Some(code) if MOVED.iter().any(|moved| *moved as i32 == code) => Err(NotMade::Moved),
         Some(code) if code == ErrorCode::NoAuth as i32 => {
-            refused("its access control list does not let everybody do that")
+            refused("its access control list does not allow this for anonymous clients")
         }
         Some(code) if code == ErrorCode::NotEmpty as i32 => {
             refused("it has children: delete them first")
         }
         Some(code) if code == ErrorCode::BadArguments as i32 => {
-            refused("no znode can have that path, or be changed like that")
+            refused("the path or the change is invalid")
         }
-        Some(code) if code == ErrorCode::QuotaExceeded as i32 => refused("a quota is used up"),
+        Some(code) if code == ErrorCode::QuotaExceeded as i32 => refused("a quota is exceeded"),
         Some(code) if code == ErrorCode::NoChildrenForEphemerals as i32 => {
-            refused("an ephemeral znode has no children")
+            refused("an ephemeral znode cannot have children")
         }
-        Some(code) => refused(&format!("the coordination service refuses it with error {code}")),
+        Some(code) => refused(&format!("the request failed with ZooKeeper error {code}")),
     }
 }
 

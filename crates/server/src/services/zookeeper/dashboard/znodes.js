@@ -132,7 +132,7 @@ async function show(path, note = null) {
 }
 
 function nothing(path, { hidden, error }) {
-  const why = hidden ? "Its access control list lets not everybody read it, and who looks at this page has proven nothing." : error;
+  const why = hidden ? "This znode's access control list does not allow anonymous reads, and the dashboard has no ZooKeeper credentials." : error;
   return [make("h2", { class: "mono", text: path }), make("p", { class: "soft", text: why })];
 }
 
@@ -140,7 +140,7 @@ function describe(znode) {
   const { stat, holder } = znode;
   const moment = (ms) => (ms ? new Date(ms).toLocaleString() : "–");
   const facts = [
-    ["Version", `${stat.version} of the data, ${stat.cversion} of the children, ${stat.aversion} of the list`],
+    ["Version", `${stat.version} of the data, ${stat.cversion} of the children, ${stat.aversion} of the ACL`],
     ["Created", `${moment(stat.ctime)}, zxid ${stat.czxid}`], ["Changed", `${moment(stat.mtime)}, zxid ${stat.mzxid}`],
     ["Children", `${whole(stat.num_children)}, last change zxid ${stat.pzxid}; ${whole(znode.descendants)} znodes below`],
     ["Ephemeral", holder ? `held by session ${holder.session} at n${holder.server}` : "no"],
@@ -192,7 +192,7 @@ function change({ path, data, stat }, cancel) {
     const result = await send({ act: "set_znode", path, version, data: pack(bytes) });
     const was = pack(before);
     const undo = () => send({ act: "set_znode", path, version: version + 1, data: was });
-    if (result.done) show(path, notice(`Saved as version ${version + 1}.`, undo, () => show(path, notice("Undone: it holds what it held before."))));
+    if (result.done) show(path, notice(`Saved as version ${version + 1}.`, undo, () => show(path, notice("Undone: the previous value is restored."))));
     return result;
   };
   const newest = async () => {
@@ -210,8 +210,8 @@ function create(parent, cancel) {
     const path = `${base}/${name}`;
     const result = await send({ act: "create_znode", path, data: pack(bytes) });
     const undo = () => send({ act: "delete_znode", path, version: 0 });
-    if (result.done) await settle(path, notice("Created. Everybody may read and change it.", undo, () => settle(parent, notice(`Undone: ${path} is gone.`))));
-    return result.moved ? { error: `${path} is there already, or ${parent} is gone` } : result;
+    if (result.done) await settle(path, notice("Created. Anyone can read and change it.", undo, () => settle(parent, notice(`Undone: ${path} is gone.`))));
+    return result.moved ? { error: `${path} already exists, or ${parent} was deleted` } : result;
   };
   return editor({ before: new Uint8Array(), name: `Name of the new znode below ${parent}`, save, cancel });
 }
@@ -223,7 +223,7 @@ function remove({ path, data, data_bytes: size, stat, acl }, cancel) {
     // Undo creates a persistent znode with an open ACL, so it is offered only for such znodes.
     const isPlain = stat.ephemeral_owner === "0x0" && acl.length === 1 && acl[0].scheme === "world" && acl[0].perms === "rwcda" && unpack(data).length === size;
     const undo = () => send({ act: "create_znode", path, data });
-    if (result.done) await settle(parent, notice(`${path} is deleted.`, isPlain && undo, () => settle(path, notice("It is back, with its data, as a new znode."))));
+    if (result.done) await settle(parent, notice(`${path} is deleted.`, isPlain && undo, () => settle(path, notice("Restored as a new znode with the same data."))));
     return result;
   };
   return confirm(`Delete ${path}, version ${stat.version}, with ${bytes(size)} of data?`, "Delete", act, cancel);

@@ -94,14 +94,10 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     (
         "DigestAuthenticationProvider.digestAlg",
         "*",
-        "digests of passwords are SHA-1, and access control lists with others let nobody in",
+        "password digests always use SHA-1, so ACL entries with other digests match no client",
     ),
-    ("DigestAuthenticationProvider.enabled", "false", "clients may authenticate by digest"),
-    (
-        "IPAuthenticationProvider.usexforwardedfor",
-        "true",
-        "a client's address is that of its connection",
-    ),
+    ("DigestAuthenticationProvider.enabled", "false", "digest authentication is always available"),
+    ("IPAuthenticationProvider.usexforwardedfor", "true", "X-Forwarded-For is ignored"),
     (
         "SASLAuthenticationProvider.superPassword",
         "*",
@@ -110,29 +106,33 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     (
         "X509AuthenticationProvider.clientCertIdType",
         "SAN",
-        "a client is known by the subject of its certificate",
+        "clients are identified by their certificate's subject",
     ),
-    ("admin.commandURL", "*", "the admin port has its commands at /commands"),
+    ("admin.commandURL", "*", "commands are always served at /commands"),
     (
         "admin.portUnification",
         "true",
-        "the admin port speaks TLS if `admin.forceHttps` is set, and then nothing else",
+        "the admin port serves only TLS with `admin.forceHttps`, and only plain HTTP without it",
     ),
-    ("admin.restore.enabled", "true", "`quorate restore` begins a new cluster with a backup"),
-    ("audit.enable", "true", "no log of operations is written"),
-    ("client.portUnification", "true", "clients that speak TLS connect to `secureClientPort`"),
-    ("connection*", "*", "new connections are not slowed down; `maxCnxns` limits them"),
+    ("admin.restore.enabled", "true", "use `quorate restore` to create a cluster from a backup"),
+    ("audit.enable", "true", "no audit log is written"),
+    ("client.portUnification", "true", "TLS clients must connect to `secureClientPort`"),
+    ("connection*", "*", "connections are not throttled; `maxCnxns` limits their number"),
     ("dataLogDir", "*", "the log is in dataDir"),
     ("enforceQuota", "false", "hard limits are enforced"),
-    ("fips-mode", "true", "the cryptography is not certified"),
-    ("forceSync", "no", "what is acknowledged is on disk"),
-    ("kerberos.*", "*", "clients cannot authenticate by Kerberos"),
+    ("fips-mode", "true", "the cryptography is not FIPS-certified"),
+    ("forceSync", "no", "writes are always synced before they are acknowledged"),
+    ("kerberos.*", "*", "Kerberos is not supported"),
     ("leaderServes", "no", "the leader serves clients too"),
     ("localSessions*Enabled", "true", "every session is replicated"),
-    ("oraclePath", "*", "a majority of the voters decides"),
-    ("portUnification", "true", "`sslQuorum` alone says how members speak with each other"),
+    ("oraclePath", "*", "a quorum is always a majority of the voters"),
+    ("portUnification", "true", "only `sslQuorum` decides whether members use TLS"),
     ("skipACL", "yes", "access control lists are enforced"),
-    ("ssl.*ciphersuites", "*", "the ciphers are those of TLS 1.3, and of 1.2 with forward secrecy"),
+    (
+        "ssl.*ciphersuites",
+        "*",
+        "the ciphers are fixed: TLS 1.3 suites, and TLS 1.2 suites with forward secrecy",
+    ),
     ("ssl.quorum.hostnameVerification", "false", "a member's certificate must name its host"),
 ];
 
@@ -144,7 +144,7 @@ const PROVIDERS: [(&str, Option<&str>); 4] = [
     (
         "SASLAuthenticationProvider",
         Some(
-            "no JAAS file is read: the users of SASL are in `sasl_passwords` (docs/configuration.md)",
+            "JAAS files are not read; define SASL users in `sasl_passwords` (docs/configuration.md)",
         ),
     ),
 ];
@@ -153,7 +153,7 @@ const PROVIDERS: [(&str, Option<&str>); 4] = [
 pub(super) fn warnings(settings: &Settings, data_dir: &Path) -> Vec<String> {
     let mut warnings: Vec<String> = settings.rest().filter_map(difference).collect();
     if data_dir.join("version-2").exists() {
-        let text = "holds a ZooKeeper's data (version-2), which is not read: this node has its own";
+        let text = "contains ZooKeeper data (version-2), which is ignored; use `quorate import zookeeper` to migrate it";
         warnings.push(format!("{} {text}", data_dir.display()));
     }
     warnings
@@ -169,12 +169,12 @@ fn difference(setting: &Setting) -> Option<String> {
         return match PROVIDERS.iter().find(|(known, _)| setting.text.ends_with(known)) {
             Some((_, follows)) => follows.map(|follows| format!("{shown}: {follows}")),
             None => Some(format!(
-                "{shown} has no effect: there is no such way to authenticate, and access control lists that name it let nobody in"
+                "{shown} has no effect: this provider is not supported, so ACL entries with its scheme match no client"
             )),
         };
     }
     let is_tuning = WITHOUT_EFFECT.iter().any(|known| matches(known, key));
-    (!is_tuning).then(|| format!("{shown} is not known here, and has no effect"))
+    (!is_tuning).then(|| format!("{shown} is an unknown setting and has no effect"))
 }
 
 /// Whether a key matches a pattern with at most one `*`.

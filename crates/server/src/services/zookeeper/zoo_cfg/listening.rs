@@ -42,7 +42,7 @@ impl Listening {
         {
             admin.set_ip(LOOPBACK);
             let warning =
-                "admin.enableServer=false: the admin port is there, and answers on loopback alone";
+                "admin.enableServer=false: the admin port stays open, but only on loopback";
             warnings.push(warning.to_owned());
         }
         Ok(Self {
@@ -68,7 +68,7 @@ impl Listening {
         let zookeeper_tls = self.clients_of(&server, server.tls.as_ref(), self.tls, is_own)?;
         if is_own && zookeeper.or(zookeeper_tls).is_none() {
             let cause =
-                "neither `clientPort` nor `secureClientPort` is given: no client could connect";
+                "neither `clientPort` nor `secureClientPort` is set, so no client could connect";
             return Err(ConfigError::Invalid(cause.to_owned()));
         }
         let everywhere = SocketAddr::new(self.everywhere, server.port);
@@ -101,7 +101,7 @@ impl Listening {
             None => everywhere,
             Some(Some(address)) => address,
             Some(None) if is_own => {
-                let cause = format!("no address is known for {} here", host.unwrap_or_default());
+                let cause = format!("cannot resolve {}", host.unwrap_or_default());
                 return Err(line.refused(&cause));
             }
             // Another server's address is only advertised, never bound.
@@ -112,7 +112,8 @@ impl Listening {
         if setting.port() != found.port()
             || setting != found && !is_wide(setting) && !is_wide(found)
         {
-            let cause = format!("clients are to come to {setting} by the other settings");
+            let cause =
+                format!("conflicts with the client address {setting} set elsewhere in the file");
             return Err(line.refused(&cause));
         }
         Ok(Some(if is_wide(found) { setting } else { found }))
@@ -187,16 +188,13 @@ mod tests {
         for (text, told) in [
             (
                 "clientPort=2181\nserver.1=localhost:2888:3888;2182\n",
-                "line 3: server.1=localhost:2888:3888;2182: clients are to come to 0.0.0.0:2181",
+                "line 3: server.1=localhost:2888:3888;2182: conflicts with the client address 0.0.0.0:2181",
             ),
             (
                 "clientPort=2181\nclientPortAddress=zk1.invalid\n",
-                "line 3: clientPortAddress=zk1.invalid: no address is known",
+                "line 3: clientPortAddress=zk1.invalid: cannot resolve",
             ),
-            (
-                "server.1=localhost:2888:3888;zk1.invalid:2181\n",
-                "no address is known for zk1.invalid",
-            ),
+            ("server.1=localhost:2888:3888;zk1.invalid:2181\n", "cannot resolve zk1.invalid"),
             ("clientPortAddress=localhost\n", "`clientPort` is missing"),
             ("tickTime=2000\n", "no client could connect"),
         ] {

@@ -30,10 +30,10 @@ pub(super) fn read(
     };
     if let Some(plain) = plain {
         warnings.push(format!(
-            "metricsProvider.httpPort={plain} has no effect: scrapers come to `metricsProvider.httpsPort`"
+            "metricsProvider.httpPort={plain} has no effect: metrics are served only on `metricsProvider.httpsPort`"
         ));
     }
-    let port = secure.text.parse().map_err(|_| secure.refused("a port is needed"))?;
+    let port = secure.text.parse().map_err(|_| secure.refused("expected a port number"))?;
     config.metrics = Some(SocketAddr::new(host, port));
     let cause = "`metricsProvider.ssl.keyStore.location` is missing";
     let tls = stores.server(client_certificate).ok_or_else(|| secure.refused(cause))?;

@@ -79,12 +79,11 @@ fn own_id(data_dir: &Path, servers: &[Server]) -> Result<u64, ConfigError> {
     }
     let path = data_dir.join("myid");
     match std::fs::read_to_string(&path) {
-        Ok(text) => text
-            .lines()
-            .next()
-            .and_then(|line| line.trim().parse().ok())
-            .map(node_id)
-            .ok_or_else(|| ConfigError::Invalid(format!("{} holds no number", path.display()))),
+        Ok(text) => {
+            text.lines().next().and_then(|line| line.trim().parse().ok()).map(node_id).ok_or_else(
+                || ConfigError::Invalid(format!("{} does not contain a server id", path.display())),
+            )
+        }
         Err(error) if !servers.is_empty() => Err(ConfigError::Unreadable { path, error }),
         Err(_) => Ok(1),
     }
@@ -158,7 +157,7 @@ impl Reader {
         let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
         let (known, unknown): (Vec<&str>, Vec<&str>) =
             names.partition(|name| OpenWords::named([*name]).is_ok());
-        let warn = |name: &str| format!("4lw.commands.whitelist: there is no word {name} here");
+        let warn = |name: &str| format!("4lw.commands.whitelist: {name} is not supported");
         self.warnings.extend(unknown.into_iter().map(warn));
         known.into_iter().map(String::from).collect()
     }
@@ -167,11 +166,13 @@ impl Reader {
     fn check_role(&mut self, servers: &[Server]) -> Result<(), ConfigError> {
         let Some(role) = self.settings.take("peerType") else { return Ok(()) };
         let observes = is_observer(&role.text)
-            .ok_or_else(|| role.refused("it is `participant` or `observer`"))?;
+            .ok_or_else(|| role.refused("expected `participant` or `observer`"))?;
         let own = servers.iter().find(|server| server.id == self.node);
         if own.is_some_and(|own| own.is_observer != observes) {
-            let warning =
-                format!("{} has no effect: the lines `server.N` say who votes", role.shown());
+            let warning = format!(
+                "{} has no effect: the `server.N` lines decide which servers vote",
+                role.shown()
+            );
             self.warnings.push(warning);
         }
         Ok(())

@@ -75,7 +75,7 @@ fn unescape(text: &str) -> Result<String, String> {
                 Some('u') => {
                     let digits: String = rest.by_ref().take(4).collect();
                     let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 4);
-                    units.push(unit.ok_or("`\\u` needs four hexadecimal digits behind it")?);
+                    units.push(unit.ok_or("`\\u` must be followed by four hexadecimal digits")?);
                     continue;
                 }
                 Some('t') => '\t',

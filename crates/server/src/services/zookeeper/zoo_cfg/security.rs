@@ -88,7 +88,7 @@ fn client_certificate(settings: &mut Settings) -> Result<ClientCertificate, Conf
         "none" => Ok(ClientCertificate::None),
         "want" => Ok(ClientCertificate::Want),
         "need" | "" => Ok(ClientCertificate::Need),
-        _ => Err(setting.refused("it is `none`, `want` or `need`")),
+        _ => Err(setting.refused("expected `none`, `want` or `need`")),
     }
 }
 
@@ -104,7 +104,7 @@ fn administrators(
     };
     let certificate =
         if by_certificate.is_some() { ClientCertificate::Need } else { ClientCertificate::None };
-    let cause = "`ssl.quorum.keyStore.location` is missing, the AdminServer's certificate";
+    let cause = "`ssl.quorum.keyStore.location` is missing; the AdminServer needs it for TLS";
     config.admin_tls = Some(stores.server(certificate).ok_or_else(|| demand.refused(cause))?);
     Ok(())
 }
@@ -113,12 +113,12 @@ fn administrators(
 const UNCHECKED: [(&str, &str); 3] = [
     (
         "crl",
-        "no list of revoked certificates is fetched from their authority. A file with one is the key `crl` of `[zookeeper.tls]` (docs/configuration.md)",
+        "revocation lists are not downloaded; name a local file with `crl` in `[zookeeper.tls]` (docs/configuration.md)",
     ),
-    ("ocsp", "their authority is not asked whether certificates are revoked"),
+    ("ocsp", "OCSP revocation checks are not supported"),
     (
         "clientHostnameVerification",
-        "the name in the certificate of whoever connects is not compared with its address",
+        "the name in a client's certificate is not compared with its address",
     ),
 ];
 
@@ -140,7 +140,7 @@ fn refuse_unchecked(
         let class = settings.take(&format!("{prefix}.{name}"));
         let other = class.filter(|class| is_used && !["", "x509"].contains(&&*class.text));
         if let Some(class) = other {
-            let cause = "Java classes are not loaded: certificates are good if an authority in the trust store signed them";
+            let cause = "Java classes are not loaded: any certificate signed by a CA in the trust store is accepted";
             return Err(class.refused(cause));
         }
     }
@@ -149,7 +149,7 @@ fn refuse_unchecked(
     let only_newer =
         |setting: &Setting| setting.text.contains("TLSv1.3") && !setting.text.contains("TLSv1.2");
     match enabled.or(protocol).filter(|setting| is_used && only_newer(setting)) {
-        Some(setting) => Err(setting.refused("TLS 1.2 cannot be turned off; leave this out")),
+        Some(setting) => Err(setting.refused("TLS 1.2 cannot be turned off; remove this setting")),
         None => Ok(()),
     }
 }
@@ -160,8 +160,8 @@ fn refuse_anonymous_clients(
     config: &ServeConfig,
 ) -> Result<(), ConfigError> {
     let schemes = settings.take("enforce.auth.schemes").map(|setting| setting.text);
-    let cause = "clients are served without authentication here; what they may do is up to access control lists. \
-                 To keep them out, give them `secureClientPort` alone, with `ssl.clientAuth=need`";
+    let cause = "this cannot be enforced: unauthenticated clients can connect, and only ACLs restrict them. \
+                 To reject them, use only `secureClientPort`, with `ssl.clientAuth=need`";
     if let Some(demand) = settings.demand("sessionRequireClientSASLAuth")? {
         return Err(demand.refused(cause));
     }
@@ -195,11 +195,11 @@ fn refuse_anonymous_members(
         return Ok(());
     }
     if let Some(demand) = server.or(learner) {
-        let cause = "members do not speak SASL with each other here; with `sslQuorum=true` they prove by certificates who they are";
+        let cause = "SASL between members is not supported; set `sslQuorum=true` to authenticate them with certificates";
         return Err(demand.refused(cause));
     }
     let warning = offered.map(|offered| {
-        format!("{} has no effect: members do not speak SASL with each other", offered.shown())
+        format!("{} has no effect: SASL between members is not supported", offered.shown())
     });
     warnings.extend(warning);
     Ok(())
@@ -227,8 +227,8 @@ mod tests {
                 "sessionRequireClientSASLAuth=true",
                 "line 3: sessionRequireClientSASLAuth=true",
             ),
-            (PLAIN, "sessionRequireClientSASLAuth=True", "give them `secureClientPort` alone"),
-            (TLS, "sessionRequireClientSASLAuth=true", "clients are served without"),
+            (PLAIN, "sessionRequireClientSASLAuth=True", "use only `secureClientPort`"),
+            (TLS, "sessionRequireClientSASLAuth=true", "this cannot be enforced"),
             (PLAIN, "enforce.auth.enabled=true\nenforce.auth.schemes=sasl", "enforce.auth.enabled"),
             (PLAIN, "enforce.auth.enabled=true\nenforce.auth.schemes=x509", "enforce.auth.enabled"),
             (TLS, "enforce.auth.enabled=true\nenforce.auth.schemes=sasl", "enforce.auth.enabled"),
@@ -242,9 +242,9 @@ mod tests {
                 "ssl.clientAuth=want\nenforce.auth.enabled=true\nenforce.auth.schemes=x509",
                 "enforce.auth.enabled",
             ),
-            (PLAIN, "quorum.auth.serverRequireSasl=true", "with `sslQuorum=true` they prove"),
-            (PLAIN, "quorum.auth.learnerRequireSasl=true", "members do not speak SASL"),
-            (TLS, "ssl.crl=true", "no list of revoked certificates is fetched"),
+            (PLAIN, "quorum.auth.serverRequireSasl=true", "set `sslQuorum=true`"),
+            (PLAIN, "quorum.auth.learnerRequireSasl=true", "SASL between members is not supported"),
+            (TLS, "ssl.crl=true", "revocation lists are not downloaded"),
             (TLS, "ssl.ocsp=true", "ssl.ocsp=true"),
             (TLS, "ssl.clientHostnameVerification=true", "is not compared with its address"),
             (TLS, "ssl.authProvider=own", "Java classes are not loaded"),

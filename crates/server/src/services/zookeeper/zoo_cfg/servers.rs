@@ -47,9 +47,8 @@ pub(super) fn server_lines(
         warnings.push(format!("{} has several addresses: the first one is used", line.key));
     }
     if servers.iter().any(|server| server.id == INSTEAD_OF_ZERO) {
-        let warning = format!(
-            "server.0 is node {INSTEAD_OF_ZERO}, and server.{INSTEAD_OF_ZERO} to clients: ids begin with 1"
-        );
+        let warning =
+            format!("server.0 is renumbered to {INSTEAD_OF_ZERO}, because node ids start at 1");
         warnings.push(warning);
     }
     weigh(settings, &mut servers, warnings)?;
@@ -67,14 +66,14 @@ fn weigh(
     for weight in &weights {
         let id = weight.key.strip_prefix("weight.").and_then(|id| id.parse().ok()).map(node_id);
         let server = servers.iter_mut().find(|server| Some(server.id) == id);
-        let weighs: i64 = weight.text.parse().map_err(|_| weight.refused("a number is needed"))?;
+        let weighs: i64 = weight.text.parse().map_err(|_| weight.refused("expected a number"))?;
         if let Some(server) = server.filter(|_| weighs == 0) {
             server.is_observer = true;
             warnings.push(format!("{}=0: this server is an observer, and has no vote", weight.key));
         }
     }
     if !groups.is_empty() || !weights.is_empty() {
-        let warning = "group.N and weight.N have no effect: every voter counts the same, and a majority of all of them decides";
+        let warning = "group.N and weight.N have no effect: all voters have equal weight, and a quorum is a simple majority";
         warnings.push(warning.to_owned());
     }
     Ok(())
@@ -90,14 +89,15 @@ impl Server {
     fn parse(setting: &Setting) -> Result<Self, ConfigError> {
         let wrong = |cause: &str| setting.refused(cause);
         let id = setting.key["server.".len()..].parse();
-        let id = id.map_err(|_| setting.wrong(format!("`{}` has no number", setting.key)))?;
+        let id =
+            id.map_err(|_| setting.wrong(format!("`{}` must end in a numeric id", setting.key)))?;
         let mut parts = setting.text.split(';').map(str::trim);
         let addresses = parts.next().unwrap_or_default().split('|');
         let mut hosts = addresses.map(|address| {
             split_host(address)
-                .ok_or_else(|| wrong("host:port:port is needed, with an IPv6 address in brackets"))
+                .ok_or_else(|| wrong("expected host:port:port, with an IPv6 address in brackets"))
         });
-        let (host, ports) = hosts.next().unwrap_or(Err(wrong("it has no host")))?;
+        let (host, ports) = hosts.next().unwrap_or(Err(wrong("the host is missing")))?;
         let port = ports.split(':').next().and_then(|port| port.trim().parse().ok());
         // The role can follow any of a server's addresses.
         let mut roles = vec![role_in(ports)];
@@ -106,13 +106,13 @@ impl Server {
         }
         let role = roles.into_iter().flatten().next().unwrap_or_default();
         let mut endpoint = || Endpoint::parse(parts.next().unwrap_or_default());
-        let unread = |_| wrong("the client's port does not read");
+        let unread = |_| wrong("the client port is not a valid port number");
         Ok(Self {
             id: node_id(id),
             host,
             port: port.ok_or_else(|| wrong("the first port is not a number"))?,
             is_observer: is_observer(role)
-                .ok_or_else(|| wrong("a server is a `participant` or an `observer`"))?,
+                .ok_or_else(|| wrong("the role must be `participant` or `observer`"))?,
             plain: endpoint().map_err(unread)?,
             tls: endpoint().map_err(unread)?,
             line: Some(setting.clone()),
@@ -190,7 +190,7 @@ mod tests {
             "server.0=a:1:2\nserver.1=b:1:2:OBSERVER\nserver.2=c:1:2\npeerType=Participant",
         );
         assert_eq!((own, roles), (256, vec![(1, true), (2, false), (256, false)]));
-        assert_eq!(warnings, ["server.0 is node 256, and server.256 to clients: ids begin with 1"]);
+        assert_eq!(warnings, ["server.0 is renumbered to 256, because node ids start at 1"]);
         // As in ZooKeeper, the server list overrides `peerType`.
         let (_, roles, warnings) =
             ensemble("server.0=a:1:2\nserver.1=b:1:2|c:1:2:observer\npeerType=observer");
@@ -202,6 +202,6 @@ mod tests {
         );
         assert_eq!(roles, [(1, false), (2, true), (256, false)]);
         assert!(warnings[1].starts_with("weight.2=0: this server is an observer"), "{warnings:?}");
-        assert!(warnings[2].contains("a majority of all of them decides"), "{warnings:?}");
+        assert!(warnings[2].contains("a quorum is a simple majority"), "{warnings:?}");
     }
 }

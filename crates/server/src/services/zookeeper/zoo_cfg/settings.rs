@@ -50,7 +50,7 @@ impl Setting {
     /// Resolves an IP address or host name.
     pub(super) fn address(&self) -> Result<IpAddr, ConfigError> {
         let found = resolve(&self.text, 0).map(|address| address.ip());
-        found.ok_or_else(|| self.refused("no address is known for this name here"))
+        found.ok_or_else(|| self.refused("cannot resolve this host name"))
     }
 }
 

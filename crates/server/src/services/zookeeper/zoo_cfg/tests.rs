@@ -124,7 +124,7 @@ fn superusers_and_open_words_are_taken_over() {
         "dataDir=HERE\nclientPort=2181\n4lw.commands.whitelist=ruok, srvr,gtmk\nenforceQuota=true\nextendedTypesEnabled=true\n\
          zookeeper.X509AuthenticationProvider.superUser=CN=root\nzookeeper.superUser=admin\n",
     )]);
-    assert_eq!(warnings, ["4lw.commands.whitelist: there is no word gtmk here"]);
+    assert_eq!(warnings, ["4lw.commands.whitelist: gtmk is not supported"]);
     config.check().unwrap();
     let zookeeper = &config.services.zookeeper;
     assert_eq!(zookeeper.four_letter_words, ["ruok", "srvr"]);
@@ -142,12 +142,12 @@ fn what_has_no_effect_is_said() {
     )]);
     let told = [
         "SASLAuthenticationProvider.superPassword has no effect: `superUser` names",
-        "authProvider.1=org.example.Own has no effect: there is no such way to authenticate",
+        "authProvider.1=org.example.Own has no effect: this provider is not supported",
         "dataLogDir=/log has no effect: the log is in dataDir",
         "enforceQuota=false has no effect: hard limits are enforced",
-        "fancyNewKey=1 is not known here, and has no effect",
-        "forceSync=no has no effect: what is acknowledged is on disk",
-        "newPassword is not known here, and has no effect",
+        "fancyNewKey=1 is an unknown setting and has no effect",
+        "forceSync=no has no effect: writes are always synced before they are acknowledged",
+        "newPassword is an unknown setting and has no effect",
         "ssl.quorum.ciphersuites=A has no effect: the ciphers are",
     ];
     assert_eq!(warnings.len(), told.len(), "{warnings:#?}");
@@ -168,10 +168,10 @@ fn mistakes_are_named() {
         ("dataDir\n", "line 1: `dataDir` has no value"),
         ("clientPort=2181\n", "`dataDir` is missing"),
         ("dataDir=HERE\nserver.1=a:1:2\nserver.2=b:1:2\n", "myid"),
-        ("dataDir=HERE\nserver.1=zk1\n", "line 2: server.1=zk1: host:port:port is needed"),
+        ("dataDir=HERE\nserver.1=zk1\n", "line 2: server.1=zk1: expected host:port:port"),
         (
             "dataDir=HERE\nserver.1=zk1:1:2:witness\n",
-            "a server is a `participant` or an `observer`",
+            "the role must be `participant` or `observer`",
         ),
     ] {
         let refused = refusal(text);
