@@ -1,6 +1,5 @@
 //! Maintenance calls about this member: status, defragmentation, downgrade and leadership transfer.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId};
@@ -14,59 +13,15 @@ use quorate_etcd::{Code, Refusal};
 use quorate_raft::TransferOutcome;
 use tokio::sync::oneshot;
 
-use super::cluster::Schemes;
-use super::listen::Api;
+use super::api::Api;
 use super::{ETCD_MINOR, ETCD_VERSION};
 use crate::admin::{GroupStatus, NodeStatus};
 use crate::calls;
-use crate::inbox::{Inbox, Incoming};
-use crate::registry::Enrolment;
-use crate::services::Starting;
+use crate::inbox::Incoming;
 
 /// How long to wait for the target of a transfer to become leader.
 const LEAD_PATIENCE: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
-
-/// Node settings that are fixed at startup, and handles for querying the event loop.
-pub(crate) struct About {
-    pub(super) inbox: Inbox,
-    pub(super) cluster_id: u64,
-    pub(super) node: NodeId,
-    /// Reads and changes the member list.
-    pub(super) enrolment: Enrolment,
-    pub(super) schemes: Schemes,
-    pub(super) request_bytes_max: usize,
-    pub(super) quota_bytes: u64,
-    /// Host names accepted in requests from browsers.
-    pub(super) names: Vec<String>,
-    /// The directory that holds the snapshots.
-    pub(super) log: PathBuf,
-}
-
-impl About {
-    pub(crate) fn new(node: &Starting<'_>) -> Self {
-        let (config, etcd) = (node.config, &node.config.services.etcd);
-        let scheme = |tls| if tls { "https" } else { "http" };
-        let schemes =
-            Schemes { peer: scheme(config.member_tls.is_some()), client: scheme(etcd.needs_tls()) };
-        Self {
-            inbox: node.inbox.clone(),
-            cluster_id: node.data_dir.identity().cluster.0,
-            node: node.node(),
-            enrolment: node.enrolment.clone(),
-            schemes,
-            request_bytes_max: etcd.request_bytes_max,
-            quota_bytes: etcd.quota_bytes,
-            names: config.admin_names.clone(),
-            log: node.data_dir.log(),
-        }
-    }
-
-    pub(super) fn header(&self, term: u64, revision: i64) -> Option<pb::ResponseHeader> {
-        let (cluster_id, member_id) = (self.cluster_id, self.node.0);
-        Some(pb::ResponseHeader { cluster_id, member_id, revision, raft_term: term })
-    }
-}
 
 impl Api {
     /// The status of this node and of its key/value group.

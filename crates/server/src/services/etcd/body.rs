@@ -7,11 +7,13 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Response, StatusCode};
 use quorate_etcd::grpc::Status;
 use tokio::sync::mpsc;
 
-use super::http2::Gone;
 use super::outgoing::Outgoing;
+use super::wire::Gone;
 
 /// A text is passed to the transport in chunks of this size, so the transport never copies all of it.
 const PIECE_BYTES: usize = 256 << 10;
@@ -160,6 +162,15 @@ impl http_body::Body for Body {
             Self::Stream(_) => SizeHint::default(),
         }
     }
+}
+
+/// A plain-text response.
+pub(super) fn plain(code: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
+    let mut response = Response::new(Body::text(text));
+    *response.status_mut() = code;
+    let kind = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response
 }
 
 #[cfg(test)]

@@ -10,24 +10,24 @@ use bytes::Bytes;
 use hyper::header::HOST;
 use hyper::{Request as HttpRequest, Response as HttpResponse};
 use quorate_etcd::Refusal;
-use quorate_etcd::grpc::{Status, only_message};
+use quorate_etcd::grpc::only_message;
 use quorate_etcd::methods::decode_request;
 use quorate_etcd::server::{Context, Request};
 use quorate_http2::{ErrorCode, Event, Field, Fields, StreamId};
 use tokio::sync::Notify;
 
+use super::api::{Api, kib};
+use super::arrival::Caller;
 use super::body::Body;
 use super::connected::Client;
 use super::counts::{Counted, Counts, Method};
-use super::front::{Answer, Caller};
-use super::grpc::{self, Reply};
-use super::http2::{Gone, Wire};
+use super::direct::Straight;
 use super::incoming::{Bodies, RequestBody};
 use super::large::may_be_large;
-use super::listen::{Api, CertifiedUser};
-use super::outgoing::{Outgoing, reply};
-use super::pages;
+use super::outgoing::Outgoing;
 use super::upload::Upload;
+use super::wire::{Gone, Wire};
+use super::{grpc, pages};
 
 /// The path prefix of the KV service.
 const KEYS: &str = "/etcdserverpb.KV/";
@@ -154,7 +154,7 @@ impl Calls {
             self.known = self.call_on_keys(fields);
         }
         let (Some(known), Some(message)) = (&self.known, only_message(data)) else { return false };
-        let kib = super::listen::kib(message.len());
+        let kib = kib(message.len());
         let request = match decode_request(known.method.path, message) {
             // A large range is sent in chunks.
             Some(Ok(Request::Range(range))) if !range.range_end.is_empty() => return false,
@@ -166,10 +166,9 @@ impl Calls {
         let Ok(place) = self.api.room.try_acquire_many(kib) else { return false };
         place.forget();
         self.client.says(&known.context);
-        let (api, wire) = (self.api.clone(), self.wire.clone());
+        let (room, wire) = (self.api.room.clone(), self.wire.clone());
         let counted = Counted::begin(Some(known.method.clone())).of(&self.client);
-        let caller =
-            Caller::Straight(Straight { api, wire, stream, kib, counted, is_answered: false });
+        let caller = Caller::Straight(Straight::new(room, kib, wire, stream, counted));
         self.api.desk.hand_in(known.context.clone(), request, caller);
         true
     }
@@ -211,40 +210,6 @@ impl Calls {
 
 fn is_grpc(fields: &Fields) -> bool {
     fields.get("content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
-}
-
-/// A call whose reply is written directly to its connection.
-pub(crate) struct Straight {
-    api: Rc<Api>,
-    wire: Rc<Wire>,
-    stream: StreamId,
-    /// Its share of the request memory budget, released on drop.
-    kib: u32,
-    counted: Counted,
-    is_answered: bool,
-}
-
-impl Straight {
-    /// Writes the reply.
-    pub(crate) fn answer(mut self, answer: Answer) {
-        self.say(answer);
-    }
-
-    fn say(&mut self, answer: Answer) {
-        self.is_answered = true;
-        self.counted.ended(answer.as_ref().err().map(|refusal| refusal.code()));
-        let answer = answer.map(|response| Reply::from(&*response)).map_err(Status::from);
-        reply(&self.wire, self.stream, answer);
-    }
-}
-
-impl Drop for Straight {
-    fn drop(&mut self) {
-        if !self.is_answered {
-            self.say(Err(Refusal::Stopped));
-        }
-        self.api.room.add_permits(self.kib as usize);
-    }
 }
 
 /// Answers a plain HTTP request.
@@ -322,6 +287,10 @@ async fn send(
     Ok(())
 }
 
+/// The common name in the client's certificate. It identifies the user of calls without a token.
+#[derive(Clone)]
+pub(super) struct CertifiedUser(pub(super) Arc<str>);
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -332,8 +301,8 @@ mod tests {
     use quorate_http2::{Connection, Limits};
 
     use super::super::connected::Connected;
-    use super::super::http2::tests::carry;
     use super::super::large::tests::api;
+    use super::super::wire::tests::carry;
     use super::*;
 
     /// ZK-20, on etcd's port: cancelled calls keep running, so they count against the connection's limit.

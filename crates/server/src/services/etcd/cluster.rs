@@ -18,7 +18,7 @@ use quorate_etcd::server::{Context, Request};
 use quorate_etcd::{Code, Refusal};
 use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster};
 
-use super::listen::Api;
+use super::api::{Api, Schemes};
 use crate::registry::{Goal, Progress};
 use crate::services::moved;
 
@@ -33,14 +33,6 @@ const LOOKS: usize = 50;
 const LOOK: Duration = Duration::from_millis(100);
 /// Attempts made to promote a learner that is still catching up.
 const READY_LOOKS: usize = 20;
-
-/// The URL schemes in the member list.
-pub(super) struct Schemes {
-    /// For peer URLs.
-    pub(super) peer: &'static str,
-    /// For client URLs.
-    pub(super) client: &'static str,
-}
 
 /// A requested membership change.
 enum Wish {

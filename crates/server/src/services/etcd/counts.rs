@@ -9,7 +9,7 @@ use quorate_etcd::Code;
 use quorate_etcd::grpc::OPEN_CLIENT;
 
 use super::connected::{Client, UnderWay};
-use super::{gateway, streams};
+use super::methods::{Kind, ROUTES};
 
 /// Methods that the gateway does not have.
 const GRPC_ONLY: [&str; 4] = [
@@ -45,7 +45,7 @@ impl Method {
         Self {
             path,
             name: path.rsplit('/').next().unwrap_or(path),
-            is_stream: streams::Kind::of(path).is_some(),
+            is_stream: Kind::of(path).is_some(),
             started: Cell::default(),
             handled: RefCell::default(),
         }
@@ -62,7 +62,7 @@ impl Method {
 
 impl Default for Counts {
     fn default() -> Self {
-        let methods = gateway::methods().chain(GRPC_ONLY);
+        let methods = ROUTES.into_iter().map(|(_, method)| method).chain(GRPC_ONLY);
         Self {
             methods: methods.map(|method| (method, Rc::new(Method::new(method)))).collect(),
             received: Cell::default(),
@@ -88,7 +88,7 @@ impl Counts {
         let mut handled = "# TYPE grpc_server_handled_total counter\n".to_string();
         for (path, method) in &self.methods {
             let (service, name) = path[1..].split_once('/').unwrap_or_default();
-            let kind = streams::Kind::of(path).map_or("unary", streams::Kind::name);
+            let kind = Kind::of(path).map_or("unary", Kind::name);
             let labels =
                 format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"");
             let _ =

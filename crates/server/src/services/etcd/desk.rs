@@ -8,7 +8,8 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
 use tokio::sync::{mpsc, oneshot};
 
-use super::front::{Answer, Arrival, Caller, Listener, Told};
+use super::arrival::{Arrival, Caller, Listener, Told};
+use super::direct::Answer;
 use super::outgoing::Outgoing;
 use super::watcher::Watcher;
 use crate::inbox::Door;
@@ -67,10 +68,12 @@ impl Desk {
         out: Outgoing,
     ) -> (Asking, Rc<Watcher>) {
         let asking = self.asking();
-        let watcher = Rc::new(Watcher::new(out, asking.stream, self.door.clone()));
+        let (stream, door) = (asking.stream, self.door.clone());
+        let report =
+            move |bytes| door.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
+        let watcher = Rc::new(Watcher::new(out, report));
         let listener = Listener::Straight(watcher.clone());
-        let (stream, watching) = (asking.stream, Some(context.clone()));
-        self.door.push(Arrival::Opened { stream, watcher: watching, listener });
+        self.door.push(Arrival::Opened { stream, watcher: Some(context.clone()), listener });
         (asking, watcher)
     }
 

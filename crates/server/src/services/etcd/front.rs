@@ -4,107 +4,22 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use prost::Message;
 use quorate_contracts::{Histogram, StateMachine};
 use quorate_etcd::Refusal;
-use quorate_etcd::grpc::frame;
-use quorate_etcd::messages::etcdserverpb as pb;
-use quorate_etcd::server::{
-    CallId, ClientReply, ClientRequest, Context, Request, Response, Server, StreamId,
-};
+use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Server, StreamId};
 use quorate_raft::Replica;
 use rustc_hash::FxHashMap;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::Notify;
 
-use super::calls::Straight;
+use super::arrival::{Arrival, Caller, Listener, Packed, Told};
 use super::connected::Connected;
-use super::dashboard;
 use super::jwt::Signed;
-use super::passwords;
 use super::status::Status;
-use super::watcher::Watcher;
+use super::{dashboard, passwords};
 use crate::admin::{ClientsStatus, GroupStatus, NodeStatus};
 use crate::dashboard::{LISTED_MAX, Look, Looking};
 use crate::group::{Front, Inspect};
 use crate::inbox::Door;
-
-/// The result of a call.
-pub(crate) type Answer = Result<Box<Response>, Refusal>;
-
-/// A message from a connection to the group.
-pub(crate) enum Arrival {
-    /// A call, and the destination of its answer.
-    Call { context: Context, request: Box<Request>, caller: Caller },
-    /// A new stream, and the destination of its responses. Watch streams carry the client's credentials.
-    Opened { stream: StreamId, watcher: Option<Context>, listener: Listener },
-    /// A request that is passed on to the service.
-    Asked(ClientRequest),
-}
-
-/// The destination of a call's answer.
-pub(crate) enum Caller {
-    /// A task.
-    Task(oneshot::Sender<Answer>),
-    /// The connection itself (fast path).
-    Straight(Straight),
-}
-
-impl Caller {
-    fn answer(self, answer: Answer) {
-        match self {
-            Self::Task(task) => drop(task.send(answer)), // the client may have gone
-            Self::Straight(call) => call.answer(answer),
-        }
-    }
-}
-
-/// The destination of a stream's responses.
-pub(crate) enum Listener {
-    /// A task.
-    Task(mpsc::UnboundedSender<Told>),
-    /// The connection itself (gRPC watches).
-    Straight(Rc<Watcher>),
-}
-
-impl Listener {
-    fn hear(&self, told: Told, packed: &mut Packed) {
-        match (self, told) {
-            (Self::Task(task), told) => drop(task.send(told)), // the client may have gone
-            (Self::Straight(watcher), Told::Watch(response, bytes)) => {
-                watcher.hear(packed.frame(response), bytes)
-            }
-            (Self::Straight(watcher), Told::End(refusal)) => watcher.end(refusal),
-            (Self::Straight(_), Told::KeepAlive(_)) => {}
-        }
-    }
-}
-
-/// Caches the last encoded watch response. During fan-out, consecutive watchers often get the same one.
-#[derive(Default)]
-struct Packed(Option<(Box<pb::WatchResponse>, Bytes)>);
-
-impl Packed {
-    fn frame(&mut self, response: Box<pb::WatchResponse>) -> Bytes {
-        let known = self.0.take().filter(|(known, _)| *known == response);
-        let pack = || {
-            let framed = frame(&response.encode_to_vec());
-            (response, framed)
-        };
-        self.0.insert(known.unwrap_or_else(pack)).1.clone()
-    }
-}
-
-/// A response on a stream. The backlog is bounded: the service limits unsent watch bytes, and the stream's task limits
-/// outstanding keep-alives.
-pub(crate) enum Told {
-    /// A watch response, and the byte count to report once it is sent.
-    Watch(Box<pb::WatchResponse>, usize),
-    /// A keep-alive response.
-    KeepAlive(pb::LeaseKeepAliveResponse),
-    /// The error that ends the stream.
-    End(Refusal),
-}
 
 /// The front of the key/value group.
 pub(super) struct EtcdFront {

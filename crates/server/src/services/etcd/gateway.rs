@@ -16,71 +16,17 @@ use quorate_etcd::grpc::{Status, unescape};
 use quorate_etcd::server::Context;
 use serde_json::json;
 
+use super::api::Api;
 use super::body::{Body, Skin, Written, lines};
-use super::grpc::{Requests, context};
+use super::grpc::context;
 use super::json::{describe, parse, write};
 use super::large::in_place;
-use super::listen::Api;
-use super::upload::{JsonMessages, Upload};
+use super::methods::{Kind, ROUTES};
+use super::upload::{JsonMessages, Requests, Upload};
 use super::{locks, streams};
 
 /// `Grpc-Metadata-hasleader: true` asks for a leader, as `hasleader` does over gRPC.
 const METADATA_PREFIX: &str = "grpc-metadata-";
-
-/// Gateway paths without the version prefix, and their gRPC methods.
-const ROUTES: [(&str, &str); 51] = [
-    ("kv/range", "/etcdserverpb.KV/Range"),
-    ("kv/put", "/etcdserverpb.KV/Put"),
-    ("kv/deleterange", "/etcdserverpb.KV/DeleteRange"),
-    ("kv/txn", "/etcdserverpb.KV/Txn"),
-    ("kv/compaction", "/etcdserverpb.KV/Compact"),
-    ("watch", "/etcdserverpb.Watch/Watch"),
-    ("lease/grant", "/etcdserverpb.Lease/LeaseGrant"),
-    ("lease/revoke", "/etcdserverpb.Lease/LeaseRevoke"),
-    ("kv/lease/revoke", "/etcdserverpb.Lease/LeaseRevoke"),
-    ("lease/keepalive", "/etcdserverpb.Lease/LeaseKeepAlive"),
-    ("lease/timetolive", "/etcdserverpb.Lease/LeaseTimeToLive"),
-    ("kv/lease/timetolive", "/etcdserverpb.Lease/LeaseTimeToLive"),
-    ("lease/leases", "/etcdserverpb.Lease/LeaseLeases"),
-    ("kv/lease/leases", "/etcdserverpb.Lease/LeaseLeases"),
-    ("cluster/member/add", "/etcdserverpb.Cluster/MemberAdd"),
-    ("cluster/member/remove", "/etcdserverpb.Cluster/MemberRemove"),
-    ("cluster/member/update", "/etcdserverpb.Cluster/MemberUpdate"),
-    ("cluster/member/list", "/etcdserverpb.Cluster/MemberList"),
-    ("cluster/member/promote", "/etcdserverpb.Cluster/MemberPromote"),
-    ("maintenance/alarm", "/etcdserverpb.Maintenance/Alarm"),
-    ("maintenance/status", "/etcdserverpb.Maintenance/Status"),
-    ("maintenance/defragment", "/etcdserverpb.Maintenance/Defragment"),
-    ("maintenance/hash", "/etcdserverpb.Maintenance/Hash"),
-    ("maintenance/hashkv", "/etcdserverpb.Maintenance/HashKV"),
-    ("maintenance/snapshot", "/etcdserverpb.Maintenance/Snapshot"),
-    ("maintenance/transfer-leadership", "/etcdserverpb.Maintenance/MoveLeader"),
-    ("maintenance/downgrade", "/etcdserverpb.Maintenance/Downgrade"),
-    ("auth/enable", "/etcdserverpb.Auth/AuthEnable"),
-    ("auth/disable", "/etcdserverpb.Auth/AuthDisable"),
-    ("auth/status", "/etcdserverpb.Auth/AuthStatus"),
-    ("auth/authenticate", "/etcdserverpb.Auth/Authenticate"),
-    ("auth/user/add", "/etcdserverpb.Auth/UserAdd"),
-    ("auth/user/get", "/etcdserverpb.Auth/UserGet"),
-    ("auth/user/list", "/etcdserverpb.Auth/UserList"),
-    ("auth/user/delete", "/etcdserverpb.Auth/UserDelete"),
-    ("auth/user/changepw", "/etcdserverpb.Auth/UserChangePassword"),
-    ("auth/user/grant", "/etcdserverpb.Auth/UserGrantRole"),
-    ("auth/user/revoke", "/etcdserverpb.Auth/UserRevokeRole"),
-    ("auth/role/add", "/etcdserverpb.Auth/RoleAdd"),
-    ("auth/role/get", "/etcdserverpb.Auth/RoleGet"),
-    ("auth/role/list", "/etcdserverpb.Auth/RoleList"),
-    ("auth/role/delete", "/etcdserverpb.Auth/RoleDelete"),
-    ("auth/role/grant", "/etcdserverpb.Auth/RoleGrantPermission"),
-    ("auth/role/revoke", "/etcdserverpb.Auth/RoleRevokePermission"),
-    ("lock/lock", "/v3lockpb.Lock/Lock"),
-    ("lock/unlock", "/v3lockpb.Lock/Unlock"),
-    ("election/campaign", "/v3electionpb.Election/Campaign"),
-    ("election/proclaim", "/v3electionpb.Election/Proclaim"),
-    ("election/leader", "/v3electionpb.Election/Leader"),
-    ("election/observe", "/v3electionpb.Election/Observe"),
-    ("election/resign", "/v3electionpb.Election/Resign"),
-];
 
 /// Strips the version prefix; `None` if the path has none.
 fn route(path: &str) -> Option<&str> {
@@ -101,12 +47,7 @@ pub(super) fn method(path: &str) -> Option<&'static str> {
 /// Whether a call can stay open indefinitely: a stream, a lock or a campaign.
 pub(super) fn may_wait(path: &str) -> bool {
     method(&unescape(path))
-        .is_some_and(|method| streams::Kind::of(method).is_some() || locks::is_theirs(method))
-}
-
-/// All methods that the gateway offers.
-pub(super) fn methods() -> impl Iterator<Item = &'static str> {
-    ROUTES.iter().map(|(_, method)| *method)
+        .is_some_and(|method| Kind::of(method).is_some() || locks::is_theirs(method))
 }
 
 /// Answers one call.
@@ -137,7 +78,7 @@ async fn call(
 ) -> Result<Response<Body>, Status> {
     let context = context(metadata(headers))?;
     let described = describe(method)?;
-    if let Some(kind) = streams::Kind::of(method) {
+    if let Some(kind) = Kind::of(method) {
         return stream(api, kind, context, &described, upload).await;
     }
     let text = upload.whole(text_bytes_max(&api)).await?;
@@ -149,7 +90,7 @@ async fn call(
 /// Delays the response headers until the first message, so that a refused call gets an HTTP error status.
 async fn stream(
     api: Rc<Api>,
-    kind: streams::Kind,
+    kind: Kind,
     context: Context,
     described: &MethodDescriptor,
     upload: Upload,

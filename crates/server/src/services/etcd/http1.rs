@@ -22,9 +22,9 @@ use quorate_etcd::grpc::Status;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::Notify;
 
+use super::api::Api;
 use super::body::Body;
 use super::connected::Client;
-use super::listen::Api;
 use super::upload::Upload;
 use super::websocket::{self, Upgrade};
 use super::{gateway, pages};

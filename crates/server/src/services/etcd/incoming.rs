@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_http2::StreamId;
 use tokio::sync::Notify;
 
-use super::http2::{Gone, Wire};
+use super::wire::{Gone, Wire};
 
 /// A connection's incomplete request bodies that still have a handler.
 pub(super) type Bodies = RefCell<BTreeMap<StreamId, Rc<Arriving>>>;

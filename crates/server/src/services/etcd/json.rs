@@ -24,7 +24,7 @@ pub(super) fn describe(method: &str) -> Result<MethodDescriptor, Status> {
     let (service, name) = method.trim_start_matches('/').split_once('/').unwrap_or_default();
     let service = POOL.get_service_by_name(service);
     let found = service.and_then(|service| service.methods().find(|method| method.name() == name));
-    found.ok_or_else(|| super::unary::unknown(method))
+    found.ok_or_else(|| super::methods::unknown(method))
 }
 
 /// Converts the first JSON value to protobuf. As in etcd, empty input is an empty message and trailing input is

@@ -126,15 +126,12 @@ pub(super) mod tests {
     use tokio::sync::Notify;
     use tokio::time::{sleep, timeout};
 
-    use super::super::about::About;
-    use super::super::cluster::Schemes;
+    use super::super::api::{About, Api, Schemes};
+    use super::super::arrival::{Arrival, Caller};
     use super::super::desk::Desk;
-    use super::super::front::{Arrival, Caller};
-    use super::super::grpc::Reply;
-    use super::super::http2::tests::asked;
-    use super::super::listen::{self, Api};
-    use super::super::outgoing::Outgoing;
-    use super::super::{gateway, ranges};
+    use super::super::outgoing::{Outgoing, Reply};
+    use super::super::wire::tests::asked;
+    use super::super::{gateway, listen, ranges};
     use super::*;
     use crate::inbox::{Door, Inbox};
     use crate::registry::Enrolment;

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -11,19 +10,14 @@ use quorate_http2::PREFACE;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_user_timeout};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
-use super::about::About;
-use super::calls::Calls;
+use super::api::Api;
+use super::calls::{Calls, CertifiedUser};
 use super::config::Config;
-use super::connected::Connected;
-use super::counts::Counts;
-use super::desk::Desk;
-use super::large::Places;
-use super::parting::Parting;
+use super::wire::READ_PATIENCE;
 use super::{http1, http2};
 use crate::tls::renewal::{Renewal, Renewed};
 use crate::tls::unsecured::Unsecured;
@@ -35,64 +29,12 @@ const METHOD_BYTES: usize = 3;
 const FIRST_BYTES: usize = 4096;
 /// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
-/// A client that reads none of its pending output for this long is dropped, so that it cannot block others.
-pub(super) const READ_PATIENCE: Duration = Duration::from_secs(60);
 /// The time limit for a TLS handshake.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 /// The delay after `accept` fails, usually because file descriptors ran out.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The memory budget for requests in flight. When it is used up, new requests wait.
-const ROOM_KIB: usize = 128 << 10;
-/// Concurrent snapshots. Each needs two files as large as the store, so further requests wait.
-const SNAPSHOTS_MAX: usize = 2;
-
-/// State shared by all request handlers.
-pub(crate) struct Api {
-    pub(super) desk: Desk,
-    pub(super) about: About,
-    pub(super) room: Semaphore,
-    /// Permits for large replies.
-    pub(super) large: Places,
-    /// Permits for snapshots.
-    pub(super) snapshots: Semaphore,
-    /// Call and byte counters.
-    pub(super) counts: Counts,
-    /// The open connections.
-    connected: Rc<Connected>,
-    parting: Parting,
-}
-
-impl Api {
-    pub(crate) fn new(desk: Desk, about: About, connected: Rc<Connected>) -> Rc<Self> {
-        Rc::new(Self {
-            desk,
-            about,
-            room: Semaphore::new(ROOM_KIB),
-            large: Places::default(),
-            snapshots: Semaphore::new(SNAPSHOTS_MAX),
-            counts: Counts::default(),
-            connected,
-            parting: Parting::default(),
-        })
-    }
-
-    /// Starts a graceful shutdown: clients will send new calls to other nodes.
-    pub(crate) fn say_goodbye(&self) {
-        self.parting.say_goodbye();
-    }
-
-    /// Waits until the remaining replies are sent.
-    pub(crate) async fn last_words(&self) {
-        self.parting.last_words().await;
-    }
-}
-
-/// A request's share of the memory budget.
-pub(super) fn kib(bytes: usize) -> u32 {
-    u32::try_from(bytes / 1024).unwrap_or(u32::MAX).saturating_add(1)
-}
 
 /// The TLS settings of this port.
 #[derive(Clone)]
@@ -118,10 +60,6 @@ impl Security {
         }))
     }
 }
-
-/// The common name in the client's certificate. It identifies the user of calls without a token.
-#[derive(Clone)]
-pub(super) struct CertifiedUser(pub(super) Arc<str>);
 
 /// Accepts connections until the task is aborted.
 pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, security: Option<Security>) {

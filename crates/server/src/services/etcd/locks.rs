@@ -6,17 +6,16 @@ use std::rc::Rc;
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd::grpc::{Status, decode};
-use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::messages::mvccpb::KeyValue;
-use quorate_etcd::messages::{v3electionpb as election, v3lockpb as lock};
+use quorate_etcd::messages::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::{Code, prefix_end};
 
+use super::api::Api;
 use super::body::Sender;
-use super::listen::Api;
+use super::methods::unknown;
 use super::turns;
-use super::unary::unknown;
 
 /// Answers a Lock or Election call. It can wait indefinitely.
 pub(super) async fn answer(

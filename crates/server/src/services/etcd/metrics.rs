@@ -8,9 +8,8 @@ use std::fmt::Write;
 use hyper::{Response, StatusCode};
 
 use super::ETCD_VERSION;
-use super::body::Body;
-use super::listen::Api;
-use super::pages::plain;
+use super::api::Api;
+use super::body::{Body, plain};
 use crate::admin::{GroupStatus, NodeStatus};
 use crate::members::MemberTraffic;
 

@@ -7,41 +7,35 @@
 //!                                     └─ streams ────────────────┘
 //! ```
 //!
-//! | file | what it does |
+//! The modules form layers: each imports only from its own row and the rows below it.
+//!
+//! | modules | purpose |
 //! | --- | --- |
-//! | `service` | what the node knows of it: ports, start, end |
-//! | `config` | its table in the configuration |
-//! | `front` | the group's side: calls and streams of clients, and the replies to them |
-//! | `desk` | the handlers' side: hands calls in, waits for answers |
-//! | `listen` | connections: HTTP/2 and HTTP/1.1, told apart by their first bytes |
-//! | `http1`, `websocket` | connections of HTTP/1.1, and those that become WebSockets |
-//! | `http2` | the socket of an HTTP/2 connection |
-//! | `calls` | its requests, each led to who answers it |
-//! | `parting` | what clients are told when the node stops |
-//! | `incoming`, `outgoing` | what a client sends for one call, and what is sent to it |
-//! | `body` | what is sent back by HTTP/1.1 or as lines, whole or piece by piece |
-//! | `grpc` | calls as gRPC frames them |
-//! | `gateway`, `json` | the same calls as JSON over HTTP; messages as JSON |
-//! | `upload` | what a client sends for one call by plain HTTP |
-//! | `unary` | calls with one reply, by their gRPC names |
-//! | `streams`, `snapshots` | watches, keep-alives; the state as a file |
-//! | `watcher` | a client that watches, with nobody between |
-//! | `ranges`, `large` | large ranges, piece by piece; how many large replies there are at a time |
-//! | `locks`, `turns` | the server's locks and elections; whose turn it is |
-//! | `about` | what the API tells of this member; handing over leadership |
-//! | `cluster` | the members, and changes of them |
-//! | `pages` | what is asked by plain HTTP |
-//! | `probes` | whether this server is well |
-//! | `metrics`, `counts` | numbers under etcd's names; what clients did |
-//! | `connected` | who is connected, and what each waits for |
-//! | `status` | how it is, for the node's status and metrics |
-//! | `dashboard` | keys and leases for people |
-//! | `passwords` | hashed and compared beside the loop |
-//! | `jwt` | tokens that say themselves whose they are |
+//! | `service`, `listen` | startup and shutdown; accepting connections |
+//! | `front` | the group's side: passes requests to the service and routes its replies |
+//! | `http2`, `calls` | the socket of an HTTP/2 connection; dispatching its requests |
+//! | `http1`, `websocket` | HTTP/1.1 connections and WebSockets |
+//! | `pages`, `probes`, `metrics` | plain HTTP routes; health checks; metrics under etcd's names |
+//! | `grpc`, `gateway` | calls as gRPC and as JSON |
+//! | `unary`, `streams` | dispatching calls by method |
+//! | `ranges`, `snapshots` | large ranges in chunks; the state as a database file |
+//! | `locks`, `turns` | server-side locks and elections, and their queue |
+//! | `about`, `cluster` | member status and leadership transfer; membership changes |
+//! | `dashboard`, `status` | the Keys page; `/status` |
+//! | `api`, `desk` | the handlers' shared state, and their handle to the group |
+//! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
+//! | `arrival` | messages between connections and the front |
+//! | `direct`, `watcher` | fast paths: replies and watch events written straight into a connection |
+//! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
+//! | `body`, `outgoing`, `large` | responses; the limit on large ones |
+//! | `wire`, `parting` | shared HTTP/2 connection state; graceful shutdown |
+//! | `counts`, `connected`, `methods` | statistics by method and by connection; the method table |
 //!
 //! `quorate_etcd` implements the semantics of the calls.
 
 mod about;
+mod api;
+mod arrival;
 mod body;
 mod calls;
 mod cluster;
@@ -50,6 +44,7 @@ mod connected;
 mod counts;
 mod dashboard;
 mod desk;
+mod direct;
 mod front;
 mod gateway;
 mod grpc;
@@ -61,6 +56,7 @@ mod jwt;
 mod large;
 mod listen;
 mod locks;
+mod methods;
 mod metrics;
 mod outgoing;
 mod pages;
@@ -77,6 +73,7 @@ mod unary;
 mod upload;
 mod watcher;
 mod websocket;
+mod wire;
 
 pub use config::Config;
 pub use jwt::{EtcdJwt, JwtError};

@@ -5,14 +5,15 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_etcd::grpc::{DONE_BEFORE_KEY, Status, escape, frame};
+use quorate_etcd::grpc::{DONE_BEFORE_KEY, Left, Status, escape, frame, only_message};
+use quorate_etcd::methods::frame_response;
+use quorate_etcd::server::Response;
 use quorate_http2::{Field, FieldList, StreamId};
 use tokio::sync::Notify;
 
 use super::counts::Counted;
-use super::grpc::Reply;
-use super::http2::{Gone, Wire};
-use super::large::in_place;
+use super::large::{Place, in_place};
+use super::wire::{Gone, Wire};
 
 const OK: Field<'static> = Field::new(":status", b"200");
 const GRPC: Field<'static> = Field::new("content-type", b"application/grpc");
@@ -147,5 +148,39 @@ impl Drop for Outgoing {
             self.wire.say().send_trailers(self.stream, FieldList::Fixed(&GOOD));
         }
         self.wire.listen_no_more(self.stream);
+    }
+}
+
+/// The reply to a unary call. For a duplicate call whose reply was too large to cache, `left` says which part remains.
+#[derive(Debug)]
+pub(super) struct Reply {
+    /// The message, in its frame.
+    pub(super) framed: Bytes,
+    pub(super) left: Option<Left>,
+    /// The permit of a large reply, held until the reply is sent.
+    pub(super) place: Option<Place>,
+}
+
+impl Reply {
+    /// The message without its frame prefix.
+    pub(super) fn message(&self) -> Bytes {
+        only_message(&self.framed).unwrap_or_default()
+    }
+}
+
+impl From<Vec<u8>> for Reply {
+    fn from(message: Vec<u8>) -> Self {
+        Self { framed: frame(&message), left: None, place: None }
+    }
+}
+
+impl From<&Response> for Reply {
+    fn from(response: &Response) -> Self {
+        let left = match response {
+            Response::DoneBefore(left) if matches!(**left, Response::Done(_)) => Some(Left::Header),
+            Response::DoneBefore(_) => Some(Left::Outcome),
+            _ => None,
+        };
+        Self { framed: frame_response(response), left, place: None }
     }
 }

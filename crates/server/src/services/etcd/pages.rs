@@ -7,8 +7,8 @@ use hyper::{Method, Request, Response, StatusCode};
 use quorate_etcd::Code;
 use quorate_etcd::grpc::{Status, unescape};
 
-use super::body::Body;
-use super::listen::Api;
+use super::api::Api;
+use super::body::{Body, plain};
 use super::upload::Upload;
 use super::{ETCD_MINOR, ETCD_VERSION, gateway, metrics, probes, websocket};
 use crate::admin;
@@ -95,14 +95,6 @@ async fn page(api: &Api, path: &str, request: &Request<Upload>) -> Response<Body
 fn not_allowed() -> Response<Body> {
     let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-    response
-}
-
-pub(super) fn plain(code: StatusCode, text: impl Into<bytes::Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::text(text));
-    *response.status_mut() = code;
-    let kind = HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(CONTENT_TYPE, kind);
     response
 }
 

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use super::http2::Wire;
+use super::wire::Wire;
 
 /// The time limit for the final flush. A slow reader may lose the last messages.
 const PATIENCE: Duration = Duration::from_millis(500);

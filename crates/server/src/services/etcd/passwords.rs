@@ -13,7 +13,7 @@ use quorate_etcd::command::Caller;
 use quorate_etcd::server::{CallId, ClientRequest, NewToken};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 
-use super::front::Arrival;
+use super::arrival::Arrival;
 use super::jwt::Signer;
 use crate::data_dir::random_u64;
 use crate::inbox::Door;

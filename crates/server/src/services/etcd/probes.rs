@@ -6,9 +6,8 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Context, Request as Call};
 
 use super::about::probe;
-use super::body::Body;
-use super::listen::Api;
-use super::pages::plain;
+use super::api::Api;
+use super::body::{Body, plain};
 
 /// All values of a query parameter.
 fn asked<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {

@@ -16,11 +16,10 @@ use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::store::{is_in_order, rest_of};
 use quorate_etcd::{Code, Refusal, check};
 
+use super::api::Api;
 use super::body::Sender;
-use super::grpc::Reply;
 use super::large::Place;
-use super::listen::Api;
-use super::outgoing::Outgoing;
+use super::outgoing::{Outgoing, Reply};
 
 /// The chunk size. Smaller ranges are answered in one piece.
 pub(super) const PIECE_BYTES: usize = 1 << 20;

@@ -12,12 +12,12 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::about::About;
+use super::api::{About, Api};
 use super::connected::Connected;
 use super::desk::Desk;
 use super::front::EtcdFront;
 use super::jwt::Signed;
-use super::listen::{Api, Security, accept};
+use super::listen::{Security, accept};
 use super::{config, dashboard};
 use crate::admin::{ClientsStatus, Metrics, NodeStatus, reachable};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};

@@ -27,8 +27,8 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use super::ETCD_VERSION;
+use super::api::Api;
 use super::body::Sender;
-use super::listen::Api;
 use crate::inbox::Incoming;
 
 const PIECE_BYTES: u64 = 64 << 10;

@@ -12,50 +12,17 @@ use quorate_etcd::messages::health::health_check_response::ServingStatus;
 use quorate_etcd::messages::health::{HealthCheckRequest, HealthCheckResponse};
 use quorate_etcd::server::Context;
 
+use super::api::Api;
+use super::arrival::Told;
 use super::body::Sender;
 use super::desk::Stream;
-use super::front::Told;
-use super::grpc::Requests;
-use super::listen::Api;
+use super::methods::Kind;
 use super::outgoing::Outgoing;
+use super::upload::Requests;
 use super::{locks, ranges, snapshots};
 
 /// The limit on unanswered keep-alives per stream.
 const KEEP_ALIVES_MAX: usize = 64;
-
-/// The streaming methods.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
-    Range,
-    Watch,
-    KeepAlive,
-    Snapshot,
-    Observe,
-    Health,
-}
-
-impl Kind {
-    /// The kind of a method; `None` if it is not a stream.
-    pub(super) fn of(method: &str) -> Option<Self> {
-        Some(match method {
-            "/etcdserverpb.KV/RangeStream" => Self::Range,
-            "/etcdserverpb.Watch/Watch" => Self::Watch,
-            "/etcdserverpb.Lease/LeaseKeepAlive" => Self::KeepAlive,
-            "/etcdserverpb.Maintenance/Snapshot" => Self::Snapshot,
-            "/v3electionpb.Election/Observe" => Self::Observe,
-            "/grpc.health.v1.Health/Watch" => Self::Health,
-            _ => return None,
-        })
-    }
-
-    /// The value of the `grpc_type` metric label.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Watch | Self::KeepAlive => "bidi_stream",
-            Self::Range | Self::Snapshot | Self::Observe | Self::Health => "server_stream",
-        }
-    }
-}
 
 /// Serves a stream until either side closes it.
 pub(super) async fn serve(

@@ -18,8 +18,8 @@ use quorate_etcd::messages::mvccpb::{Event, KeyValue};
 use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::{Code, Refusal, prefix_end};
 
+use super::arrival::Told;
 use super::desk::{Desk, Stream};
-use super::front::Told;
 
 /// The TTL in seconds of the lease granted when a request has none.
 const LEASE_TTL: i64 = 60;

@@ -2,16 +2,17 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_etcd::ClientId;
 use quorate_etcd::grpc::{Status, decode};
 use quorate_etcd::messages::health;
 use quorate_etcd::methods::decode_request;
 use quorate_etcd::server::{Context, Request};
-use quorate_etcd::{ClientId, Code};
 use tokio::sync::SemaphorePermit;
 
-use super::grpc::Reply;
-use super::listen::{Api, kib};
+use super::api::{Api, kib};
 use super::locks;
+use super::methods::unknown;
+use super::outgoing::Reply;
 use super::ranges::PIECE_BYTES;
 
 impl Api {
@@ -104,31 +105,5 @@ impl Api {
             _ => return Err(unknown(method)),
         };
         Ok(reply.into())
-    }
-}
-
-/// gRPC's standard error for an unknown method or service.
-pub(super) fn unknown(method: &str) -> Status {
-    let (service, method) = method.trim_start_matches('/').split_once('/').unwrap_or(("", method));
-    let is_ours = service.starts_with("etcdserverpb.");
-    let text = if is_ours {
-        format!("unknown method {method} for service {service}")
-    } else {
-        format!("unknown service {service}")
-    };
-    Status::new(Code::Unimplemented, text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// KV-9: unknown methods and unknown services get gRPC's two distinct messages.
-    #[test]
-    fn what_is_not_offered_is_named() {
-        let text = |method| unknown(method).message.into_owned();
-        let method = "unknown method Migrate for service etcdserverpb.KV";
-        assert_eq!(text("/etcdserverpb.KV/Migrate"), method);
-        assert_eq!(text("/other.Service/Call"), "unknown service other.Service");
     }
 }

@@ -1,20 +1,21 @@
-//! The body of a non-gRPC request, streamed from HTTP/1.1, HTTP/2 or a WebSocket.
+//! Reads request bodies from HTTP/1.1, HTTP/2 or a WebSocket, and splits them into gRPC or JSON messages.
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::Body as _;
 use hyper::body::Incoming;
 use prost_reflect::MessageDescriptor;
-use quorate_etcd::Refusal;
-use quorate_etcd::grpc::Status;
+use quorate_etcd::grpc::{Status, Unframer};
 use quorate_etcd::json::Values;
+use quorate_etcd::{Code, Refusal};
 use tokio::sync::mpsc;
 
-use super::http2::Gone;
 use super::incoming::RequestBody;
 use super::json;
+use super::wire::Gone;
 
 /// Where a body comes from.
 pub(super) enum Upload {
@@ -93,6 +94,67 @@ impl JsonMessages {
                     let rest = self.values.rest()?;
                     return Some(json::parse(&rest, &self.message));
                 }
+            }
+        }
+    }
+}
+
+/// The allowance for a gRPC message above the request size limit.
+const OVERHEAD_BYTES: usize = 512 << 10;
+
+/// How long to wait for the request message of a unary call.
+const REQUEST_PATIENCE: Duration = Duration::from_secs(60);
+
+/// The messages of a request.
+pub(super) enum Requests {
+    /// As gRPC frames.
+    Framed { body: RequestBody, unframer: Unframer },
+    /// As JSON.
+    Json(JsonMessages),
+}
+
+impl Requests {
+    pub(super) fn new(body: RequestBody, request_bytes_max: usize) -> Self {
+        Self::Framed { body, unframer: Unframer::new(request_bytes_max + OVERHEAD_BYTES) }
+    }
+
+    /// Reads the next message; `None` at the end of the request. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+        let (body, unframer) = match self {
+            Self::Framed { body, unframer } => (body, unframer),
+            Self::Json(messages) => return messages.next().await,
+        };
+        loop {
+            match unframer.next_message() {
+                Ok(None) => {}
+                complete => return complete.transpose(),
+            }
+            match body.next().await {
+                Some(Ok(data)) => unframer.push(&data),
+                Some(Err(_)) => return None,
+                None if unframer.is_empty() => return None,
+                None => {
+                    let status = Status::new(
+                        Code::Internal,
+                        "grpc: the request ended in the middle of a message",
+                    );
+                    return Some(Err(status));
+                }
+            }
+        }
+    }
+
+    /// Reads the message of a call that takes exactly one.
+    pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
+        let next = tokio::time::timeout(REQUEST_PATIENCE, self.next()).await;
+        let late =
+            || Status::new(Code::DeadlineExceeded, "grpc: timed out waiting for the request");
+        match (next.map_err(|_| late())?, self) {
+            (Some(message), _) => message,
+            // An empty body is an empty message.
+            (None, Self::Json(_)) => Ok(Bytes::new()),
+            (None, Self::Framed { .. }) => {
+                Err(Status::new(Code::Internal, "grpc: the call has no request"))
             }
         }
     }

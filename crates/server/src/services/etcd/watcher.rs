@@ -5,11 +5,8 @@ use std::cell::Cell;
 use bytes::Bytes;
 use quorate_etcd::Refusal;
 use quorate_etcd::grpc::Status;
-use quorate_etcd::server::{ClientRequest, StreamId};
 
-use super::front::Arrival;
 use super::outgoing::Outgoing;
-use crate::inbox::Door;
 
 /// Sent bytes are reported to the service in batches of this size, a sixteenth of its limit per stream.
 const REPORTED_BYTES: usize = 64 << 10;
@@ -17,8 +14,8 @@ const REPORTED_BYTES: usize = 64 << 10;
 /// One stream of watches.
 pub(crate) struct Watcher {
     out: Outgoing,
-    stream: StreamId,
-    door: Door<Arrival>,
+    /// Reports sent bytes to the service.
+    report: Box<dyn Fn(usize)>,
     /// Bytes sent but not yet reported to the service.
     left: Cell<usize>,
     /// Bytes held back by flow control.
@@ -26,9 +23,9 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(out: Outgoing, stream: StreamId, door: Door<Arrival>) -> Self {
+    pub(super) fn new(out: Outgoing, report: impl Fn(usize) + 'static) -> Self {
         out.begin();
-        Self { out, stream, door, left: Cell::new(0), waiting: Cell::new(0) }
+        Self { out, report: Box::new(report), left: Cell::new(0), waiting: Cell::new(0) }
     }
 
     /// Queues a framed response. `bytes` is its size as the service counts it.
@@ -54,8 +51,7 @@ impl Watcher {
             return self.left.set(left);
         }
         self.left.set(0);
-        let (stream, bytes) = (self.stream, left);
-        self.door.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
+        (self.report)(left);
     }
 
     /// Reports the client's read progress to the service until the stream closes. Cancel safe.

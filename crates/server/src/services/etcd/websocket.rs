@@ -24,10 +24,10 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
 
+use super::api::Api;
 use super::body::Body;
 use super::connected::Client;
 use super::gateway;
-use super::listen::Api;
 use super::upload::Upload;
 
 /// Appended to the client's key in the handshake (section 1.3).

@@ -1,0 +1,119 @@
+//! The state that all request handlers share. `unary`, `about` and `cluster` add the calls to it.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use quorate_contracts::NodeId;
+use quorate_etcd::messages::etcdserverpb as pb;
+use tokio::sync::Semaphore;
+
+use super::connected::Connected;
+use super::counts::Counts;
+use super::desk::Desk;
+use super::large::Places;
+use super::parting::Parting;
+use crate::inbox::Inbox;
+use crate::registry::Enrolment;
+use crate::services::Starting;
+
+/// The memory budget for requests in flight. When it is used up, new requests wait.
+const ROOM_KIB: usize = 128 << 10;
+
+/// Concurrent snapshots. Each needs two files as large as the store, so further requests wait.
+const SNAPSHOTS_MAX: usize = 2;
+
+/// State shared by all request handlers.
+pub(crate) struct Api {
+    pub(super) desk: Desk,
+    pub(super) about: About,
+    /// The request memory budget, one permit per KiB.
+    pub(super) room: Rc<Semaphore>,
+    /// Permits for large replies.
+    pub(super) large: Places,
+    /// Permits for snapshots.
+    pub(super) snapshots: Semaphore,
+    /// Call and byte counters.
+    pub(super) counts: Counts,
+    /// The open connections.
+    pub(super) connected: Rc<Connected>,
+    pub(super) parting: Parting,
+}
+
+impl Api {
+    pub(crate) fn new(desk: Desk, about: About, connected: Rc<Connected>) -> Rc<Self> {
+        Rc::new(Self {
+            desk,
+            about,
+            room: Rc::new(Semaphore::new(ROOM_KIB)),
+            large: Places::default(),
+            snapshots: Semaphore::new(SNAPSHOTS_MAX),
+            counts: Counts::default(),
+            connected,
+            parting: Parting::default(),
+        })
+    }
+
+    /// Starts a graceful shutdown: clients will send new calls to other nodes.
+    pub(crate) fn say_goodbye(&self) {
+        self.parting.say_goodbye();
+    }
+
+    /// Waits until the remaining replies are sent.
+    pub(crate) async fn last_words(&self) {
+        self.parting.last_words().await;
+    }
+}
+
+/// A request's share of the memory budget.
+pub(super) fn kib(bytes: usize) -> u32 {
+    u32::try_from(bytes / 1024).unwrap_or(u32::MAX).saturating_add(1)
+}
+
+/// Node settings that are fixed at startup, and handles for querying the event loop.
+pub(crate) struct About {
+    pub(super) inbox: Inbox,
+    pub(super) cluster_id: u64,
+    pub(super) node: NodeId,
+    /// Reads and changes the member list.
+    pub(super) enrolment: Enrolment,
+    pub(super) schemes: Schemes,
+    pub(super) request_bytes_max: usize,
+    pub(super) quota_bytes: u64,
+    /// Host names accepted in requests from browsers.
+    pub(super) names: Vec<String>,
+    /// The directory that holds the snapshots.
+    pub(super) log: PathBuf,
+}
+
+impl About {
+    pub(crate) fn new(node: &Starting<'_>) -> Self {
+        let (config, etcd) = (node.config, &node.config.services.etcd);
+        let scheme = |tls| if tls { "https" } else { "http" };
+        let schemes =
+            Schemes { peer: scheme(config.member_tls.is_some()), client: scheme(etcd.needs_tls()) };
+        Self {
+            inbox: node.inbox.clone(),
+            cluster_id: node.data_dir.identity().cluster.0,
+            node: node.node(),
+            enrolment: node.enrolment.clone(),
+            schemes,
+            request_bytes_max: etcd.request_bytes_max,
+            quota_bytes: etcd.quota_bytes,
+            names: config.admin_names.clone(),
+            log: node.data_dir.log(),
+        }
+    }
+
+    pub(super) fn header(&self, term: u64, revision: i64) -> Option<pb::ResponseHeader> {
+        let (cluster_id, member_id) = (self.cluster_id, self.node.0);
+        Some(pb::ResponseHeader { cluster_id, member_id, revision, raft_term: term })
+    }
+}
+
+/// The URL schemes in the member list.
+pub(super) struct Schemes {
+    /// For peer URLs.
+    pub(super) peer: &'static str,
+    /// For client URLs.
+    pub(super) client: &'static str,
+}

@@ -1,0 +1,61 @@
+//! The fast path's reply: written straight into the connection, without a task.
+
+use std::rc::Rc;
+
+use quorate_etcd::Refusal;
+use quorate_etcd::grpc::Status;
+use quorate_etcd::server::Response;
+use quorate_http2::StreamId;
+use tokio::sync::Semaphore;
+
+use super::counts::Counted;
+use super::outgoing::{Reply, reply};
+use super::wire::Wire;
+
+/// A call whose reply is written directly to its connection.
+pub(crate) struct Straight {
+    room: Rc<Semaphore>,
+    wire: Rc<Wire>,
+    stream: StreamId,
+    /// Its share of the request memory budget, released on drop.
+    kib: u32,
+    counted: Counted,
+    is_answered: bool,
+}
+
+impl Straight {
+    /// Takes over `kib` permits that the caller has removed from `room`.
+    pub(super) fn new(
+        room: Rc<Semaphore>,
+        kib: u32,
+        wire: Rc<Wire>,
+        stream: StreamId,
+        counted: Counted,
+    ) -> Self {
+        Self { room, wire, stream, kib, counted, is_answered: false }
+    }
+
+    /// Writes the reply.
+    pub(crate) fn answer(mut self, answer: Answer) {
+        self.say(answer);
+    }
+
+    fn say(&mut self, answer: Answer) {
+        self.is_answered = true;
+        self.counted.ended(answer.as_ref().err().map(|refusal| refusal.code()));
+        let answer = answer.map(|response| Reply::from(&*response)).map_err(Status::from);
+        reply(&self.wire, self.stream, answer);
+    }
+}
+
+impl Drop for Straight {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.say(Err(Refusal::Stopped));
+        }
+        self.room.add_permits(self.kib as usize);
+    }
+}
+
+/// The result of a call.
+pub(crate) type Answer = Result<Box<Response>, Refusal>;
