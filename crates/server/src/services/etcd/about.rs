@@ -20,7 +20,7 @@ use crate::calls;
 use crate::inbox::Incoming;
 
 /// How long to wait for the target of a transfer to become leader.
-const LEAD_PATIENCE: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
 
 impl Api {
@@ -121,7 +121,7 @@ impl Api {
             }
             Ok(())
         };
-        let waited = tokio::time::timeout(LEAD_PATIENCE, wait).await;
+        let waited = tokio::time::timeout(TRANSFER_TIMEOUT, wait).await;
         waited.unwrap_or(Err(Refusal::TimeoutLeaderFailed.into()))
     }
 

@@ -54,13 +54,13 @@ impl Api {
     }
 
     /// Starts a graceful shutdown: clients will send new calls to other nodes.
-    pub(crate) fn say_goodbye(&self) {
-        self.parting.say_goodbye();
+    pub(crate) fn send_goaway(&self) {
+        self.parting.send_goaway();
     }
 
     /// Waits until the remaining replies are sent.
-    pub(crate) async fn last_words(&self) {
-        self.parting.last_words().await;
+    pub(crate) async fn flush(&self) {
+        self.parting.flush().await;
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
 use tokio::sync::{mpsc, oneshot};
 
-use super::direct::{Answer, Straight};
+use super::direct::{Answer, Direct};
 use super::watcher::Watcher;
 
 /// A message from a connection to the group.
@@ -28,14 +28,14 @@ pub(crate) enum Caller {
     /// A task.
     Task(oneshot::Sender<Answer>),
     /// The connection itself (fast path).
-    Straight(Straight),
+    Direct(Direct),
 }
 
 impl Caller {
     pub(super) fn answer(self, answer: Answer) {
         match self {
             Self::Task(task) => drop(task.send(answer)), // the client may have gone
-            Self::Straight(call) => call.answer(answer),
+            Self::Direct(call) => call.answer(answer),
         }
     }
 }
@@ -45,18 +45,18 @@ pub(crate) enum Listener {
     /// A task.
     Task(mpsc::UnboundedSender<Told>),
     /// The connection itself (gRPC watches).
-    Straight(Rc<Watcher>),
+    Direct(Rc<Watcher>),
 }
 
 impl Listener {
-    pub(super) fn hear(&self, told: Told, packed: &mut Packed) {
+    pub(super) fn send(&self, told: Told, packed: &mut Packed) {
         match (self, told) {
             (Self::Task(task), told) => drop(task.send(told)), // the client may have gone
-            (Self::Straight(watcher), Told::Watch(response, bytes)) => {
-                watcher.hear(packed.frame(response), bytes)
+            (Self::Direct(watcher), Told::Watch(response, bytes)) => {
+                watcher.send(packed.frame(response), bytes)
             }
-            (Self::Straight(watcher), Told::End(refusal)) => watcher.end(refusal),
-            (Self::Straight(_), Told::KeepAlive(_)) => {}
+            (Self::Direct(watcher), Told::End(refusal)) => watcher.end(refusal),
+            (Self::Direct(_), Told::KeepAlive(_)) => {}
         }
     }
 }

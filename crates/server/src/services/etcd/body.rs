@@ -67,7 +67,7 @@ pub(super) fn lines() -> (Sender, Messages) {
 }
 
 /// The output format of a stream.
-pub(super) trait Skin {
+pub(super) trait Encoding {
     /// Encodes one message.
     fn message(&self, message: Bytes) -> Bytes;
     /// Encodes the end of the stream.
@@ -87,16 +87,19 @@ pub(super) struct Written {
     /// Read ahead, because the call can still fail with an HTTP status until its first message.
     first: Option<Bytes>,
     messages: Messages,
-    skin: Box<dyn Skin>,
+    encoding: Box<dyn Encoding>,
     has_ended: bool,
 }
 
 impl Written {
     /// Waits for the first message or the end of the stream. Fails if the call was refused.
-    pub(super) async fn begin(mut messages: Messages, skin: Box<dyn Skin>) -> Result<Self, Status> {
+    pub(super) async fn begin(
+        mut messages: Messages,
+        encoding: Box<dyn Encoding>,
+    ) -> Result<Self, Status> {
         let first = messages.recv().await.transpose()?;
         let has_ended = first.is_none();
-        Ok(Self { first, messages, skin, has_ended })
+        Ok(Self { first, messages, encoding, has_ended })
     }
 
     /// The next piece.
@@ -106,16 +109,16 @@ impl Written {
 
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(self.skin.message(first)));
+            return Poll::Ready(Some(self.encoding.message(first)));
         }
         if self.has_ended {
             return Poll::Ready(None);
         }
         Poll::Ready(match ready!(self.messages.poll_recv(context)) {
-            Some(Ok(message)) => Some(self.skin.message(message)),
+            Some(Ok(message)) => Some(self.encoding.message(message)),
             ended => {
                 self.has_ended = true;
-                self.skin.end(ended.and_then(Result::err).as_ref())
+                self.encoding.end(ended.and_then(Result::err).as_ref())
             }
         })
     }

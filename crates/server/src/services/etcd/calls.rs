@@ -21,7 +21,7 @@ use super::arrival::Caller;
 use super::body::Body;
 use super::connected::Client;
 use super::counts::{Counted, Counts, Method};
-use super::direct::Straight;
+use super::direct::Direct;
 use super::incoming::{Bodies, RequestBody};
 use super::large::may_be_large;
 use super::outgoing::Outgoing;
@@ -82,59 +82,59 @@ impl Calls {
     /// Handles one HTTP/2 event.
     pub(super) fn take(&mut self, event: Event) {
         match event {
-            Event::Head { stream, fields, end } => self.head(stream, fields, end),
-            Event::Data { stream, data, end } => self.data(stream, data, end),
-            Event::Trailers { stream, .. } => self.ended(stream),
+            Event::Head { stream, fields, end } => self.handle_headers(stream, fields, end),
+            Event::Data { stream, data, end } => self.handle_data(stream, data, end),
+            Event::Trailers { stream, .. } => self.end_body(stream),
             Event::Reset { stream, .. } => self.reset(stream),
             Event::Room { .. } | Event::GoAway { .. } => {}
         }
     }
 
     /// Spawns a task for the call that is still waiting for its body, if there is one.
-    pub(super) fn batch_ends(&mut self) {
+    pub(super) fn spawn_pending(&mut self) {
         if let Some((stream, fields)) = self.begun.take() {
-            self.task(stream, fields, false);
+            self.spawn_task(stream, fields, false);
         }
     }
 
     /// Aborts all streams after the connection has ended.
     pub(super) fn end(&mut self) {
-        self.arriving.take().values().for_each(|body| body.gone());
+        self.arriving.take().values().for_each(|body| body.abort());
         self.wire.close();
     }
 
-    fn head(&mut self, stream: StreamId, fields: Arc<Fields>, end: bool) {
-        self.batch_ends();
-        if self.wire.ask().queued_bytes() > QUEUED_BYTES_MAX
+    fn handle_headers(&mut self, stream: StreamId, fields: Arc<Fields>, end: bool) {
+        self.spawn_pending();
+        if self.wire.state().queued_bytes() > QUEUED_BYTES_MAX
             || self.client.under_way() >= UNDER_WAY_MAX
         {
-            return self.wire.say().reset(stream, ErrorCode::REFUSED_STREAM);
+            return self.wire.output().reset(stream, ErrorCode::REFUSED_STREAM);
         }
         if end {
-            self.task(stream, fields, true);
+            self.spawn_task(stream, fields, true);
         } else {
             self.begun = Some((stream, fields));
         }
     }
 
-    fn data(&mut self, stream: StreamId, data: Bytes, end: bool) {
+    fn handle_data(&mut self, stream: StreamId, data: Bytes, end: bool) {
         if let Some((_, fields)) = self.begun.take_if(|(begun, _)| *begun == stream) {
-            if end && self.is_quick(stream, &fields, &data) {
+            if end && self.try_fast_path(stream, &fields, &data) {
                 return;
             }
-            self.task(stream, fields, false);
+            self.spawn_task(stream, fields, false);
         }
         if let Some(body) = self.arriving.borrow().get(&stream) {
-            body.data(data);
+            body.push(data);
         }
         if end {
-            self.ended(stream);
+            self.end_body(stream);
         }
     }
 
-    fn ended(&mut self, stream: StreamId) {
+    fn end_body(&mut self, stream: StreamId) {
         if let Some((_, fields)) = self.begun.take_if(|(begun, _)| *begun == stream) {
-            self.task(stream, fields, false);
+            self.spawn_task(stream, fields, false);
         }
         if let Some(body) = self.arriving.borrow_mut().remove(&stream) {
             body.end();
@@ -144,14 +144,14 @@ impl Calls {
     fn reset(&mut self, stream: StreamId) {
         self.begun.take_if(|(begun, _)| *begun == stream);
         if let Some(body) = self.arriving.borrow_mut().remove(&stream) {
-            body.gone();
+            body.abort();
         }
     }
 
     /// Submits a small KV call without spawning a task. Returns false if the call needs one.
-    fn is_quick(&mut self, stream: StreamId, fields: &Arc<Fields>, data: &Bytes) -> bool {
+    fn try_fast_path(&mut self, stream: StreamId, fields: &Arc<Fields>, data: &Bytes) -> bool {
         if self.known.as_ref().is_none_or(|known| known.fields.as_ptr() != Arc::as_ptr(fields)) {
-            self.known = self.call_on_keys(fields);
+            self.known = self.parse_kv_headers(fields);
         }
         let (Some(known), Some(message)) = (&self.known, only_message(data)) else { return false };
         let kib = kib(message.len());
@@ -165,41 +165,41 @@ impl Calls {
         };
         let Ok(place) = self.api.room.try_acquire_many(kib) else { return false };
         place.forget();
-        self.client.says(&known.context);
+        self.client.record_credentials(&known.context);
         let (room, wire) = (self.api.room.clone(), self.wire.clone());
-        let counted = Counted::begin(Some(known.method.clone())).of(&self.client);
-        let caller = Caller::Straight(Straight::new(room, kib, wire, stream, counted));
-        self.api.desk.hand_in(known.context.clone(), request, caller);
+        let counted = Counted::begin(Some(known.method.clone())).attach_to(&self.client);
+        let caller = Caller::Direct(Direct::new(room, kib, wire, stream, counted));
+        self.api.desk.submit(known.context.clone(), request, caller);
         true
     }
 
     /// Parses the headers if they belong to a valid KV call.
-    fn call_on_keys(&self, fields: &Arc<Fields>) -> Option<Known> {
+    fn parse_kv_headers(&self, fields: &Arc<Fields>) -> Option<Known> {
         let path = fields.text(":path").filter(|path| path.starts_with(KEYS) && is_grpc(fields))?;
-        let (method, context) = (self.api.counts.method(path)?, self.context(fields).ok()?);
+        let (method, context) = (self.api.counts.method(path)?, self.identify_caller(fields).ok()?);
         Some(Known { fields: Arc::downgrade(fields), method, context })
     }
 
-    fn context(&self, fields: &Fields) -> Result<Context, Refusal> {
+    fn identify_caller(&self, fields: &Fields) -> Result<Context, Refusal> {
         let certified = self.user.as_ref().map(|CertifiedUser(name)| name.to_string());
         let context = grpc::context(fields.iter())?;
         let context = Context { certified, ..context };
-        self.client.says(&context);
+        self.client.record_credentials(&context);
         Ok(context)
     }
 
     /// Gives a request a task of its own.
-    fn task(&mut self, stream: StreamId, fields: Arc<Fields>, ended: bool) {
+    fn spawn_task(&mut self, stream: StreamId, fields: Arc<Fields>, ended: bool) {
         let body = RequestBody::new(self.wire.clone(), stream, self.arriving.clone(), ended);
         if is_grpc(&fields) {
             let method = fields.text(":path").unwrap_or_default();
-            let counted = self.api.counts.begin(method).of(&self.client);
+            let counted = self.api.counts.begin(method).attach_to(&self.client);
             let out = Outgoing::new(self.wire.clone(), stream, counted);
-            let (context, api) = (self.context(&fields), self.api.clone());
+            let (context, api) = (self.identify_caller(&fields), self.api.clone());
             tokio::task::spawn_local(grpc::answer(api, context, fields, body, out));
         } else {
-            let page = page(self.api.clone(), self.wire.clone(), stream, fields, body);
-            let under_way = self.client.calls("HTTP", false);
+            let page = serve_page(self.api.clone(), self.wire.clone(), stream, fields, body);
+            let under_way = self.client.begin_call("HTTP", false);
             tokio::task::spawn_local(async move {
                 page.await;
                 drop(under_way);
@@ -213,14 +213,14 @@ fn is_grpc(fields: &Fields) -> bool {
 }
 
 /// Answers a plain HTTP request.
-async fn page(
+async fn serve_page(
     api: Rc<Api>,
     wire: Rc<Wire>,
     stream: StreamId,
     fields: Arc<Fields>,
     body: RequestBody,
 ) {
-    let bell = wire.listen(stream);
+    let bell = wire.subscribe(stream);
     let is_head = fields.text(":method") == Some("HEAD");
     let answered = async {
         match request(&fields, body) {
@@ -233,9 +233,9 @@ async fn page(
         response = answered => {
             let _ = send(&wire, stream, &bell, response, is_head).await; // the client may have gone
         }
-        () = wire.gone(stream, &bell) => {}
+        () = wire.wait_closed(stream, &bell) => {}
     }
-    wire.listen_no_more(stream);
+    wire.unsubscribe(stream);
 }
 
 /// Converts HTTP/2 headers and a body into the request type that `pages` takes.
@@ -265,25 +265,25 @@ async fn send(
     fields.extend(
         head.headers.iter().map(|(name, value)| Field::new(name.as_str(), value.as_bytes())),
     );
-    wire.say().send_head(stream, &fields, is_head);
+    wire.output().send_head(stream, &fields, is_head);
     let mut written = match body {
         _ if is_head => return Ok(()),
         Body::Whole(data) => {
-            wire.say().send_data(stream, data.unwrap_or_default(), true);
-            return wire.left(stream, bell).await;
+            wire.output().send_data(stream, data.unwrap_or_default(), true);
+            return wire.wait_sent(stream, bell).await;
         }
         Body::Stream(written) => written,
     };
     loop {
         let piece = tokio::select! {
             piece = written.next() => piece,
-            () = wire.gone(stream, bell) => return Err(Gone),
+            () = wire.wait_closed(stream, bell) => return Err(Gone),
         };
         let Some(piece) = piece else { break };
-        wire.say().send_data(stream, piece, false);
-        wire.left(stream, bell).await?;
+        wire.output().send_data(stream, piece, false);
+        wire.wait_sent(stream, bell).await?;
     }
-    wire.say().send_data(stream, Bytes::new(), true);
+    wire.output().send_data(stream, Bytes::new(), true);
     Ok(())
 }
 
@@ -310,7 +310,7 @@ mod tests {
     fn calls_that_were_given_up_count_until_they_are_done() {
         let (api, door) = api();
         let (wire, connected) = (Wire::new(Duration::MAX), Rc::<Connected>::default());
-        let connection = connected.welcome("10.0.0.7:4711".parse().unwrap());
+        let connection = connected.register("10.0.0.7:4711".parse().unwrap());
         let mut calls = Calls::new(api, wire.clone(), None, connection.client());
         let limits =
             Limits { streams: 0, stream_window_bytes: 1 << 16, connection_window_bytes: 1 << 16 };
@@ -326,12 +326,12 @@ mod tests {
             let stream = client.open(&head, false).expect("there is room for a stream");
             client.send_data(stream, put.clone(), true);
             client.reset(stream, ErrorCode::CANCEL);
-            carry(&mut client, &mut wire.ask());
+            carry(&mut client, &mut wire.state());
             loop {
-                let Some(event) = wire.ask().next_event() else { break };
+                let Some(event) = wire.state().next_event() else { break };
                 calls.take(event);
             }
-            carry(&mut wire.ask(), &mut client);
+            carry(&mut wire.state(), &mut client);
         }
         assert_eq!(door.take().len(), UNDER_WAY_MAX);
     }

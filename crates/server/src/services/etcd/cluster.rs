@@ -29,13 +29,13 @@ pub(crate) const PUBLISHED: &str = "etcd";
 /// etcd's limit on learners.
 const LEARNERS_MAX: usize = 1;
 /// Attempts made while another membership change is in progress.
-const LOOKS: usize = 50;
-const LOOK: Duration = Duration::from_millis(100);
+const ATTEMPTS: usize = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Attempts made to promote a learner that is still catching up.
-const READY_LOOKS: usize = 20;
+const PROMOTE_ATTEMPTS: usize = 20;
 
 /// A requested membership change.
-enum Wish {
+enum MemberChange {
     Add { address: String, learner: bool },
     Remove(NodeId),
     Update { id: NodeId, address: String },
@@ -63,14 +63,14 @@ impl Facts<'_> {
     }
 
     /// Fails if another member has this address.
-    fn is_free(&self, address: &str, but: Option<NodeId>) -> Result<(), Refusal> {
+    fn check_address(&self, address: &str, but: Option<NodeId>) -> Result<(), Refusal> {
         let mut others = self.members.iter().filter(|(id, _)| Some(**id) != but);
         let taken = others.any(|(_, member)| member.address == address);
         if taken { Err(Refusal::PeerUrlExists) } else { Ok(()) }
     }
 
     /// etcd's strict reconfiguration check for adding a voter.
-    fn may_grow(&self) -> Result<(), Refusal> {
+    fn check_add_voter(&self) -> Result<(), Refusal> {
         let started = self.voters().filter(|(_, member)| has_started(member)).count();
         let voters = self.voters().count() + 1;
         let is_first = started == 1 && voters == 2;
@@ -82,7 +82,7 @@ impl Facts<'_> {
     }
 
     /// etcd's strict reconfiguration check for removing a voter.
-    fn may_shrink(&self, leaving: NodeId) -> Result<(), Refusal> {
+    fn check_remove_voter(&self, leaving: NodeId) -> Result<(), Refusal> {
         let rest = || self.voters().filter(|(id, _)| **id != leaving);
         let quorum = rest().count() / 2 + 1;
         if rest().filter(|(_, member)| has_started(member)).count() < quorum {
@@ -97,34 +97,34 @@ impl Facts<'_> {
     }
 
     /// Validates a change. Returns the roster edit and the stage to wait for.
-    fn judge(&self, wish: &Wish) -> Result<(Edit, Goal), Refusal> {
-        match wish {
-            Wish::Add { address, learner } => {
-                self.is_free(address, None)?;
+    fn judge(&self, requested: &MemberChange) -> Result<(Edit, Goal), Refusal> {
+        match requested {
+            MemberChange::Add { address, learner } => {
+                self.check_address(address, None)?;
                 let learners = self.members.len() - self.voters().count();
                 if *learner && learners >= LEARNERS_MAX {
                     return Err(Refusal::TooManyLearners);
                 }
                 if !learner {
-                    self.may_grow()?;
+                    self.check_add_voter()?;
                 }
                 let address = address.clone();
                 let member = Member { votes: !learner, address, ..Member::default() };
                 Ok((joins(self.next_id(), member), Goal::Listed))
             }
-            Wish::Remove(id) => {
+            MemberChange::Remove(id) => {
                 if self.member(*id)?.votes {
-                    self.may_shrink(*id)?;
+                    self.check_remove_voter(*id)?;
                 }
                 let leaving = [*id].into();
                 Ok((Edit::Merge { joining: List::new(), leaving }, Goal::Listed))
             }
-            Wish::Update { id, address } => {
+            MemberChange::Update { id, address } => {
                 let member = self.member(*id)?;
-                self.is_free(address, Some(*id))?;
+                self.check_address(address, Some(*id))?;
                 Ok((joins(*id, moved(member, address)), Goal::Listed))
             }
-            Wish::Promote(id) => {
+            MemberChange::Promote(id) => {
                 let member = self.member(*id)?;
                 if member.votes {
                     return Err(Refusal::MemberNotLearner);
@@ -215,8 +215,8 @@ impl Api {
         request: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, Status> {
         let address = address(&request.peer_ur_ls)?;
-        let wish = Wish::Add { address: address.clone(), learner: request.is_learner };
-        let roster = self.change_members(context, &wish).await?;
+        let requested = MemberChange::Add { address: address.clone(), learner: request.is_learner };
+        let roster = self.change_members(context, &requested).await?;
         let member = roster.members.iter().find(|(_, member)| member.address == address);
         let member = member.map(|(id, member)| self.about.schemes.member(*id, member));
         let (header, members) = (self.cluster_header().await?, self.about.schemes.members(&roster));
@@ -228,7 +228,8 @@ impl Api {
         context: &Context,
         request: pb::MemberRemoveRequest,
     ) -> Result<pb::MemberRemoveResponse, Status> {
-        let roster = self.change_members(context, &Wish::Remove(NodeId(request.id))).await?;
+        let roster =
+            self.change_members(context, &MemberChange::Remove(NodeId(request.id))).await?;
         let members = self.about.schemes.members(&roster);
         Ok(pb::MemberRemoveResponse { header: self.cluster_header().await?, members })
     }
@@ -239,8 +240,8 @@ impl Api {
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, Status> {
         let address = address(&request.peer_ur_ls)?;
-        let wish = Wish::Update { id: NodeId(request.id), address };
-        let roster = self.change_members(context, &wish).await?;
+        let requested = MemberChange::Update { id: NodeId(request.id), address };
+        let roster = self.change_members(context, &requested).await?;
         let members = self.about.schemes.members(&roster);
         Ok(pb::MemberUpdateResponse { header: self.cluster_header().await?, members })
     }
@@ -250,7 +251,8 @@ impl Api {
         context: &Context,
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        let roster = self.change_members(context, &Wish::Promote(NodeId(request.id))).await?;
+        let roster =
+            self.change_members(context, &MemberChange::Promote(NodeId(request.id))).await?;
         let members = self.about.schemes.members(&roster);
         Ok(pb::MemberPromoteResponse { header: self.cluster_header().await?, members })
     }
@@ -262,17 +264,21 @@ impl Api {
     }
 
     /// Applies a membership change, after waiting for any change in progress.
-    async fn change_members(&self, context: &Context, wish: &Wish) -> Result<Roster, Status> {
+    async fn change_members(
+        &self,
+        context: &Context,
+        requested: &MemberChange,
+    ) -> Result<Roster, Status> {
         self.check_admin(context).await?;
-        for look in 0..LOOKS {
-            let may_get_ready = look < READY_LOOKS;
+        for attempt in 0..ATTEMPTS {
+            let may_get_ready = attempt < PROMOTE_ATTEMPTS;
             let now = self.about.enrolment.now().await.map_err(|_| Refusal::Stopped)?;
             let Progress { roster, connected: mut alive, .. } = now;
             alive.insert(self.about.node);
             let facts = Facts { members: &roster.members, alive };
-            let (edit, goal) = match facts.judge(wish) {
+            let (edit, goal) = match facts.judge(requested) {
                 Err(Refusal::LearnerNotReady) if may_get_ready => {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
                 judged => judged?,
@@ -281,10 +287,10 @@ impl Api {
             match self.about.enrolment.change(change, goal).await {
                 Ok(roster) => return Ok(roster),
                 Err(NotChanged::OtherVersion | NotChanged::InProgress) => {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 Err(NotChanged::NoQuorum) if goal == Goal::Complete && may_get_ready => {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 Err(reason) => return Err(not_changed(reason, goal)),
             }
@@ -310,23 +316,24 @@ mod tests {
         text.split_whitespace().enumerate().map(member).collect()
     }
 
-    fn judge(text: &str, alive: &[u64], wish: &Wish) -> Result<Edit, Refusal> {
+    fn judge(text: &str, alive: &[u64], requested: &MemberChange) -> Result<Edit, Refusal> {
         let members = members(text);
         let alive = alive.iter().copied().map(NodeId).collect();
-        Facts { members: &members, alive }.judge(wish).map(|(edit, _)| edit)
+        Facts { members: &members, alive }.judge(requested).map(|(edit, _)| edit)
     }
 
-    fn add(host: u64, learner: bool) -> Wish {
-        Wish::Add { address: format!("h{host}:1"), learner }
+    fn add(host: u64, learner: bool) -> MemberChange {
+        MemberChange::Add { address: format!("h{host}:1"), learner }
     }
 
     /// KV-9: invalid changes and changes that would lose the quorum are refused, as by etcd's strict check.
     #[test]
     fn changes_are_refused_as_etcd_refuses_them() {
-        let move_to = |id, host| Wish::Update { id: NodeId(id), address: format!("h{host}:1") };
-        let remove = |id| Wish::Remove(NodeId(id));
-        let promote = |id| Wish::Promote(NodeId(id));
-        for (text, alive, wish, expected) in [
+        let move_to =
+            |id, host| MemberChange::Update { id: NodeId(id), address: format!("h{host}:1") };
+        let remove = |id| MemberChange::Remove(NodeId(id));
+        let promote = |id| MemberChange::Promote(NodeId(id));
+        for (text, alive, requested, expected) in [
             ("v", &[1][..], add(9, false), None),
             ("v", &[1], add(9, true), None),
             ("v v v", &[1, 2, 3], add(9, false), None),
@@ -352,7 +359,7 @@ mod tests {
             ("v l", &[1], promote(2), Some(Refusal::LearnerNotReady)),
             ("v l-", &[1], promote(2), Some(Refusal::LearnerNotReady)),
         ] {
-            assert_eq!(judge(text, alive, &wish).err(), expected, "{text} {alive:?}");
+            assert_eq!(judge(text, alive, &requested).err(), expected, "{text} {alive:?}");
         }
     }
 

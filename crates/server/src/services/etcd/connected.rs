@@ -55,7 +55,7 @@ pub(crate) struct CallerView {
 
 impl Connected {
     /// Registers a new connection.
-    pub(super) fn welcome(self: &Rc<Self>, peer: SocketAddr) -> Connection {
+    pub(super) fn register(self: &Rc<Self>, peer: SocketAddr) -> Connection {
         let number = self.next.replace(self.next.get() + 1);
         let client = Rc::new(Client {
             peer,
@@ -101,12 +101,12 @@ impl Client {
     }
 
     /// Resets the idle time.
-    pub(super) fn heard(&self) {
+    pub(super) fn record_activity(&self) {
         self.heard.set(Instant::now());
     }
 
     /// Records the credentials of a call.
-    pub(super) fn says(&self, context: &Context) {
+    pub(super) fn record_credentials(&self, context: &Context) {
         let mut known = self.context.borrow_mut();
         if known.token != context.token || known.certified != context.certified {
             (known.token, known.certified) = (context.token.clone(), context.certified.clone());
@@ -114,7 +114,7 @@ impl Client {
     }
 
     /// Records a call or stream. It counts as in flight until the returned guard is dropped.
-    pub(super) fn calls(self: &Rc<Self>, method: &'static str, is_stream: bool) -> UnderWay {
+    pub(super) fn begin_call(self: &Rc<Self>, method: &'static str, is_stream: bool) -> UnderWay {
         self.asked.set(self.asked.get() + 1);
         self.last.set(method);
         let under_way = UnderWay { client: self.clone(), is_stream };
@@ -163,11 +163,11 @@ mod tests {
     fn a_client_is_listed_with_what_it_waits_for_until_it_goes() {
         let connected = Rc::new(Connected::default());
         let peer: SocketAddr = "10.0.0.7:4711".parse().unwrap();
-        let (first, other) = (connected.welcome(peer), connected.welcome(peer));
+        let (first, other) = (connected.register(peer), connected.register(peer));
         let client = first.client();
         let token = Some(Token::Secret("t".to_string()));
-        client.says(&Context { token: token.clone(), ..Context::default() });
-        let (put, watch) = (client.calls("Put", false), client.calls("Watch", true));
+        client.record_credentials(&Context { token: token.clone(), ..Context::default() });
+        let (put, watch) = (client.begin_call("Put", false), client.begin_call("Watch", true));
         let view = connected.view(1).remove(0);
         assert_eq!((view.peer, view.asked, view.last), (peer, 2, "Watch"));
         assert_eq!((view.outstanding, view.streams), (1, 1));

@@ -51,7 +51,7 @@ impl Method {
         }
     }
 
-    fn handled(&self, code: Option<Code>) {
+    fn count_outcome(&self, code: Option<Code>) {
         let mut handled = self.handled.borrow_mut();
         match handled.iter_mut().find(|(known, _)| *known == code) {
             Some((_, count)) => *count += 1,
@@ -122,24 +122,24 @@ impl Counted {
     }
 
     /// Also records the call in a client's statistics.
-    pub(super) fn of(mut self, client: &Rc<Client>) -> Self {
+    pub(super) fn attach_to(mut self, client: &Rc<Client>) -> Self {
         let method = self.method.get_mut();
         let (name, is_stream) = method.as_ref().map_or(("", false), |m| (m.name, m.is_stream));
-        self.under_way = Some(client.calls(name, is_stream));
+        self.under_way = Some(client.begin_call(name, is_stream));
         self
     }
 
     /// Records the outcome. Only the first outcome counts.
-    pub(super) fn ended(&self, code: Option<Code>) {
+    pub(super) fn finish(&self, code: Option<Code>) {
         if let Some(method) = self.method.take() {
-            method.handled(code);
+            method.count_outcome(code);
         }
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.ended(Some(Code::Canceled));
+        self.finish(Some(Code::Canceled));
     }
 }
 
@@ -149,14 +149,14 @@ mod tests {
 
     /// KV-8: alerts written for etcd depend on the status codes.
     #[test]
-    fn a_call_counts_as_what_came_of_it_first() {
+    fn only_the_first_outcome_of_a_call_counts() {
         let counts = Counts::default();
         let put = "/etcdserverpb.KV/Put";
-        counts.begin(put).ended(None);
-        counts.begin(put).ended(Some(Code::Unavailable));
+        counts.begin(put).finish(None);
+        counts.begin(put).finish(Some(Code::Unavailable));
         let call = counts.begin(put);
-        call.ended(None);
-        call.ended(Some(Code::Internal));
+        call.finish(None);
+        call.finish(Some(Code::Internal));
         drop(call);
         drop(counts.begin("/etcdserverpb.Watch/Watch"));
         drop(counts.begin("/made.Up/Method"));

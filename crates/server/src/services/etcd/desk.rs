@@ -29,12 +29,12 @@ impl Desk {
     /// Queues a call at once and returns the receiver for its answer.
     pub(crate) fn send(&self, context: &Context, request: Request) -> oneshot::Receiver<Answer> {
         let (answer, answered) = oneshot::channel();
-        self.hand_in(context.clone(), request, Caller::Task(answer));
+        self.submit(context.clone(), request, Caller::Task(answer));
         answered
     }
 
     /// Queues a call whose answer goes to `caller`.
-    pub(super) fn hand_in(&self, context: Context, request: Request, caller: Caller) {
+    pub(super) fn submit(&self, context: Context, request: Request, caller: Caller) {
         self.door.push(Arrival::Call { context, request: Box::new(request), caller });
     }
 
@@ -44,40 +44,40 @@ impl Desk {
     }
 
     /// Opens a stream of watches.
-    pub(crate) fn watches(&self, context: &Context) -> Stream {
+    pub(crate) fn open_watch(&self, context: &Context) -> Stream {
         self.open(Some(context.clone()))
     }
 
     /// Opens a stream of keep-alives.
-    pub(crate) fn keep_alives(&self) -> Stream {
+    pub(crate) fn open_keep_alive(&self) -> Stream {
         self.open(None)
     }
 
     fn open(&self, watcher: Option<Context>) -> Stream {
         let (teller, told) = mpsc::unbounded_channel();
-        let asking = self.asking();
+        let asking = self.allocate_stream();
         let listener = Listener::Task(teller);
         self.door.push(Arrival::Opened { stream: asking.stream, watcher, listener });
         Stream { asking, told }
     }
 
     /// Opens a watch stream whose responses are written directly to the connection.
-    pub(super) fn watches_straight(
+    pub(super) fn open_direct_watch(
         &self,
         context: &Context,
         out: Outgoing,
     ) -> (Asking, Rc<Watcher>) {
-        let asking = self.asking();
+        let asking = self.allocate_stream();
         let (stream, door) = (asking.stream, self.door.clone());
         let report =
             move |bytes| door.push(Arrival::Asked(ClientRequest::WatchSent { stream, bytes }));
         let watcher = Rc::new(Watcher::new(out, report));
-        let listener = Listener::Straight(watcher.clone());
+        let listener = Listener::Direct(watcher.clone());
         self.door.push(Arrival::Opened { stream, watcher: Some(context.clone()), listener });
         (asking, watcher)
     }
 
-    fn asking(&self) -> Asking {
+    fn allocate_stream(&self) -> Asking {
         let stream = StreamId(self.next_stream.get());
         self.next_stream.set(stream.0 + 1);
         Asking { stream, door: self.door.clone() }
@@ -115,7 +115,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     /// Receives the next response; `None` when the node stops. Cancel safe.
-    pub(crate) async fn told(&mut self) -> Option<Told> {
+    pub(crate) async fn receive(&mut self) -> Option<Told> {
         self.told.recv().await
     }
 
@@ -131,7 +131,7 @@ impl Stream {
     }
 
     /// Reports bytes sent to the client, so that the service can send more events.
-    pub(crate) fn sent(&self, bytes: usize) {
+    pub(crate) fn report_sent(&self, bytes: usize) {
         self.asking.ask(ClientRequest::WatchSent { stream: self.asking.stream, bytes });
     }
 }

@@ -13,7 +13,7 @@ use super::outgoing::{Reply, reply};
 use super::wire::Wire;
 
 /// A call whose reply is written directly to its connection.
-pub(crate) struct Straight {
+pub(crate) struct Direct {
     room: Rc<Semaphore>,
     wire: Rc<Wire>,
     stream: StreamId,
@@ -23,7 +23,7 @@ pub(crate) struct Straight {
     is_answered: bool,
 }
 
-impl Straight {
+impl Direct {
     /// Takes over `kib` permits that the caller has removed from `room`.
     pub(super) fn new(
         room: Rc<Semaphore>,
@@ -37,21 +37,21 @@ impl Straight {
 
     /// Writes the reply.
     pub(crate) fn answer(mut self, answer: Answer) {
-        self.say(answer);
+        self.send(answer);
     }
 
-    fn say(&mut self, answer: Answer) {
+    fn send(&mut self, answer: Answer) {
         self.is_answered = true;
-        self.counted.ended(answer.as_ref().err().map(|refusal| refusal.code()));
+        self.counted.finish(answer.as_ref().err().map(|refusal| refusal.code()));
         let answer = answer.map(|response| Reply::from(&*response)).map_err(Status::from);
         reply(&self.wire, self.stream, answer);
     }
 }
 
-impl Drop for Straight {
+impl Drop for Direct {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.say(Err(Refusal::Stopped));
+            self.send(Err(Refusal::Stopped));
         }
         self.room.add_permits(self.kib as usize);
     }

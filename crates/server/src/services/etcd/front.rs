@@ -66,7 +66,7 @@ impl EtcdFront {
     }
 
     /// Records where the reply must go, and returns the request for the service.
-    fn arrived(&mut self, now: Instant, arrival: Arrival) -> Option<ClientRequest> {
+    fn admit(&mut self, now: Instant, arrival: Arrival) -> Option<ClientRequest> {
         match arrival {
             Arrival::Call { caller, .. } if self.draining => {
                 caller.answer(Err(Refusal::Stopped));
@@ -116,7 +116,7 @@ impl EtcdFront {
 impl Front<Server> for EtcdFront {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
         let (now, mut arrivals) = (Instant::now(), self.door.take());
-        requests.extend(arrivals.drain(..).filter_map(|arrival| self.arrived(now, arrival)));
+        requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(now, arrival)));
         self.door.give_back(arrivals);
     }
 
@@ -149,7 +149,7 @@ impl Front<Server> for EtcdFront {
         let mut packed = Packed::default();
         for (stream, told) in self.told.drain(..) {
             if let Some(listener) = self.streams.get(&stream) {
-                listener.hear(told, &mut packed);
+                listener.send(told, &mut packed);
             }
         }
     }

@@ -17,7 +17,7 @@ use quorate_etcd::server::Context;
 use serde_json::json;
 
 use super::api::Api;
-use super::body::{Body, Skin, Written, lines};
+use super::body::{Body, Encoding, Written, lines};
 use super::grpc::context;
 use super::json::{describe, parse, write};
 use super::large::in_place;
@@ -47,7 +47,7 @@ pub(super) fn method(path: &str) -> Option<&'static str> {
 /// Whether a call can stay open indefinitely: a stream, a lock or a campaign.
 pub(super) fn may_wait(path: &str) -> bool {
     method(&unescape(path))
-        .is_some_and(|method| Kind::of(method).is_some() || locks::is_theirs(method))
+        .is_some_and(|method| Kind::of(method).is_some() || locks::is_lock_or_election(method))
 }
 
 /// Answers one call.
@@ -127,7 +127,7 @@ fn reply(code: StatusCode, body: Body) -> Response<Body> {
 /// Encodes a stream as JSON lines.
 struct Lines(MessageDescriptor);
 
-impl Skin for Lines {
+impl Encoding for Lines {
     fn message(&self, message: Bytes) -> Bytes {
         match write(&self.0, message) {
             Ok(result) => format!("{{\"result\":{result}}}\n").into(),

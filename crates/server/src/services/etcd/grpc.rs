@@ -48,7 +48,7 @@ pub(super) async fn answer(
     if method == RANGE {
         return Box::pin(ranges::answer(&api, &context, message, out)).await;
     }
-    if locks::is_theirs(method) {
+    if locks::is_lock_or_election(method) {
         // If the client disconnects, dropping the call removes it from the queue.
         let answered = tokio::select! {
             biased;

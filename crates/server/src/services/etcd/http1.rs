@@ -66,8 +66,8 @@ async fn answer(
     upgrade: &RefCell<Option<Upgrade>>,
     request: Request<Incoming>,
 ) -> Response<Answer> {
-    client.heard();
-    let _under_way = client.calls("HTTP", false);
+    client.record_activity();
+    let _under_way = client.begin_call("HTTP", false);
     let (head, body) = request.into_parts();
     let upload = match &answered {
         Some(answered) => answered.whole(Upload::Http1(body), gateway::text_bytes_max(api)).await,
@@ -114,7 +114,7 @@ impl Answering {
     }
 
     /// Releases a delayed EOF if this flush completed the response.
-    fn flushed(&self) {
+    fn record_flush(&self) {
         if self.is_leaving.take() {
             self.is_under_way.set(false);
             if let Some(reader) = self.reader.take() {
@@ -213,7 +213,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
-        self.answering.flushed();
+        self.answering.record_flush();
         Poll::Ready(Ok(()))
     }
 

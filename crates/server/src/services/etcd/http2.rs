@@ -17,7 +17,7 @@ use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::calls::Calls;
-use super::wire::{READ_PATIENCE, Wire};
+use super::wire::{READ_TIMEOUT, Wire};
 
 /// Bytes read at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -26,7 +26,7 @@ const READ_BYTES: usize = 64 << 10;
 const UNREAD_BYTES_MAX: usize = 1 << 20;
 /// An idle connection is pinged after this time.
 const PING_AFTER: Duration = Duration::from_secs(60);
-const PING_PATIENCE: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 thread_local! {
     /// A read buffer shared by all connections of the thread.
@@ -38,8 +38,9 @@ pub(super) async fn serve<S>(stream: S, first: &[u8], calls: impl FnOnce(Rc<Wire
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let wire = Wire::new(READ_PATIENCE);
-    let mut socket = Socket { stream, wire: wire.clone(), calls: calls(wire), life: Life::new() };
+    let wire = Wire::new(READ_TIMEOUT);
+    let mut socket =
+        Socket { stream, wire: wire.clone(), calls: calls(wire), liveness: Liveness::new() };
     socket.take(first);
     let ended = std::future::poll_fn(|context| socket.poll(context)).await;
     tracing::debug!(ended = %ended, "an etcd client's connection ended");
@@ -50,44 +51,44 @@ struct Socket<S> {
     stream: S,
     wire: Rc<Wire>,
     calls: Calls,
-    life: Life,
+    liveness: Liveness,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Ready when the connection is over.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        if self.wire.woken_by(context.waker()) {
-            self.life.is_armed = false;
+        if self.wire.set_waker(context.waker()) {
+            self.liveness.is_armed = false;
         }
         loop {
             let written = self.write(context);
             if let Poll::Ready(Err(error)) = written {
                 return Poll::Ready(error);
             }
-            self.events();
-            if let (Some(why), true) = (self.wire.ask().is_over(), written.is_ready()) {
+            self.dispatch_events();
+            if let (Some(why), true) = (self.wire.state().is_over(), written.is_ready()) {
                 return Poll::Ready(io::Error::other(why));
             }
-            if self.is_deaf() {
-                return self.life.poll(context, &self.wire); // the write wakes us
+            if self.is_read_paused() {
+                return self.liveness.poll(context, &self.wire); // the write wakes us
             }
             match self.read(context) {
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(error)) => return Poll::Ready(error),
-                Poll::Pending => return self.life.poll(context, &self.wire),
+                Poll::Pending => return self.liveness.poll(context, &self.wire),
             }
         }
     }
 
     /// Whether reading must pause until pending output is written.
-    fn is_deaf(&self) -> bool {
-        let http = self.wire.ask();
+    fn is_read_paused(&self) -> bool {
+        let http = self.wire.state();
         http.is_over().is_some() || http.pending().len() > UNREAD_BYTES_MAX
     }
 
     /// Writes as much as possible. Ready when all output is flushed.
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut http = self.wire.ask();
+        let mut http = self.wire.state();
         if http.pending().is_empty() {
             return Poll::Ready(Ok(()));
         }
@@ -95,7 +96,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             match ready!(Pin::new(&mut self.stream).poll_write(context, http.pending()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 bytes => {
-                    self.life.heard = true; // the peer reads
+                    self.liveness.heard = true; // the peer reads
                     http.wrote(bytes);
                     add(&self.calls.counts().sent, bytes);
                 }
@@ -111,7 +112,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if buffer.filled().is_empty() {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
-            self.life.heard = true;
+            self.liveness.heard = true;
             self.take(buffer.filled());
             Poll::Ready(Ok(()))
         })
@@ -119,18 +120,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     fn take(&mut self, bytes: &[u8]) {
         add(&self.calls.counts().received, bytes.len());
-        self.calls.client().heard();
-        self.wire.ask().receive(bytes);
-        self.events();
-        self.calls.batch_ends();
+        self.calls.client().record_activity();
+        self.wire.state().receive(bytes);
+        self.dispatch_events();
+        self.calls.spawn_pending();
     }
 
     /// Dispatches the events that reads and writes produced.
-    fn events(&mut self) {
+    fn dispatch_events(&mut self) {
         loop {
-            let Some(event) = self.wire.ask().next_event() else { break };
+            let Some(event) = self.wire.state().next_event() else { break };
             if let Event::Room { stream } | Event::Reset { stream, .. } = &event {
-                self.wire.ring(*stream);
+                self.wire.notify(*stream);
             }
             self.calls.take(event);
         }
@@ -142,7 +143,7 @@ fn add(count: &Cell<u64>, bytes: usize) {
 }
 
 /// Detects a dead peer with HTTP/2 pings.
-struct Life {
+struct Liveness {
     timer: Pin<Box<Sleep>>,
     /// A copy of the timer's deadline. With thousands of connections, reading the timer would be a cache miss.
     due: Instant,
@@ -152,7 +153,7 @@ struct Life {
     asked: bool,
 }
 
-impl Life {
+impl Liveness {
     fn new() -> Self {
         let timer = Box::pin(sleep(PING_AFTER));
         Self { due: timer.deadline(), timer, is_armed: false, heard: false, asked: false }
@@ -169,9 +170,9 @@ impl Life {
             }
             self.asked = !std::mem::take(&mut self.heard);
             if self.asked {
-                wire.say().ping();
+                wire.output().ping();
             }
-            let patience = if self.asked { PING_PATIENCE } else { PING_AFTER };
+            let patience = if self.asked { PING_TIMEOUT } else { PING_AFTER };
             self.due = Instant::now() + patience;
             self.timer.as_mut().reset(self.due);
         }

@@ -28,7 +28,7 @@ struct State {
 }
 
 impl Arriving {
-    pub(super) fn data(&self, data: Bytes) {
+    pub(super) fn push(&self, data: Bytes) {
         self.state.borrow_mut().data.push_back(data);
         self.bell.notify_one();
     }
@@ -38,7 +38,7 @@ impl Arriving {
         self.bell.notify_one();
     }
 
-    pub(super) fn gone(&self) {
+    pub(super) fn abort(&self) {
         self.state.borrow_mut().is_gone = true;
         self.bell.notify_one();
     }
@@ -75,7 +75,7 @@ impl RequestBody {
             {
                 let mut state = self.arriving.state.borrow_mut();
                 if let Some(data) = state.data.pop_front() {
-                    self.wire.say().taken(self.stream, data.len());
+                    self.wire.output().taken(self.stream, data.len());
                     return Some(Ok(data));
                 }
                 if state.is_gone {
@@ -105,10 +105,10 @@ mod tests {
 
     /// ZK-20, on etcd's port: answering a call before its body is complete leaks no memory.
     #[test]
-    fn what_nobody_wants_is_not_kept() {
+    fn an_abandoned_body_is_discarded() {
         let (wire, bodies) = (Wire::new(Duration::MAX), Rc::<Bodies>::default());
         let body = RequestBody::new(wire, StreamId(1), bodies.clone(), false);
-        bodies.borrow()[&StreamId(1)].data(Bytes::from_static(b"more"));
+        bodies.borrow()[&StreamId(1)].push(Bytes::from_static(b"more"));
         drop(body);
         assert!(bodies.borrow().is_empty());
     }

@@ -217,7 +217,7 @@ pub(super) mod tests {
 
     /// ZK-20, on etcd's port: a large range drops its first chunk while it waits for a permit, then reads it again.
     #[test]
-    fn who_waits_for_a_place_has_no_piece_yet() {
+    fn a_range_holds_no_chunk_while_it_waits_for_a_permit() {
         let (api, door) = api();
         let (_client, wire, stream) = asked(Duration::MAX);
         let out = Outgoing::new(wire, stream, api.counts.begin(""));
@@ -235,14 +235,17 @@ pub(super) mod tests {
 
     /// ZK-20, on etcd's port: a stalled reader loses its HTTP/2 stream or HTTP/1.1 connection, which frees the permit.
     #[tokio::test]
-    async fn who_reads_nothing_keeps_no_place() {
+    async fn a_stalled_reader_loses_its_permit() {
         let (api, door) = api();
         let (places, patience) = (&api.large.0, Duration::from_millis(200));
         let (_client, wire, stream) = asked(patience);
         let out = Outgoing::new(wire.clone(), stream, api.counts.begin(""));
         let reply = Reply { place: api.large.take_now(), ..vec![0_u8; 1 << 20].into() };
         out.reply(Ok(reply)).await;
-        assert_eq!((wire.ask().is_open(stream), places.available_permits()), (false, REPLIES_MAX));
+        assert_eq!(
+            (wire.state().is_open(stream), places.available_permits()),
+            (false, REPLIES_MAX)
+        );
 
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");

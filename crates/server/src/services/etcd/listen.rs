@@ -17,7 +17,7 @@ use tokio_rustls::server::TlsStream;
 use super::api::Api;
 use super::calls::{Calls, CertifiedUser};
 use super::config::Config;
-use super::wire::READ_PATIENCE;
+use super::wire::READ_TIMEOUT;
 use super::{http1, http2};
 use crate::tls::renewal::{Renewal, Renewed};
 use crate::tls::unsecured::Unsecured;
@@ -30,7 +30,7 @@ const FIRST_BYTES: usize = 4096;
 /// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 /// The time limit for a TLS handshake.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 /// The delay after `accept` fails, usually because file descriptors ran out.
@@ -89,14 +89,14 @@ async fn welcome(
     peer: SocketAddr,
     security: Option<Security>,
 ) -> io::Result<()> {
-    if let Err(error) = set_up(&socket, READ_PATIENCE) {
+    if let Err(error) = set_up(&socket, READ_TIMEOUT) {
         tracing::debug!(%error, "cannot set socket options on an etcd connection");
     }
     let Some(security) = security else {
         serve(api, socket, peer, None).await;
         return Ok(());
     };
-    match tokio::time::timeout(HANDSHAKE_PATIENCE, secure(socket, &security)).await?? {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, secure(socket, &security)).await?? {
         Channel::Plain(socket) => serve(api, socket, peer, None).await,
         Channel::Tls(stream) => {
             let user = if security.names_users { certified_user(&stream) } else { None };
@@ -144,14 +144,14 @@ pub(super) async fn serve<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let connection = api.connected.welcome(peer);
+    let connection = api.connected.register(peer);
     let client = connection.client();
     let mut first = BytesMut::with_capacity(FIRST_BYTES);
     // No timeout: Go's client may pool a connection before it sends the first request.
     match first_bytes(&mut stream, &mut first).await {
         Ok(()) if PREFACE.starts_with(&first[..METHOD_BYTES]) => {
             let calls = |wire| {
-                api.parting.welcome(&wire);
+                api.parting.register(&wire);
                 Calls::new(api, wire, user, client)
             };
             http2::serve(stream, &first, calls).await;

@@ -89,7 +89,7 @@ async fn proclaim(
     let put =
         pb::PutRequest { key: key.clone(), value: request.value, lease, ..Default::default() };
     let put = Op::RequestPut(put);
-    let (done, header) = turns::if_still(&api.desk, context, &key, rev, put).await?;
+    let (done, header) = turns::run_if_created_at(&api.desk, context, &key, rev, put).await?;
     if !done {
         return Err(Status::new(Code::Unknown, "election: not leader"));
     }
@@ -113,7 +113,7 @@ async fn resign(
 ) -> Result<election::ResignResponse, Status> {
     let election::LeaderKey { key, rev, .. } = named(request.leader)?;
     let delete = Op::RequestDeleteRange(turns::delete(&key));
-    let (_, header) = turns::if_still(&api.desk, context, &key, rev, delete).await?;
+    let (_, header) = turns::run_if_created_at(&api.desk, context, &key, rev, delete).await?;
     Ok(election::ResignResponse { header: Some(header) })
 }
 
@@ -164,6 +164,6 @@ async fn observe_until(
 }
 
 /// Whether a method belongs to the Lock or Election service.
-pub(super) fn is_theirs(method: &str) -> bool {
+pub(super) fn is_lock_or_election(method: &str) -> bool {
     method.starts_with("/v3lockpb.") || method.starts_with("/v3electionpb.")
 }

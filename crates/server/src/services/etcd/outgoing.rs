@@ -26,7 +26,7 @@ static GOOD: [Field<'static>; 1] = [Field::new("grpc-status", b"0")];
 pub(super) fn reply(wire: &Wire, stream: StreamId, reply: Result<Reply, Status>) {
     match reply {
         Ok(Reply { framed, left, place }) => {
-            let mut http = wire.say();
+            let mut http = wire.output();
             match left {
                 None => http.send_head(stream, FieldList::Fixed(&HEAD), false),
                 Some(left) => {
@@ -43,7 +43,9 @@ pub(super) fn reply(wire: &Wire, stream: StreamId, reply: Result<Reply, Status>)
 
 /// Sends an error as a trailers-only response.
 fn refuse(wire: &Wire, stream: StreamId, status: &Status) {
-    with_status(status, |code, text| wire.say().send_head(stream, &[OK, GRPC, code, text], true));
+    with_status(status, |code, text| {
+        wire.output().send_head(stream, &[OK, GRPC, code, text], true)
+    });
 }
 
 fn with_status(status: &Status, send: impl FnOnce(Field<'_>, Field<'_>)) {
@@ -64,24 +66,24 @@ pub(super) struct Outgoing {
 
 impl Outgoing {
     pub(super) fn new(wire: Rc<Wire>, stream: StreamId, counted: Counted) -> Self {
-        Self { bell: wire.listen(stream), wire, stream, begun: Cell::new(false), counted }
+        Self { bell: wire.subscribe(stream), wire, stream, begun: Cell::new(false), counted }
     }
 
     /// Sends the response headers, unless they were sent already.
     pub(super) fn begin(&self) {
         if !self.begun.replace(true) {
-            self.wire.say().send_head(self.stream, FieldList::Fixed(&HEAD), false);
+            self.wire.output().send_head(self.stream, FieldList::Fixed(&HEAD), false);
         }
     }
 
     /// Sends a unary reply. If the reply is large, waits until it is sent or the client stalls.
     pub(super) async fn reply(self, with: Result<Reply, Status>) {
         self.begun.set(false);
-        self.counted.ended(with.as_ref().err().map(|status| status.code));
+        self.counted.finish(with.as_ref().err().map(|status| status.code));
         let is_large = with.as_ref().is_ok_and(|reply| reply.place.is_some());
         reply(&self.wire, self.stream, with);
         if is_large {
-            let _ = self.wire.left(self.stream, &self.bell).await; // the client may have gone
+            let _ = self.wire.wait_sent(self.stream, &self.bell).await; // the client may have gone
         }
     }
 
@@ -93,19 +95,19 @@ impl Outgoing {
     /// Queues a framed message without waiting. Returns false if flow control holds it back.
     pub(super) fn put(&self, framed: Bytes) -> bool {
         self.begin();
-        let mut http = self.wire.say();
+        let mut http = self.wire.output();
         http.send_data(self.stream, framed, false);
         http.has_room(self.stream)
     }
 
     /// Whether the stream has no data held back.
     pub(super) fn has_room(&self) -> bool {
-        self.wire.ask().has_room(self.stream)
+        self.wire.state().has_room(self.stream)
     }
 
     /// Whether the stream is still open.
     pub(super) fn is_open(&self) -> bool {
-        self.wire.ask().is_open(self.stream)
+        self.wire.state().is_open(self.stream)
     }
 
     /// Waits until the stream becomes writable or closes.
@@ -116,26 +118,26 @@ impl Outgoing {
     /// Sends a chunk of an already framed message.
     pub(super) async fn send_piece(&self, piece: Bytes) -> Result<(), Gone> {
         self.begin();
-        self.wire.say().send_data(self.stream, piece, false);
-        self.wire.left(self.stream, &self.bell).await
+        self.wire.output().send_data(self.stream, piece, false);
+        self.wire.wait_sent(self.stream, &self.bell).await
     }
 
     /// Ends the stream with an error.
     pub(super) fn fail(&self, status: &Status) {
-        self.counted.ended(Some(status.code));
+        self.counted.finish(Some(status.code));
         if self.begun.replace(false) {
             with_status(status, |code, text| {
-                self.wire.say().send_trailers(self.stream, &[code, text])
+                self.wire.output().send_trailers(self.stream, &[code, text])
             });
         } else {
             refuse(&self.wire, self.stream, status);
         }
-        self.wire.ring(self.stream);
+        self.wire.notify(self.stream);
     }
 
     /// Waits until the client has gone.
     pub(super) async fn closed(&self) {
-        self.wire.gone(self.stream, &self.bell).await;
+        self.wire.wait_closed(self.stream, &self.bell).await;
     }
 }
 
@@ -143,11 +145,11 @@ impl Drop for Outgoing {
     fn drop(&mut self) {
         if self.begun.get() {
             if self.is_open() {
-                self.counted.ended(None);
+                self.counted.finish(None);
             }
-            self.wire.say().send_trailers(self.stream, FieldList::Fixed(&GOOD));
+            self.wire.output().send_trailers(self.stream, FieldList::Fixed(&GOOD));
         }
-        self.wire.listen_no_more(self.stream);
+        self.wire.unsubscribe(self.stream);
     }
 }
 

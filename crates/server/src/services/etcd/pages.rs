@@ -88,7 +88,7 @@ async fn page(api: &Api, path: &str, request: &Request<Upload>) -> Response<Body
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => not_allowed(),
         "/health" => probes::health(api, query).await,
         "/version" => version(),
-        _ => probes::probed(api, path, query).await,
+        _ => probes::run_checks(api, path, query).await,
     }
 }
 

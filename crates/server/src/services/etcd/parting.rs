@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::wire::Wire;
 
 /// The time limit for the final flush. A slow reader may lose the last messages.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(5);
 /// Closed connections are pruned when the list has doubled and has at least this many entries.
 const FEW: usize = 64;
@@ -22,7 +22,7 @@ pub(super) struct Parting {
 
 impl Parting {
     /// Registers a new connection.
-    pub(super) fn welcome(&self, wire: &Rc<Wire>) {
+    pub(super) fn register(&self, wire: &Rc<Wire>) {
         let mut open = self.open.borrow_mut();
         if open.len() >= self.forget_at.get().max(FEW) {
             open.retain(|wire| wire.strong_count() > 0);
@@ -32,18 +32,18 @@ impl Parting {
     }
 
     /// Sends GOAWAY on every connection.
-    pub(super) fn say_goodbye(&self) {
-        self.wires().iter().for_each(|wire| wire.say().leave());
+    pub(super) fn send_goaway(&self) {
+        self.wires().iter().for_each(|wire| wire.output().leave());
     }
 
     /// Waits until all pending output is written, or the time limit passes.
-    pub(super) async fn last_words(&self) {
+    pub(super) async fn flush(&self) {
         let said = async {
-            while self.wires().iter().any(|wire| !wire.ask().pending().is_empty()) {
+            while self.wires().iter().any(|wire| !wire.state().pending().is_empty()) {
                 tokio::time::sleep(POLL).await;
             }
         };
-        drop(tokio::time::timeout(PATIENCE, said).await);
+        drop(tokio::time::timeout(TIMEOUT, said).await);
     }
 
     fn wires(&self) -> Vec<Rc<Wire>> {

@@ -115,7 +115,7 @@ pub(super) fn is_probe(path: &str) -> bool {
 }
 
 /// Runs the checks that a path selects.
-pub(super) async fn probed(api: &Api, path: &str, query: &str) -> Response<Body> {
+pub(super) async fn run_checks(api: &Api, path: &str, query: &str) -> Response<Body> {
     let (mut lines, mut failed) = (String::new(), false);
     for check in checks(path).unwrap_or_default() {
         let name = check.name();

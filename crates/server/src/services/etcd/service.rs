@@ -150,11 +150,11 @@ struct Open {
 impl Running for Open {
     fn close(&self) {
         self.acceptor.iter().for_each(JoinHandle::abort);
-        self.api.say_goodbye();
+        self.api.send_goaway();
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(self.api.last_words())
+        Box::pin(self.api.flush())
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {

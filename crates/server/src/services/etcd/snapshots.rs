@@ -78,16 +78,16 @@ async fn take(api: &Api) -> Result<(File, EntryId), Status> {
 /// Converts a snapshot into an etcd database. Returns the rewound file and its size.
 fn make(taken: File, origin: &Origin, log: &Path) -> io::Result<(File, u64)> {
     let (_, _, content) = SnapshotContent::open(BufReader::with_capacity(BUFFER_BYTES, taken))?;
-    let mut file = nameless(log)?;
+    let mut file = create_unlinked(log)?;
     let out = BufWriter::with_capacity(BUFFER_BYTES, &mut file);
-    let made = db::export(content, origin, nameless(log)?, out).map_err(io::Error::other)?;
+    let made = db::export(content, origin, create_unlinked(log)?, out).map_err(io::Error::other)?;
     file.rewind()?;
     Ok((file, made.bytes))
 }
 
 /// Creates an unlinked temporary file in the log directory. If the process dies before unlinking it, the next start
 /// removes it because of its suffix.
-fn nameless(log: &Path) -> io::Result<File> {
+fn create_unlinked(log: &Path) -> io::Result<File> {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let name = format!("etcd-{}.unfinished", NUMBER.fetch_add(1, Ordering::Relaxed));
     let path = log.join(name);

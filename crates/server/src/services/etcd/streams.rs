@@ -38,12 +38,12 @@ pub(super) async fn serve(
             Err(status) => end(&out, status).await,
         },
         Kind::Watch => match out {
-            Sender::Grpc(out) => watch_straight(&api, &context, requests, out).await,
-            lines => watch(api.desk.watches(&context), requests, lines).await,
+            Sender::Grpc(out) => watch_direct(&api, &context, requests, out).await,
+            lines => watch(api.desk.open_watch(&context), requests, lines).await,
         },
         Kind::KeepAlive => {
             out.begin();
-            keep_alive(api.desk.keep_alives(), &context, requests, out).await;
+            keep_alive(api.desk.open_keep_alive(), &context, requests, out).await;
         }
         Kind::Snapshot => match requests.only().await {
             Ok(_) => snapshots::send(api, context, out).await,
@@ -72,19 +72,19 @@ async fn health(api: &Api, requests: &mut Requests) -> Result<Vec<u8>, Status> {
 }
 
 /// Forwards gRPC watch requests. The front writes the responses directly to the connection.
-async fn watch_straight(api: &Api, context: &Context, mut requests: Requests, out: Outgoing) {
-    let (asking, watcher) = api.desk.watches_straight(context, out);
+async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out: Outgoing) {
+    let (asking, watcher) = api.desk.open_direct_watch(context, out);
     loop {
         let request = tokio::select! {
             biased;
             request = requests.next() => request,
-            () = watcher.reads() => return,
+            () = watcher.track_reads() => return,
         };
         match request.map(|request| request.and_then(decode::<pb::WatchRequest>)) {
             Some(Ok(request)) => asking.watch(request),
             Some(Err(status)) => return watcher.fail(&status),
             // Watches continue after the client half-closes.
-            None => return watcher.reads().await,
+            None => return watcher.track_reads().await,
         }
     }
 }
@@ -95,7 +95,7 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
     loop {
         let told = tokio::select! {
             biased;
-            told = stream.told() => told,
+            told = stream.receive() => told,
             request = requests.next(), if asking => {
                 match request.map(|request| request.and_then(decode::<pb::WatchRequest>)) {
                     Some(Ok(request)) => stream.watch(request),
@@ -111,7 +111,7 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
                 if out.send(Ok(response.encode_to_vec().into())).await.is_err() {
                     return;
                 }
-                stream.sent(bytes);
+                stream.report_sent(bytes);
             }
             Some(Told::End(refusal)) => return end(&out, refusal.into()).await,
             _ => return,
@@ -125,7 +125,7 @@ async fn keep_alive(mut stream: Stream, context: &Context, mut requests: Request
     while asking || outstanding > 0 {
         let told = tokio::select! {
             biased;
-            told = stream.told(), if outstanding > 0 => told,
+            told = stream.receive(), if outstanding > 0 => told,
             request = requests.next(), if asking && outstanding < KEEP_ALIVES_MAX => {
                 match request.map(|request| request.and_then(decode::<pb::LeaseKeepAliveRequest>)) {
                     Some(Ok(request)) => {

@@ -84,7 +84,7 @@ pub(super) async fn first(
 }
 
 /// Runs `op` if the key still has this create revision. Returns whether it ran.
-pub(super) async fn if_still(
+pub(super) async fn run_if_created_at(
     desk: &Desk,
     context: &Context,
     key: &Bytes,
@@ -181,7 +181,7 @@ pub(super) fn watch(
     start_revision: i64,
     only_deletes: bool,
 ) -> Stream {
-    let stream = desk.watches(context);
+    let stream = desk.open_watch(context);
     let filters = if only_deletes { vec![FilterType::Noput.into()] } else { Vec::new() };
     let create =
         pb::WatchCreateRequest { key, range_end, start_revision, filters, ..Default::default() };
@@ -191,9 +191,9 @@ pub(super) fn watch(
 
 /// The next events; `None` if they were compacted and the caller must read again.
 pub(super) async fn next_events(stream: &mut Stream) -> Result<Option<Vec<Event>>, Status> {
-    match stream.told().await {
+    match stream.receive().await {
         Some(Told::Watch(response, bytes)) => {
-            stream.sent(bytes);
+            stream.report_sent(bytes);
             match response.canceled {
                 true if response.compact_revision != 0 => Ok(None),
                 true => Err(Status::new(Code::PermissionDenied, response.cancel_reason)),

@@ -23,15 +23,15 @@ impl Api {
         context: &Context,
         message: Bytes,
     ) -> Result<Reply, Status> {
-        if locks::is_theirs(method) {
+        if locks::is_lock_or_election(method) {
             let answer = Box::pin(locks::answer(self, method, context, message));
             return Ok(answer.await?.into());
         }
         match decode_request(method, message.clone()) {
             Some(request) => self.call(context, message.len(), request?).await,
             None => {
-                let _room = self.room_for(message.len()).await;
-                Box::pin(self.about_members(method, context, message)).await
+                let _room = self.reserve_room(message.len()).await;
+                Box::pin(self.call_member_api(method, context, message)).await
             }
         }
     }
@@ -54,19 +54,19 @@ impl Api {
         request: Request,
     ) -> Result<Reply, Status> {
         let place = self.large.take_for(&request).await;
-        let _room = self.room_for(bytes).await;
+        let _room = self.reserve_room(bytes).await;
         let reply = Reply::from(&*self.desk.call(context, request).await?);
         let is_large = reply.framed.len() > PIECE_BYTES;
         Ok(Reply { place: place.filter(|_| is_large), ..reply })
     }
 
     /// Reserves memory for a request, waiting if necessary.
-    async fn room_for(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+    async fn reserve_room(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
         self.room.acquire_many(kib(bytes)).await.ok()
     }
 
     /// Dispatches maintenance, cluster and health calls.
-    async fn about_members(
+    async fn call_member_api(
         &self,
         method: &str,
         context: &Context,

@@ -103,7 +103,7 @@ impl JsonMessages {
 const OVERHEAD_BYTES: usize = 512 << 10;
 
 /// How long to wait for the request message of a unary call.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The messages of a request.
 pub(super) enum Requests {
@@ -146,7 +146,7 @@ impl Requests {
 
     /// Reads the message of a call that takes exactly one.
     pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
-        let next = tokio::time::timeout(REQUEST_PATIENCE, self.next()).await;
+        let next = tokio::time::timeout(REQUEST_TIMEOUT, self.next()).await;
         let late =
             || Status::new(Code::DeadlineExceeded, "grpc: timed out waiting for the request");
         match (next.map_err(|_| late())?, self) {

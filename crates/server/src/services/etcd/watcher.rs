@@ -29,10 +29,10 @@ impl Watcher {
     }
 
     /// Queues a framed response. `bytes` is its size as the service counts it.
-    pub(super) fn hear(&self, framed: Bytes, bytes: usize) {
+    pub(super) fn send(&self, framed: Bytes, bytes: usize) {
         self.waiting.set(self.waiting.get() + bytes);
         if self.out.put(framed) {
-            self.has_left();
+            self.record_sent();
         }
     }
 
@@ -45,7 +45,7 @@ impl Watcher {
         self.out.fail(status);
     }
 
-    fn has_left(&self) {
+    fn record_sent(&self) {
         let left = self.left.get() + self.waiting.take();
         if left < REPORTED_BYTES {
             return self.left.set(left);
@@ -55,10 +55,10 @@ impl Watcher {
     }
 
     /// Reports the client's read progress to the service until the stream closes. Cancel safe.
-    pub(super) async fn reads(&self) {
+    pub(super) async fn track_reads(&self) {
         while self.out.is_open() {
             if self.waiting.get() > 0 && self.out.has_room() {
-                self.has_left();
+                self.record_sent();
             }
             self.out.change().await;
         }

@@ -40,7 +40,7 @@ const TOKEN_COOKIE: &str = "token=";
 /// The read buffer is small because there can be thousands of connections.
 const READ_BYTES: usize = 4096;
 /// How long to wait for the client's close frame.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An accepted WebSocket handshake.
 pub(super) struct Upgrade {
@@ -120,7 +120,7 @@ pub(super) async fn serve<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let _under_way = client.calls("WebSocket", true);
+    let _under_way = client.begin_call("WebSocket", true);
     let message_bytes_max = Some(gateway::text_bytes_max(&api));
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_BYTES)
@@ -146,7 +146,7 @@ pub(super) async fn serve<S>(
     };
     if told.is_ok() {
         // Closing a socket with unread input resets it, which could discard the last message.
-        let _ = tokio::time::timeout(CLOSE_PATIENCE, hearing).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, hearing).await;
     }
 }
 
@@ -159,7 +159,7 @@ async fn hear<S>(
     S: AsyncRead + AsyncWrite + Unpin,
 {
     while let Some(Ok(message)) = source.next().await {
-        client.heard();
+        client.record_activity();
         if message.is_text() || message.is_binary() {
             // The newline keeps a JSON token from continuing into the next message.
             let line = [&message.into_data()[..], b"\n"].concat();

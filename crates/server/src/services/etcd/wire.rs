@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// A client that reads none of its pending output for this long is dropped, so that it cannot block others.
-pub(super) const READ_PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The stream limit is high because clients open thousands of watches on one connection.
 const LIMITS: Limits =
@@ -43,27 +43,27 @@ impl Wire {
     }
 
     /// Borrows the connection to queue output, and wakes the socket task to send it.
-    pub(super) fn say(&self) -> RefMut<'_, Connection> {
+    pub(super) fn output(&self) -> RefMut<'_, Connection> {
         self.writer.borrow().wake_by_ref();
         self.http.borrow_mut()
     }
 
     /// Borrows the connection without waking the socket task.
-    pub(super) fn ask(&self) -> RefMut<'_, Connection> {
+    pub(super) fn state(&self) -> RefMut<'_, Connection> {
         self.http.borrow_mut()
     }
 
     /// Returns a signal that fires when the stream becomes writable or closes.
-    pub(super) fn listen(&self, stream: StreamId) -> Rc<Notify> {
+    pub(super) fn subscribe(&self, stream: StreamId) -> Rc<Notify> {
         self.listeners.borrow_mut().entry(stream).or_default().clone()
     }
 
-    pub(super) fn listen_no_more(&self, stream: StreamId) {
+    pub(super) fn unsubscribe(&self, stream: StreamId) {
         self.listeners.borrow_mut().remove(&stream);
     }
 
     /// Wakes the handlers waiting on a stream.
-    pub(super) fn ring(&self, stream: StreamId) {
+    pub(super) fn notify(&self, stream: StreamId) {
         if let Some(bell) = self.listeners.borrow().get(&stream) {
             bell.notify_waiters();
         }
@@ -71,20 +71,20 @@ impl Wire {
 
     /// Waits until a stream's queued data is sent. Resets the stream if the client stops reading it, because the reply
     /// may hold a permit that other calls need.
-    pub(super) async fn left(&self, stream: StreamId, bell: &Notify) -> Result<(), Gone> {
-        while !self.ask().has_room(stream) {
-            let before = self.ask().held_back_bytes(stream);
+    pub(super) async fn wait_sent(&self, stream: StreamId, bell: &Notify) -> Result<(), Gone> {
+        while !self.state().has_room(stream) {
+            let before = self.state().held_back_bytes(stream);
             let is_late = timeout(self.patience, bell.notified()).await.is_err();
-            if is_late && before > 0 && self.ask().held_back_bytes(stream) == before {
-                self.say().reset(stream, ErrorCode::CANCEL);
+            if is_late && before > 0 && self.state().held_back_bytes(stream) == before {
+                self.output().reset(stream, ErrorCode::CANCEL);
             }
         }
-        if self.ask().is_open(stream) { Ok(()) } else { Err(Gone) }
+        if self.state().is_open(stream) { Ok(()) } else { Err(Gone) }
     }
 
     /// Waits until a stream is closed.
-    pub(super) async fn gone(&self, stream: StreamId, bell: &Notify) {
-        while self.ask().is_open(stream) {
+    pub(super) async fn wait_closed(&self, stream: StreamId, bell: &Notify) {
+        while self.state().is_open(stream) {
             bell.notified().await;
         }
     }
@@ -96,7 +96,7 @@ impl Wire {
     }
 
     /// Stores the socket task's waker. Returns whether it changed.
-    pub(super) fn woken_by(&self, waker: &Waker) -> bool {
+    pub(super) fn set_waker(&self, waker: &Waker) -> bool {
         let mut writer = self.writer.borrow_mut();
         let is_new = !writer.will_wake(waker);
         if is_new {
@@ -117,7 +117,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_millis(10);
+    const TIMEOUT: Duration = Duration::from_millis(10);
     /// The client's flow-control window.
     const WINDOW: u32 = 1_000;
 
@@ -137,29 +137,29 @@ pub(super) mod tests {
             Field::new(":path", b"/"),
         ];
         let stream = client.open(&request, true).expect("there is room for a stream");
-        carry(&mut client, &mut wire.ask());
+        carry(&mut client, &mut wire.state());
         (client, wire, stream)
     }
 
     /// ZK-20, on etcd's port: a slow reader keeps its stream. A stalled reader's stream is reset and its data freed.
     #[tokio::test]
-    async fn a_stream_is_given_up_once_its_client_takes_nothing() {
-        let (mut client, wire, stream) = asked(PATIENCE);
-        wire.say().send_head(stream, &[Field::new(":status", b"200")], false);
-        wire.say().send_data(stream, Bytes::from(vec![0; 10_000]), true);
-        let bell = wire.listen(stream);
-        let mut left = pin!(wire.left(stream, &bell));
+    async fn a_stalled_stream_is_reset() {
+        let (mut client, wire, stream) = asked(TIMEOUT);
+        wire.output().send_head(stream, &[Field::new(":status", b"200")], false);
+        wire.output().send_data(stream, Bytes::from(vec![0; 10_000]), true);
+        let bell = wire.subscribe(stream);
+        let mut left = pin!(wire.wait_sent(stream, &bell));
         let mut poll = || left.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         for _ in 0..3 {
             assert!(poll().is_pending());
-            carry(&mut wire.ask(), &mut client);
+            carry(&mut wire.state(), &mut client);
             client.taken(stream, WINDOW as usize);
-            carry(&mut client, &mut wire.ask());
-            sleep(2 * PATIENCE).await;
+            carry(&mut client, &mut wire.state());
+            sleep(2 * TIMEOUT).await;
         }
         assert!(poll().is_pending(), "it has read a little");
-        sleep(2 * PATIENCE).await;
+        sleep(2 * TIMEOUT).await;
         assert!(matches!(poll(), Poll::Ready(Err(Gone))));
-        assert_eq!(wire.ask().queued_bytes(), 0);
+        assert_eq!(wire.state().queued_bytes(), 0);
     }
 }

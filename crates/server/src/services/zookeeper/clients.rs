@@ -61,7 +61,7 @@ impl Client {
     }
 
     /// Whether output is waiting to be sent.
-    pub(crate) fn is_waited_for(&self) -> bool {
+    pub(crate) fn has_pending_output(&self) -> bool {
         self.outbox.backlog() > 0
     }
 
@@ -96,7 +96,7 @@ pub(crate) struct Reception {
 }
 
 /// The time limit for a TLS handshake.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Reception {
     /// Allows `connections_max` concurrent clients; 0 means no limit.
@@ -141,7 +141,7 @@ impl Reception {
             None => Ok(Channel::plain(stream)),
             Some(tls) => {
                 let shaken = Channel::accept(stream, tls.current());
-                let shaken = tokio::time::timeout(HANDSHAKE_PATIENCE, shaken).await;
+                let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, shaken).await;
                 shaken.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
             }
         };

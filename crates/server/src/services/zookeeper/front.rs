@@ -88,7 +88,7 @@ impl ZooKeeperFront {
     }
 
     /// Updates the connection tables, and returns the request for the service.
-    fn arrived(&mut self, arrival: Arrival) -> Option<ClientRequest> {
+    fn admit(&mut self, arrival: Arrival) -> Option<ClientRequest> {
         match arrival {
             Arrival::Connected { connection, client } => {
                 self.clients.insert(connection, client);
@@ -101,14 +101,14 @@ impl ZooKeeperFront {
                 Some(request)
             }
             Arrival::Barrier { answer } => {
-                Some(ClientRequest::Barrier { connection: self.question(answer) })
+                Some(ClientRequest::Barrier { connection: self.open_admin_connection(answer) })
             }
             Arrival::Command { name, answer } => {
-                let connection = self.question(answer);
+                let connection = self.open_admin_connection(answer);
                 Some(ClientRequest::AdminCommand { connection, name })
             }
             Arrival::Word { word, answer } => {
-                let connection = self.question(answer);
+                let connection = self.open_admin_connection(answer);
                 Some(ClientRequest::FourLetterWord { connection, word, by_administrator: true })
             }
             Arrival::Visit { connection, told } => {
@@ -119,7 +119,7 @@ impl ZooKeeperFront {
     }
 
     /// Opens a connection without a socket for one admin command. Its output goes to `answer`.
-    fn question(&mut self, answer: Answer) -> ConnectionId {
+    fn open_admin_connection(&mut self, answer: Answer) -> ConnectionId {
         let connection = ConnectionId(self.next_question);
         self.next_question += 1;
         self.listeners.insert(connection, Listener::Question(answer));
@@ -179,7 +179,7 @@ impl ZooKeeperFront {
 impl Front<Server> for ZooKeeperFront {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
         let mut arrivals = self.door.take();
-        requests.extend(arrivals.drain(..).filter_map(|arrival| self.arrived(arrival)));
+        requests.extend(arrivals.drain(..).filter_map(|arrival| self.admit(arrival)));
         self.door.give_back(arrivals);
     }
 
@@ -224,7 +224,7 @@ impl Front<Server> for ZooKeeperFront {
     }
 
     fn is_busy(&self, replica: &Replica<Server>) -> bool {
-        replica.service().outstanding() > 0 || self.clients.values().any(Client::is_waited_for)
+        replica.service().outstanding() > 0 || self.clients.values().any(Client::has_pending_output)
     }
 }
 

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_is_not_there_is_told() {
+    fn a_future_revision_is_an_error() {
         let shown = listed("", 99, &filled());
         assert!(shown["error"].as_str().is_some_and(|error| error.contains("future")), "{shown}");
     }

@@ -132,7 +132,7 @@ mod tests {
 
     /// The encoding must stay compatible with members that run other versions.
     #[test]
-    fn the_question_between_members_stays_as_it_is() {
+    fn the_watch_query_encoding_is_stable() {
         assert_eq!(watched("a", true).to_bytes(), Bytes::from_static(b"\x02\0\0\0\x01a\x01"));
     }
 }

@@ -171,12 +171,12 @@ impl Signed {
     /// If the call carries a valid JWT, replaces it with the user that it names.
     pub(crate) fn recognize(&mut self, context: &mut Context) {
         let Some(Token::Secret(token)) = &context.token else { return };
-        if let Some(caller) = self.caller(token) {
+        if let Some(caller) = self.verify_cached(token) {
             context.token = Some(Token::Signed(caller));
         }
     }
 
-    fn caller(&mut self, token: &str) -> Option<Caller> {
+    fn verify_cached(&mut self, token: &str) -> Option<Caller> {
         let (keys, now) = (self.keys.current(), unix_s());
         if !Arc::ptr_eq(&keys, &self.by) {
             self.verified.clear();

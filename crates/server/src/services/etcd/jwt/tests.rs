@@ -47,7 +47,7 @@ fn sign(signed: &Signed) -> String {
 
 /// KV-8: the public key is enough to identify the user, and tokens signed with other keys are rejected.
 #[test]
-fn a_token_says_whose_it_is_to_those_who_can_verify_it() {
+fn a_verified_token_identifies_its_user() {
     let directory = directory();
     let secret = file(&directory, "secret", "a secret of some length, the same on all members");
     let other_secret = file(&directory, "other", "another secret, which somebody has guessed");
@@ -127,7 +127,7 @@ fn a_new_key_makes_old_tokens_void() {
 }
 
 #[test]
-fn what_is_wrong_with_keys_is_told_with_their_file() {
+fn key_errors_name_the_file() {
     let directory = directory();
     let nothing = jwt(Algorithm::RS256, &None, &None).check().unwrap_err();
     assert!(nothing.to_string().contains("private_key"), "{nothing}");

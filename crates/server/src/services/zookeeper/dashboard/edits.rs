@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_answer_says_is_told_from_what_nobody_knows() {
+    fn refusals_and_unknown_outcomes_are_distinct() {
         assert_eq!(outcome(Some(0)), Ok(None));
         assert_eq!(outcome(Some(ErrorCode::BadVersion as i32)), Err(NotMade::Moved));
         assert_eq!(outcome(None), Err(NotMade::Unknown));

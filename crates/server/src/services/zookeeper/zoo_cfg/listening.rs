@@ -33,8 +33,8 @@ impl Listening {
             false => Ipv4Addr::UNSPECIFIED.into(),
         };
         let mut admin = SocketAddr::new(
-            settings.address("admin.serverAddress")?.unwrap_or(LOOPBACK),
-            settings.decoded("admin.serverPort")?.unwrap_or(ADMIN_PORT_DEFAULT),
+            settings.take_address("admin.serverAddress")?.unwrap_or(LOOPBACK),
+            settings.take_decoded("admin.serverPort")?.unwrap_or(ADMIN_PORT_DEFAULT),
         );
         if settings
             .take("admin.enableServer")
@@ -47,10 +47,10 @@ impl Listening {
         }
         Ok(Self {
             everywhere,
-            plain: clients(settings, "clientPort", everywhere)?,
-            tls: clients(settings, "secureClientPort", everywhere)?,
+            plain: take_client_address(settings, "clientPort", everywhere)?,
+            tls: take_client_address(settings, "secureClientPort", everywhere)?,
             admin,
-            members_everywhere: settings.flag("quorumListenOnAllIPs")?,
+            members_everywhere: settings.take_flag("quorumListenOnAllIPs")?,
         })
     }
 
@@ -121,13 +121,13 @@ impl Listening {
 }
 
 /// Reads a client port and its `...Address` key.
-fn clients(
+fn take_client_address(
     settings: &mut Settings,
     key: &str,
     everywhere: IpAddr,
 ) -> Result<Option<SocketAddr>, ConfigError> {
     let address_key = format!("{key}Address");
-    let (port, host) = (settings.number(key)?, settings.take(&address_key));
+    let (port, host) = (settings.take_number(key)?, settings.take(&address_key));
     match (port, host) {
         (None, None) => Ok(None),
         (None, Some(host)) => Err(host.refused(&format!("`{key}` is missing"))),

@@ -18,10 +18,10 @@ pub(super) fn read(
     let provider = settings.take("metricsProvider.className");
     let is_prometheus =
         provider.is_some_and(|name| name.text.ends_with("PrometheusMetricsProvider"));
-    let host = settings.address("metricsProvider.httpHost")?.unwrap_or(everywhere);
-    let plain = settings.number_or_default("metricsProvider.httpPort")?;
+    let host = settings.take_address("metricsProvider.httpHost")?.unwrap_or(everywhere);
+    let plain = settings.take_number_or_default("metricsProvider.httpPort")?;
     let stores = Stores::read(settings, "metricsProvider.ssl")?;
-    let client_certificate = client_certificate(settings)?;
+    let client_certificate = take_client_auth(settings)?;
     let Some(secure) = settings.take("metricsProvider.httpsPort").filter(|port| port.text != "-1")
     else {
         let port = plain.or(is_prometheus.then_some(PORT_DEFAULT));
@@ -42,7 +42,7 @@ pub(super) fn read(
 }
 
 /// Scrapers need a client certificate unless the file turns that off.
-fn client_certificate(settings: &mut Settings) -> Result<ClientCertificate, ConfigError> {
+fn take_client_auth(settings: &mut Settings) -> Result<ClientCertificate, ConfigError> {
     settings.take("metricsProvider.ssl.want.client.auth"); // an optional certificate restricts nothing
     let needs = settings.take("metricsProvider.ssl.need.client.auth");
     let needs = needs.map_or(Ok(true), |setting| setting.flag())?;

@@ -28,7 +28,7 @@ use quorate_zk::server::OpenWords;
 use super::config::Config;
 use crate::config::{ConfigError, ServeConfig, directory_of};
 use listening::Listening;
-use servers::{Server, is_observer, node_id, server_lines};
+use servers::{Server, is_observer, node_id, take_servers};
 use settings::Settings;
 
 /// A parsed `zoo.cfg`.
@@ -50,15 +50,15 @@ impl ZooCfg {
         if let Some(dynamic) = settings.take("dynamicConfigFile") {
             settings.extend(Settings::read(&directory_of(path).join(&dynamic.text))?);
         }
-        let data_dir = PathBuf::from(settings.need("dataDir")?.text);
+        let data_dir = PathBuf::from(settings.take_required("dataDir")?.text);
         let mut warnings = Vec::new();
-        let mut servers = server_lines(&mut settings, &mut warnings)?;
+        let mut servers = take_servers(&mut settings, &mut warnings)?;
         let node = own_id(&data_dir, &servers)?;
         if servers.is_empty() {
             servers.push(Server::alone(node));
         }
         let mut reader = Reader { settings, warnings, node, data_dir };
-        let mut config = reader.config(servers)?;
+        let mut config = reader.read_config(servers)?;
         config.resolve(&directory_of(path));
         Ok(Self { config, warnings: reader.warnings })
     }
@@ -66,7 +66,7 @@ impl ZooCfg {
     /// Reads ZooKeeper's snapshot directory (`dataDir`) and optional log directory (`dataLogDir`).
     pub fn directories(path: &Path) -> Result<(PathBuf, Option<PathBuf>), ConfigError> {
         let mut settings = Settings::read(path)?;
-        let data_dir = PathBuf::from(settings.need("dataDir")?.text);
+        let data_dir = PathBuf::from(settings.take_required("dataDir")?.text);
         let log = settings.take("dataLogDir").filter(|log| !log.text.is_empty());
         Ok((data_dir, log.map(|log| PathBuf::from(log.text))))
     }
@@ -97,22 +97,22 @@ struct Reader {
 }
 
 impl Reader {
-    fn config(&mut self, servers: Vec<Server>) -> Result<ServeConfig, ConfigError> {
+    fn read_config(&mut self, servers: Vec<Server>) -> Result<ServeConfig, ConfigError> {
         let mut config = ServeConfig {
             node: self.node,
             data_dir: self.data_dir.clone(),
             ..ServeConfig::default()
         };
         let zookeeper = &mut config.services.zookeeper;
-        self.timeouts(zookeeper)?;
-        self.limits(zookeeper)?;
-        self.superusers(zookeeper);
+        self.read_timeouts(zookeeper)?;
+        self.read_limits(zookeeper)?;
+        self.read_superusers(zookeeper);
         if let Some(list) = self.settings.take("4lw.commands.whitelist") {
-            zookeeper.four_letter_words = self.words(&list.text);
+            zookeeper.four_letter_words = self.parse_words(&list.text);
         }
-        zookeeper.reconfig_enabled = self.settings.flag("reconfigEnabled")?;
-        zookeeper.read_only_mode = self.settings.flag("readonlymode.enabled")?;
-        if let Some(ms) = self.settings.decoded("znode.container.checkIntervalMs")? {
+        zookeeper.reconfig_enabled = self.settings.take_flag("reconfigEnabled")?;
+        zookeeper.read_only_mode = self.settings.take_flag("readonlymode.enabled")?;
+        if let Some(ms) = self.settings.take_decoded("znode.container.checkIntervalMs")? {
             zookeeper.container_check_ms = ms;
         }
         self.check_role(&servers)?;
@@ -124,20 +124,20 @@ impl Reader {
         Ok(config)
     }
 
-    fn timeouts(&mut self, config: &mut Config) -> Result<(), ConfigError> {
-        let tick: u32 = self.settings.number("tickTime")?.unwrap_or(TICK_MS_DEFAULT);
-        let min = self.settings.number_or_default("minSessionTimeout")?;
-        let max = self.settings.number_or_default("maxSessionTimeout")?;
+    fn read_timeouts(&mut self, config: &mut Config) -> Result<(), ConfigError> {
+        let tick: u32 = self.settings.take_number("tickTime")?.unwrap_or(TICK_MS_DEFAULT);
+        let min = self.settings.take_number_or_default("minSessionTimeout")?;
+        let max = self.settings.take_number_or_default("maxSessionTimeout")?;
         config.session_timeout_min_ms = min.unwrap_or(tick.saturating_mul(2));
         config.session_timeout_max_ms = max.unwrap_or(tick.saturating_mul(20));
         Ok(())
     }
 
-    fn limits(&mut self, config: &mut Config) -> Result<(), ConfigError> {
+    fn read_limits(&mut self, config: &mut Config) -> Result<(), ConfigError> {
         config.connections_per_address_max =
-            self.settings.limit("maxClientCnxns")?.unwrap_or(CLIENTS_PER_ADDRESS_DEFAULT);
-        config.connections_max = self.settings.limit("maxCnxns")?.unwrap_or(0);
-        if let Some(bytes) = self.settings.decoded("jute.maxbuffer")? {
+            self.settings.take_limit("maxClientCnxns")?.unwrap_or(CLIENTS_PER_ADDRESS_DEFAULT);
+        config.connections_max = self.settings.take_limit("maxCnxns")?.unwrap_or(0);
+        if let Some(bytes) = self.settings.take_decoded("jute.maxbuffer")? {
             config.packet_bytes_max = bytes;
             // The same key sizes the clients' buffers.
             config.listing_bytes_max = bytes;
@@ -145,7 +145,7 @@ impl Reader {
         Ok(())
     }
 
-    fn superusers(&mut self, config: &mut Config) {
+    fn read_superusers(&mut self, config: &mut Config) {
         let mut text = |key| self.settings.take(key).map(|setting| setting.text);
         config.super_digest = text("DigestAuthenticationProvider.superDigest");
         config.sasl_super_user = text("superUser");
@@ -153,7 +153,7 @@ impl Reader {
     }
 
     /// Parses the four-letter-word whitelist and warns about unsupported words.
-    fn words(&mut self, list: &str) -> Vec<String> {
+    fn parse_words(&mut self, list: &str) -> Vec<String> {
         let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
         let (known, unknown): (Vec<&str>, Vec<&str>) =
             names.partition(|name| OpenWords::named([*name]).is_ok());

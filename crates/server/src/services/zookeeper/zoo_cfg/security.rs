@@ -15,7 +15,7 @@ pub(super) fn read(
 ) -> Result<(), ConfigError> {
     let (clients, members) =
         (Stores::read(settings, "ssl")?, Stores::read(settings, "ssl.quorum")?);
-    let client_certificate = client_certificate(settings)?;
+    let client_certificate = take_client_auth(settings)?;
     settings.take("ssl.quorum.clientAuth"); // members always present a certificate
     let listens = config.own_address().is_some_and(|own| own.zookeeper_tls.is_some());
     if listens {
@@ -23,11 +23,11 @@ pub(super) fn read(
         let tls = tls.ok_or_else(|| missing("`secureClientPort` needs `ssl.keyStore.location`"))?;
         config.services.zookeeper.tls = Some(tls);
     }
-    if settings.flag("sslQuorum")? {
+    if settings.take_flag("sslQuorum")? {
         let cause = "`sslQuorum=true` needs `ssl.quorum.keyStore.location` and `ssl.quorum.trustStore.location`";
         config.member_tls = Some(members.members().ok_or_else(|| missing(cause))?);
     }
-    administrators(settings, &members, config)?;
+    read_admin_tls(settings, &members, config)?;
     for (prefix, is_used) in [("ssl", listens), ("ssl.quorum", config.member_tls.is_some())] {
         refuse_unchecked(settings, prefix, is_used)?;
     }
@@ -48,8 +48,8 @@ pub(super) struct Stores {
 impl Stores {
     pub(super) fn read(settings: &mut Settings, prefix: &str) -> Result<Self, ConfigError> {
         Ok(Self {
-            key: store(settings, &format!("{prefix}.keyStore"))?,
-            trust: store(settings, &format!("{prefix}.trustStore"))?,
+            key: take_store(settings, &format!("{prefix}.keyStore"))?,
+            trust: take_store(settings, &format!("{prefix}.trustStore"))?,
         })
     }
 
@@ -65,7 +65,7 @@ impl Stores {
     }
 }
 
-fn store(settings: &mut Settings, prefix: &str) -> Result<Option<PathBuf>, ConfigError> {
+fn take_store(settings: &mut Settings, prefix: &str) -> Result<Option<PathBuf>, ConfigError> {
     settings.take(&format!("{prefix}.password"));
     settings.take(&format!("{prefix}.passwordPath"));
     let kind = settings.take(&format!("{prefix}.type"));
@@ -82,7 +82,7 @@ fn store(settings: &mut Settings, prefix: &str) -> Result<Option<PathBuf>, Confi
     Ok(Some(PathBuf::from(location.text)))
 }
 
-fn client_certificate(settings: &mut Settings) -> Result<ClientCertificate, ConfigError> {
+fn take_client_auth(settings: &mut Settings) -> Result<ClientCertificate, ConfigError> {
     let Some(setting) = settings.take("ssl.clientAuth") else { return Ok(ClientCertificate::Need) };
     match setting.text.to_ascii_lowercase().as_str() {
         "none" => Ok(ClientCertificate::None),
@@ -93,13 +93,13 @@ fn client_certificate(settings: &mut Settings) -> Result<ClientCertificate, Conf
 }
 
 /// Reads the AdminServer's TLS settings. As in ZooKeeper, it uses the quorum certificates.
-fn administrators(
+fn read_admin_tls(
     settings: &mut Settings,
     stores: &Stores,
     config: &mut ServeConfig,
 ) -> Result<(), ConfigError> {
-    let by_certificate = settings.demand("admin.needClientAuth")?;
-    let Some(demand) = settings.demand("admin.forceHttps")?.or(by_certificate.clone()) else {
+    let by_certificate = settings.take_if_true("admin.needClientAuth")?;
+    let Some(demand) = settings.take_if_true("admin.forceHttps")?.or(by_certificate.clone()) else {
         return Ok(());
     };
     let certificate =
@@ -132,7 +132,9 @@ fn refuse_unchecked(
     is_used: bool,
 ) -> Result<(), ConfigError> {
     for (name, cause) in UNCHECKED {
-        if let Some(demand) = settings.demand(&format!("{prefix}.{name}"))?.filter(|_| is_used) {
+        if let Some(demand) =
+            settings.take_if_true(&format!("{prefix}.{name}"))?.filter(|_| is_used)
+        {
             return Err(demand.refused(cause));
         }
     }
@@ -162,12 +164,12 @@ fn refuse_anonymous_clients(
     let schemes = settings.take("enforce.auth.schemes").map(|setting| setting.text);
     let cause = "this cannot be enforced: unauthenticated clients can connect, and only ACLs restrict them. \
                  To reject them, use only `secureClientPort`, with `ssl.clientAuth=need`";
-    if let Some(demand) = settings.demand("sessionRequireClientSASLAuth")? {
+    if let Some(demand) = settings.take_if_true("sessionRequireClientSASLAuth")? {
         return Err(demand.refused(cause));
     }
     let schemes = schemes.unwrap_or_default();
     let by_certificate = schemes.split(',').any(|scheme| scheme.trim() == "x509");
-    match settings.demand("enforce.auth.enabled")? {
+    match settings.take_if_true("enforce.auth.enabled")? {
         Some(demand) if !(by_certificate && need_certificates(config)) => {
             Err(demand.refused(cause))
         }
@@ -188,7 +190,7 @@ fn refuse_anonymous_members(
     config: &ServeConfig,
     warnings: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
-    let mut demand = |key: &str| settings.demand(&format!("quorum.auth.{key}"));
+    let mut demand = |key: &str| settings.take_if_true(&format!("quorum.auth.{key}"));
     let (server, learner) = (demand("serverRequireSasl")?, demand("learnerRequireSasl")?);
     let offered = demand("enableSasl")?;
     if config.member_tls.is_some() {

@@ -36,7 +36,7 @@ pub(super) struct Endpoint {
 }
 
 /// The lines `server.N`, in the order of the ids.
-pub(super) fn server_lines(
+pub(super) fn take_servers(
     settings: &mut Settings,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Server>, ConfigError> {

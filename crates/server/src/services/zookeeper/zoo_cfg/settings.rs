@@ -110,7 +110,7 @@ impl Settings {
         self.values.values()
     }
 
-    pub(super) fn need(&mut self, key: &str) -> Result<Setting, ConfigError> {
+    pub(super) fn take_required(&mut self, key: &str) -> Result<Setting, ConfigError> {
         match self.values.remove(key) {
             Some(setting) if setting.text.is_empty() => {
                 Err(setting.wrong(format!("`{key}` has no value")))
@@ -122,24 +122,27 @@ impl Settings {
         }
     }
 
-    pub(super) fn number<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, ConfigError> {
+    pub(super) fn take_number<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, ConfigError> {
         let Some(setting) = self.take(key) else { return Ok(None) };
         setting.text.parse().map(Some).map_err(|_| setting.no_number())
     }
 
     /// Takes a number, where -1 selects the default.
-    pub(super) fn number_or_default<T: FromStr>(
+    pub(super) fn take_number_or_default<T: FromStr>(
         &mut self,
         key: &str,
     ) -> Result<Option<T>, ConfigError> {
         if self.values.get(key).is_some_and(|setting| setting.text == "-1") {
             self.values.remove(key);
         }
-        self.number(key)
+        self.take_number(key)
     }
 
     /// Takes a decimal, hexadecimal or octal number, like Java's `Integer.decode`.
-    pub(super) fn decoded<T: TryFrom<i64>>(&mut self, key: &str) -> Result<Option<T>, ConfigError> {
+    pub(super) fn take_decoded<T: TryFrom<i64>>(
+        &mut self,
+        key: &str,
+    ) -> Result<Option<T>, ConfigError> {
         let Some(setting) = self.take(key) else { return Ok(None) };
         let text = setting.text.to_ascii_lowercase();
         let hexadecimal = text.strip_prefix("0x").or(text.strip_prefix('#'));
@@ -153,21 +156,21 @@ impl Settings {
     }
 
     /// Takes a limit. Zero and negative values mean no limit.
-    pub(super) fn limit(&mut self, key: &str) -> Result<Option<usize>, ConfigError> {
-        Ok(self.number::<i64>(key)?.map(|limit| usize::try_from(limit).unwrap_or(0)))
+    pub(super) fn take_limit(&mut self, key: &str) -> Result<Option<usize>, ConfigError> {
+        Ok(self.take_number::<i64>(key)?.map(|limit| usize::try_from(limit).unwrap_or(0)))
     }
 
-    pub(super) fn flag(&mut self, key: &str) -> Result<bool, ConfigError> {
+    pub(super) fn take_flag(&mut self, key: &str) -> Result<bool, ConfigError> {
         self.take(key).map_or(Ok(false), |setting| setting.flag())
     }
 
     /// Takes a boolean setting, and returns it if it is true.
-    pub(super) fn demand(&mut self, key: &str) -> Result<Option<Setting>, ConfigError> {
+    pub(super) fn take_if_true(&mut self, key: &str) -> Result<Option<Setting>, ConfigError> {
         let Some(setting) = self.take(key) else { return Ok(None) };
         Ok(setting.flag()?.then_some(setting))
     }
 
-    pub(super) fn address(&mut self, key: &str) -> Result<Option<IpAddr>, ConfigError> {
+    pub(super) fn take_address(&mut self, key: &str) -> Result<Option<IpAddr>, ConfigError> {
         self.take(key).map(|setting| setting.address()).transpose()
     }
 }
