@@ -89,9 +89,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Writes as much as possible. Ready when all output is flushed.
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut http = self.wire.state();
-        if http.pending().is_empty() {
-            return Poll::Ready(Ok(()));
-        }
         while !http.pending().is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, http.pending()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -102,6 +99,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 }
             }
         }
+        // Flush even without new output: TLS may still hold bytes from a time when the socket was full.
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
@@ -179,5 +177,42 @@ impl Liveness {
         // If the task's cooperative budget is spent, the timer returns `Pending` without registering the waker.
         self.is_armed = has_budget_remaining();
         Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::Waker;
+
+    use quorate_http2::PREFACE;
+    use tokio::io::{BufWriter, duplex};
+
+    use super::super::large::tests::api;
+    use super::*;
+
+    /// What a new connection sends through a buffering layer, such as TLS, into a socket of this size.
+    fn received(socket_bytes: usize) -> Vec<u8> {
+        let (api, _door) = api();
+        let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
+        let (mut client, socket) = duplex(socket_bytes);
+        let calls = |wire| Calls::new(api, wire, None, connection.client());
+        let mut served = pin!(serve(BufWriter::new(socket), PREFACE, calls));
+        let (mut context, mut bytes) = (Context::from_waker(Waker::noop()), [0; 256]);
+        let mut received = ReadBuf::new(&mut bytes);
+        loop {
+            assert!(served.as_mut().poll(&mut context).is_pending());
+            if Pin::new(&mut client).poll_read(&mut context, &mut received).is_pending() {
+                return received.filled().to_vec();
+            }
+        }
+    }
+
+    /// KV-8: output that TLS buffered while the socket was full is sent once the client reads again.
+    #[tokio::test]
+    async fn an_interrupted_flush_is_resumed() {
+        let complete = received(256);
+        assert!(complete.len() > 8);
+        assert_eq!(received(8), complete);
     }
 }
