@@ -22,8 +22,8 @@ use super::grpc::context;
 use super::json::{describe, parse, write};
 use super::large::in_place;
 use super::methods::{Kind, ROUTES};
+use super::streams;
 use super::upload::{JsonMessages, Requests, Upload};
-use super::{locks, streams};
 
 /// `Grpc-Metadata-hasleader: true` asks for a leader, as `hasleader` does over gRPC.
 const METADATA_PREFIX: &str = "grpc-metadata-";
@@ -44,10 +44,13 @@ pub(super) fn method(path: &str) -> Option<&'static str> {
     ROUTES.iter().find(|(path, _)| *path == rest).map(|(_, method)| *method)
 }
 
-/// Whether a call can stay open indefinitely: a stream, a lock or a campaign.
-pub(super) fn may_wait(path: &str) -> bool {
-    method(&unescape(path))
-        .is_some_and(|method| Kind::of(method).is_some() || locks::is_lock_or_election(method))
+/// Whether a call can stay open indefinitely. `has_length` is true if the length of the request body is known.
+pub(super) fn may_wait(path: &str, has_length: bool) -> bool {
+    match route(&unescape(path)) {
+        Some("watch" | "lock/lock" | "election/campaign" | "election/observe") => true,
+        Some("lease/keepalive") => !has_length,
+        _ => false,
+    }
 }
 
 /// Answers one call.

@@ -1,7 +1,7 @@
 //! One HTTP/1.1 connection, which can be upgraded to a WebSocket.
 //!
 //! A client that half-closes after its request, as `nc -N` does, still gets the response. Calls that can wait
-//! indefinitely (streams, locks, campaigns) are cancelled instead, because the client has probably gone.
+//! indefinitely (watches, locks, campaigns) are cancelled instead, because the client has probably gone.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use http_body::{Frame, SizeHint};
+use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
@@ -38,8 +38,9 @@ where
     let socket = Socket { first, stream, answering: answering.clone(), has_ended: false };
     let service = service_fn(|request: Request<Incoming>| {
         // This must happen before the next read, which may see EOF.
-        let is_patient = gateway::may_wait(request.uri().path());
-        let answered = (!is_patient).then(|| answering.begin());
+        let has_length = request.body().size_hint().exact().is_some();
+        let may_wait = gateway::may_wait(request.uri().path(), has_length);
+        let answered = (!may_wait).then(|| answering.begin());
         let response = answer(&api, &client, answered, &upgrade, request);
         async { Ok::<_, Infallible>(response.await) }
     });
@@ -190,7 +191,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         }
         if !self.has_ended {
             let before = buffer.filled().len();
-            ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+            match ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
+                // Many TLS clients omit close_notify. HTTP's framing still detects a truncated request.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+                read => read?,
+            }
             self.has_ended = buffer.filled().len() == before;
         }
         if self.has_ended && self.answering.is_under_way.get() {
@@ -219,5 +224,69 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::task::{LocalSet, spawn_local, yield_now};
+
+    use super::super::large::tests::api;
+    use super::*;
+
+    /// The ways in which a half-close reaches the reader.
+    #[derive(Clone, Copy, Debug)]
+    enum HalfClose {
+        Tcp,
+        TlsWithoutCloseNotify,
+    }
+
+    impl AsyncRead for HalfClose {
+        fn poll_read(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            _: &mut ReadBuf<'_>,
+        ) -> Poll<io::Result<()>> {
+            Poll::Ready(match *self {
+                Self::Tcp => Ok(()),
+                Self::TlsWithoutCloseNotify => Err(io::ErrorKind::UnexpectedEof.into()),
+            })
+        }
+    }
+
+    /// The response to a call whose client half-closes before the store reacts.
+    async fn response(path: &str, end: HalfClose) -> String {
+        let (api, door) = api();
+        let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());
+        let (mut client, writer) = tokio::io::duplex(4096);
+        let request = format!("POST /v3/{path} HTTP/1.1\r\nContent-Length: 2\r\n\r\n{{}}");
+        let socket = tokio::io::join(end, writer);
+        let served = spawn_local(serve(api, connection.client(), request.into(), socket));
+        while !served.is_finished() {
+            yield_now().await;
+            drop(door.take()); // ends each call as if the node had stopped
+        }
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    /// KV-8: after a half-close, calls are still answered unless they can wait indefinitely.
+    #[tokio::test]
+    async fn a_half_close_cancels_only_calls_that_can_wait_indefinitely() {
+        let finite =
+            ["kv/put", "lock/unlock", "election/leader", "lease/keepalive", "maintenance/snapshot"];
+        let waiting = ["lock/lock", "election/campaign", "election/observe", "watch"];
+        for end in [HalfClose::Tcp, HalfClose::TlsWithoutCloseNotify] {
+            for path in finite.iter().chain(&waiting) {
+                let response = LocalSet::new().run_until(response(path, end)).await;
+                assert_eq!(
+                    response.starts_with("HTTP/1.1 "),
+                    finite.contains(path),
+                    "{path}, {end:?}: {response:?}"
+                );
+            }
+        }
     }
 }
