@@ -108,6 +108,7 @@ impl Default for Config {
 impl Config {
     /// Validates the values.
     pub(super) fn check(&self, node: &ServeConfig) -> Result<(), ConfigError> {
+        units::check(self.sizes())?;
         let own = node.own_address();
         let listens = own.is_some_and(|own| own.zookeeper_tls.is_some());
         let serves = own.is_some_and(|own| own.zookeeper.or(own.zookeeper_tls).is_some());
@@ -118,7 +119,6 @@ impl Config {
         } else if self.session_timeout_min_ms > self.session_timeout_max_ms {
             "`session_timeout_min_ms` is above `session_timeout_max_ms`"
         } else {
-            units::check(self.sizes())?;
             return self.open_words().map(drop);
         };
         Err(ConfigError::Invalid(wrong.to_owned()))

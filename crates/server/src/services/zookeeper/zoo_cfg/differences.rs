@@ -129,7 +129,7 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     ("portUnification", "true", "only `sslQuorum` decides whether members use TLS"),
     ("skipACL", "yes", "access control lists are enforced"),
     (
-        "ssl.*ciphersuites",
+        "*.ciphersuites",
         "*",
         "the ciphers are fixed: TLS 1.3 suites, and TLS 1.2 suites with forward secrecy",
     ),

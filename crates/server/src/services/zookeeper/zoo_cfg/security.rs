@@ -28,7 +28,11 @@ pub(super) fn read(
         config.member_tls = Some(members.members().ok_or_else(|| missing(cause))?);
     }
     read_admin_tls(settings, &members, config)?;
-    for (prefix, is_used) in [("ssl", listens), ("ssl.quorum", config.member_tls.is_some())] {
+    for (prefix, is_used) in [
+        ("ssl", listens),
+        ("ssl.quorum", config.member_tls.is_some()),
+        ("metricsProvider.ssl", config.metrics_tls.is_some()),
+    ] {
         refuse_unchecked(settings, prefix, is_used)?;
     }
     refuse_anonymous_clients(settings, config)?;
@@ -253,6 +257,12 @@ mod tests {
             (TLS, "ssl.enabledProtocols=TLSv1.3", "TLS 1.2 cannot be turned off"),
             (MEMBERS, "ssl.quorum.protocol=TLSv1.3", "TLS 1.2 cannot be turned off"),
             (MEMBERS, "ssl.quorum.ocsp=true", "ssl.quorum.ocsp=true"),
+            (
+                PLAIN,
+                "metricsProvider.httpsPort=7001\nmetricsProvider.ssl.keyStore.location=a.pem\n\
+                 metricsProvider.ssl.enabledProtocols=TLSv1.3",
+                "TLS 1.2 cannot be turned off",
+            ),
             (PLAIN, "admin.forceHttps=true", "`ssl.quorum.keyStore.location` is missing"),
             (PLAIN, "secureClientPort=2281", "needs `ssl.keyStore.location`"),
             (

@@ -46,7 +46,13 @@ pub(super) fn take_servers(
     for line in lines.iter().filter(|line| line.text.contains('|')) {
         warnings.push(format!("{} has several addresses: the first one is used", line.key));
     }
-    if servers.iter().any(|server| server.id == INSTEAD_OF_ZERO) {
+    if let Some(zero) = lines.iter().find(|line| line.key == "server.0") {
+        if servers.iter().filter(|server| server.id == INSTEAD_OF_ZERO).count() > 1 {
+            let cause = format!(
+                "it would become node {INSTEAD_OF_ZERO}, which is taken; give it another id"
+            );
+            return Err(zero.refused(&cause));
+        }
         let warning =
             format!("server.0 is renumbered to {INSTEAD_OF_ZERO}, because node ids start at 1");
         warnings.push(warning);

@@ -214,3 +214,18 @@ fn the_only_server_needs_no_myid() {
     config.check().unwrap();
     assert_eq!((config.node, config.members.len()), (3, 1));
 }
+
+#[test]
+fn a_real_server_256_is_not_mistaken_for_server_0() {
+    let text = "dataDir=HERE\nclientPort=2181\nserver.256=a:1:2\n";
+    assert_eq!(read(&[("zoo.cfg", text)]).warnings, [""; 0]);
+    let refused = refusal(&format!("{text}server.0=b:1:2\n"));
+    assert!(refused.contains("line 4: server.0=b:1:2: it would become node 256"), "{refused}");
+}
+
+#[test]
+fn a_timeout_in_seconds_is_reported_as_a_wrong_unit() {
+    let text = "dataDir=HERE\nclientPort=2181\nmaxSessionTimeout=40\n";
+    let refused = read(&[("zoo.cfg", text)]).config.check().unwrap_err().to_string();
+    assert!(refused.contains("40 milliseconds"), "{refused}");
+}
