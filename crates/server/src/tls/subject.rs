@@ -181,4 +181,16 @@ mod tests {
             assert_eq!(read(tag, data).as_deref(), Some("Jürgen"));
         }
     }
+
+    /// KV-8: Active Directory writes `CN=Users, CN=alice`, and etcd identifies that user as alice.
+    #[test]
+    fn the_last_common_name_identifies_the_user() {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "Users");
+        // rcgen keeps one value per type, so the second common name is given by its OID.
+        params.distinguished_name.push(rcgen::DnType::CustomDnType(vec![2, 5, 4, 3]), "alice");
+        let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        assert_eq!(subject(certificate.der()).as_deref(), Some("CN=alice,CN=Users"));
+        assert_eq!(common_name(certificate.der()).as_deref(), Some("alice"));
+    }
 }

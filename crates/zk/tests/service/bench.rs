@@ -303,6 +303,12 @@ impl Bench {
         &self.servers[at].tree
     }
 
+    /// The header of the next packet that a client will read.
+    pub(crate) fn peek_header(&self, client: Client) -> ReplyHeader {
+        let packet = &self.replies[&client.connection][4..];
+        ReplyHeader::decode(&mut JuteReader::new(packet)).expect("every reply has a header")
+    }
+
     pub(crate) fn is_closed(&self, client: Client) -> bool {
         self.closed.contains(&client.connection)
     }

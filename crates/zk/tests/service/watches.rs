@@ -148,3 +148,18 @@ fn the_servers_are_published() {
     bench.settle();
     assert_eq!(bench.story(client), ["3 error -102"]);
 }
+
+/// ZK-12: as in ZooKeeper 3.9, an event carries the zxid of the write that caused it.
+#[test]
+fn an_event_carries_the_zxid_of_its_write() {
+    let mut bench = Bench::new(1);
+    let (client, _) = bench.client(0);
+    made(&mut bench, client, "/a");
+    bench.read(client, 1, opcode::GET_DATA, "/a", true);
+    bench.heard(client);
+    bench.set(client, 2, "/a", "x");
+    bench.write(client, 3, opcode::CREATE, &create("/later", CreateMode::Persistent));
+    bench.settle();
+    let (event, stat) = (bench.peek_header(client), bench.tree(0).znode("/a").unwrap().stat());
+    assert_eq!((event.xid, event.zxid), (-1, stat.mzxid));
+}
