@@ -37,6 +37,11 @@ pub(crate) fn at_least(arg: &[u8], min: usize, error: impl Into<Error>) -> Resul
     value.filter(|value| *value >= min).ok_or_else(|| error.into())
 }
 
+/// For options where zero means no limit.
+pub(crate) fn or_unlimited(limit: usize) -> usize {
+    if limit == 0 { usize::MAX } else { limit }
+}
+
 pub(crate) fn double(arg: &[u8]) -> Result<f64> {
     parse_double(arg).ok_or(Error::NOT_FLOAT)
 }
@@ -61,7 +66,10 @@ pub(crate) fn index_range(start: i64, stop: i64, length: usize) -> Range<usize> 
 }
 
 /// Parses `numkeys key... side [COUNT count]` of LMPOP and ZMPOP into keys, side and count.
-pub(crate) fn multi_pop<'a, S>(args: Args<'a>, side: impl Fn(&[u8]) -> Result<S>) -> Result<(Args<'a>, S, usize)> {
+pub(crate) fn multi_pop<'a, S>(
+    args: Args<'a>,
+    side: impl Fn(&[u8]) -> Result<S>,
+) -> Result<(Args<'a>, S, usize)> {
     let mut options = Options::new(args);
     let keys = at_least(options.value()?, 1, "ERR numkeys should be greater than 0")?;
     let (keys, side) = (options.values(keys)?, side(options.value()?)?);

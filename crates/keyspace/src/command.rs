@@ -39,8 +39,10 @@ pub(crate) mod flag {
     pub(crate) const NO_TOUCH: u32 = 1 << 10;
 
     /// The names that COMMAND shows, by bit.
-    pub(crate) const NAMES: [&str; 10] =
-        ["write", "readonly", "denyoom", "admin", "pubsub", "noscript", "blocking", "fast", "no_auth", "no_multi"];
+    pub(crate) const NAMES: [&str; 10] = [
+        "write", "readonly", "denyoom", "admin", "pubsub", "noscript", "blocking", "fast",
+        "no_auth", "no_multi",
+    ];
 }
 
 /// ACL categories, as bits.
@@ -68,7 +70,29 @@ pub(crate) mod category {
     pub(crate) const SCRIPTING: u32 = 1 << 20;
 
     /// The names, by bit.
-    pub(crate) const NAMES: [&str; 21] = ["keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting"];
+    pub(crate) const NAMES: [&str; 21] = [
+        "keyspace",
+        "read",
+        "write",
+        "set",
+        "sortedset",
+        "list",
+        "hash",
+        "string",
+        "bitmap",
+        "hyperloglog",
+        "geo",
+        "stream",
+        "pubsub",
+        "admin",
+        "fast",
+        "slow",
+        "blocking",
+        "dangerous",
+        "connection",
+        "transaction",
+        "scripting",
+    ];
 
     pub(crate) fn named(name: &[u8]) -> Option<u32> {
         NAMES.iter().position(|known| crate::args::is(name, known)).map(|bit| 1 << bit)
@@ -126,7 +150,9 @@ impl Keys {
     fn positions(self, args: Args) -> impl Iterator<Item = usize> {
         let (range, step) = match self {
             Self::Fixed { first, last: last @ 0.., step } => (first..last as usize + 1, step),
-            Self::Fixed { first, last, step } => (first..args.len().saturating_add_signed(last + 1), step),
+            Self::Fixed { first, last, step } => {
+                (first..args.len().saturating_add_signed(last + 1), step)
+            }
             Self::Counted(at) => {
                 let count = args.get(at).and_then(|arg| parse_integer(arg)).unwrap_or(0);
                 (at + 1..at + 1 + count.clamp(0, args.len() as i64) as usize, 1)
@@ -235,10 +261,16 @@ impl Command {
         self.for_each_access(args, |key, _| visit(key));
     }
 
-    pub(crate) fn for_each_access<'a>(&self, args: &[&'a [u8]], mut visit: impl FnMut(&'a [u8], Access)) {
+    pub(crate) fn for_each_access<'a>(
+        &self,
+        args: &[&'a [u8]],
+        mut visit: impl FnMut(&'a [u8], Access),
+    ) {
         for (keys, access) in self.key_specs.iter().flatten() {
             // SET with the option GET reveals the old value.
-            let reveals = args.len() > 3 && self.name == "set" && args[3..].iter().any(|arg| crate::args::is(arg, "get"));
+            let reveals = args.len() > 3
+                && self.name == "set"
+                && args[3..].iter().any(|arg| crate::args::is(arg, "get"));
             let access = if reveals { Access::ReadUpdate } else { *access };
             keys.positions(args).for_each(|at| visit(args[at], access));
         }

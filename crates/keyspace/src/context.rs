@@ -27,12 +27,21 @@ struct Open {
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn new(keyspace: &'a mut Keyspace, caller: Caller<'a>, events: &'a mut Vec<Event>) -> Self {
+    pub(crate) fn new(
+        keyspace: &'a mut Keyspace,
+        caller: Caller<'a>,
+        events: &'a mut Vec<Event>,
+    ) -> Self {
         Self { keyspace, caller, events, open: None }
     }
 
     pub(crate) fn view(&self) -> View<'_> {
-        View { keyspace: self.keyspace, caller: &self.caller, random: &self.keyspace.random, counts: false }
+        View {
+            keyspace: self.keyspace,
+            caller: &self.caller,
+            random: &self.keyspace.random,
+            counts: false,
+        }
     }
 
     pub(crate) fn limits(&self) -> Limits {
@@ -226,7 +235,13 @@ impl<'a> Context<'a> {
             self.events.push(Event::Ready { db, key: entry.key().to_vec() });
         }
         if is_new_key {
-            self.keyspace.settings.notifications.send(Class::New, "new", db, entry.key(), self.events);
+            self.keyspace.settings.notifications.send(
+                Class::New,
+                "new",
+                db,
+                entry.key(),
+                self.events,
+            );
         }
     }
 

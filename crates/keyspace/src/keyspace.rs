@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::{Error, OUT_OF_MEMORY, Result};
 use crate::notify::Class;
 use crate::settings::Settings;
-use crate::snapshot::{Restoring, Snapshot};
+use crate::snapshot::Snapshot;
 use crate::store::{Database, Garbage};
 use crate::subscriptions::Subscriptions;
 use crate::view::View;
@@ -18,6 +18,9 @@ use crate::{Args, Command, Reply};
 
 /// The number of databases.
 pub const DATABASES: usize = 16;
+
+/// The memory accounted to a keyspace without keys.
+const EMPTY_BYTES: usize = 4096;
 
 /// Who runs a command, and when.
 #[derive(Clone, Copy, Debug)]
@@ -136,7 +139,7 @@ pub struct Keyspace {
     pub(crate) counters: Counters,
     pub(crate) garbage: Garbage,
     pub(crate) snapshot: Option<Snapshot>,
-    pub(crate) restoring: Option<Restoring>,
+    pub(crate) is_restoring: bool,
 }
 
 impl Default for Keyspace {
@@ -152,20 +155,27 @@ impl Default for Keyspace {
             counters: Counters::default(),
             garbage: Garbage::default(),
             snapshot: None,
-            restoring: None,
+            is_restoring: false,
         }
     }
 }
 
 impl Keyspace {
     /// Runs a command at this replica only. `command` must be what [`lookup`](crate::lookup) returned for `args`.
-    pub fn read(&self, caller: &Caller, command: &'static Command, args: Args, reply: &mut Reply) -> Outcome {
+    pub fn read(
+        &self,
+        caller: &Caller,
+        command: &'static Command,
+        args: Args,
+        reply: &mut Reply,
+    ) -> Outcome {
         let Handler::Read(handler) = command.handler else { return Outcome::NeedsLog };
         let Counters { hits, misses, .. } = &self.counters;
         let (start, hits_before, misses_before) = (reply.bytes.len(), hits.get(), misses.get());
         let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
         let result = handler(view, args, reply);
-        let must_notify = misses.get() != misses_before && self.settings.notifications.includes(Class::Miss);
+        let must_notify =
+            misses.get() != misses_before && self.settings.notifications.includes(Class::Miss);
         if self.overdue.take().is_empty() && !must_notify {
             return conclude(result, reply, start);
         }
@@ -176,7 +186,14 @@ impl Keyspace {
     }
 
     /// Runs a command from the log. `command` must be what [`lookup`](crate::lookup) returned for `args`.
-    pub fn execute(&mut self, caller: &mut Caller, command: &'static Command, args: Args, reply: &mut Reply, events: &mut Vec<Event>) -> Outcome {
+    pub fn execute(
+        &mut self,
+        caller: &mut Caller,
+        command: &'static Command,
+        args: Args,
+        reply: &mut Reply,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
         if command.denies_oom() && self.is_out_of_memory() {
             reply.error(OUT_OF_MEMORY);
             return Outcome::Done;
@@ -185,7 +202,14 @@ impl Keyspace {
     }
 
     /// Like [`execute`](Self::execute), but ignores `maxmemory`: a script or transaction must not stop halfway.
-    pub fn run(&mut self, caller: &mut Caller, command: &'static Command, args: Args, reply: &mut Reply, events: &mut Vec<Event>) -> Outcome {
+    pub fn run(
+        &mut self,
+        caller: &mut Caller,
+        command: &'static Command,
+        args: Args,
+        reply: &mut Reply,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
         self.garbage.free(1);
         let start = reply.bytes.len();
         let mut context = Context::new(self, *caller, events);
@@ -201,14 +225,17 @@ impl Keyspace {
 
     /// The earliest time at which [`expire`](Self::expire) has a key to delete.
     pub fn next_expiry_ms(&self) -> Option<i64> {
-        let (deadline_ms, ..) = self.first_to_expire().filter(|_| self.settings.expires_actively)?;
+        let (deadline_ms, ..) =
+            self.first_to_expire().filter(|_| self.settings.expires_actively)?;
         Some(deadline_ms.saturating_add(1))
     }
 
     /// Deletes up to `keys_max` expired keys, the oldest first.
     pub fn expire(&mut self, now_ms: i64, keys_max: usize, events: &mut Vec<Event>) {
         for _ in 0..keys_max {
-            let due = self.first_to_expire().filter(|first| first.0 < now_ms && self.settings.expires_actively);
+            let due = self
+                .first_to_expire()
+                .filter(|first| first.0 < now_ms && self.settings.expires_actively);
             let Some((_, db, position)) = due else { return };
             let key = self.databases[db].at(position).key().to_vec();
             Context::new(self, Caller::internal(db, now_ms), events).delete_if_expired(&key);
@@ -217,7 +244,9 @@ impl Keyspace {
 
     /// The earliest deadline, with the database and position of its key.
     pub(crate) fn first_to_expire(&self) -> Option<(i64, usize, usize)> {
-        let first = |db: usize| self.databases[db].volatile(0).map(|(at_ms, position)| (at_ms, db, position));
+        let first = |db: usize| {
+            self.databases[db].volatile(0).map(|(at_ms, position)| (at_ms, db, position))
+        };
         (0..DATABASES).filter_map(first).min()
     }
 
@@ -228,12 +257,16 @@ impl Keyspace {
     }
 
     pub(crate) fn used_memory(&self) -> u64 {
-        self.databases.iter().map(|database| database.memory() as u64).sum()
+        (EMPTY_BYTES + self.databases.iter().map(Database::memory).sum::<usize>()) as u64
     }
 
     /// The current figures.
     pub fn stats(&self) -> Stats {
-        let sizes = self.databases.iter().enumerate().map(|(db, keys)| (db, keys.len(), keys.volatile_len()));
+        let sizes = self
+            .databases
+            .iter()
+            .enumerate()
+            .map(|(db, keys)| (db, keys.len(), keys.volatile_len()));
         Stats {
             used_memory: self.used_memory(),
             expired_keys: self.counters.expired_keys.get(),
@@ -263,7 +296,9 @@ impl Context<'_> {
                 command.for_each_key(args, |key| self.record_read(command, key));
                 handler(View { counts: true, ..self.view() }, args, reply)
             }
-            Handler::None => Err(format!("ERR '{}' is not allowed in this context", command.name).into()),
+            Handler::None => {
+                Err(format!("ERR '{}' is not allowed in this context", command.name).into())
+            }
         };
         self.close();
         for (db, key) in self.keyspace.overdue.take() {

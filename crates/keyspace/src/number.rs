@@ -6,7 +6,9 @@ use crate::error::{Error, Result};
 pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
     match text {
         b"0" => Some(0),
-        [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] if text.len() <= 20 => str::from_utf8(text).ok()?.parse().ok(),
+        [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] if text.len() <= 20 => {
+            str::from_utf8(text).ok()?.parse().ok()
+        }
         _ => None,
     }
 }
@@ -29,7 +31,9 @@ pub(crate) fn format_double(value: f64) -> String {
     let scientific = format!("{value:.16e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
     match exponent.parse::<i32>().unwrap_or_default() {
-        exponent @ -4..17 => trim_zeros(&format!("{value:.*}", (16 - exponent) as usize)).to_owned(),
+        exponent @ -4..17 => {
+            trim_zeros(&format!("{value:.*}", (16 - exponent) as usize)).to_owned()
+        }
         exponent => format!("{}e{exponent:+03}", trim_zeros(digits)),
     }
 }

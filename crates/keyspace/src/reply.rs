@@ -143,7 +143,9 @@ impl Reply {
 
     fn line(&mut self, kind: u8, text: &str) {
         self.bytes.push(kind);
-        self.bytes.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+        self.bytes.extend(
+            text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }),
+        );
         self.terminated(b"");
     }
 

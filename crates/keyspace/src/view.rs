@@ -1,5 +1,6 @@
 //! What a handler can read: the keyspace as one caller sees it at one time.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 
 use quorate_contracts::Random;
@@ -55,6 +56,10 @@ impl<'a> View<'a> {
 
     pub(crate) fn get<T: Variant>(self, key: &[u8]) -> Result<Option<&'a T>> {
         self.value(key).map(|value| T::of(value).ok_or(Error::WRONG_TYPE)).transpose()
+    }
+
+    pub(crate) fn get_or_empty<T: Variant>(self, key: &[u8]) -> Result<Cow<'a, T>> {
+        Ok(self.get(key)?.map_or_else(Cow::default, Cow::Borrowed))
     }
 
     /// `None` if the key is missing, `Some(None)` if it never expires.

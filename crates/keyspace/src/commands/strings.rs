@@ -92,7 +92,8 @@ impl<'a> SetOptions<'a> {
                 "keepttl" if parsed.expiry.is_none() => parsed.keep_ttl = true,
                 "persist" if parsed.expiry.is_none() => parsed.persist = true,
                 other => {
-                    let format = TimeFormat::of_option(other).filter(|format| parsed.allows(*format));
+                    let format =
+                        TimeFormat::of_option(other).filter(|format| parsed.allows(*format));
                     parsed.expiry = Some((format.ok_or(Error::SYNTAX)?, options.value()?));
                 }
             }
@@ -105,7 +106,9 @@ impl<'a> SetOptions<'a> {
     }
 
     fn deadline(&self, now_ms: i64, command: &[u8]) -> Result<Option<i64>> {
-        self.expiry.map(|(format, time)| format.positive_deadline(time, now_ms, command)).transpose()
+        self.expiry
+            .map(|(format, time)| format.positive_deadline(time, now_ms, command))
+            .transpose()
     }
 }
 

@@ -1,0 +1,67 @@
+//! CONFIG GET and CONFIG SET. A change applies to the whole cluster and survives restarts.
+
+use std::collections::BTreeMap;
+
+use crate::args::shown;
+use crate::command::flag::{ADMIN, NO_SCRIPT};
+use crate::command::{Command, connection, control, inspect};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::settings::Parameter;
+use crate::view::View;
+use crate::{Args, Reply, glob_matches};
+
+pub(super) const COMMANDS: &[Command] = &[
+    inspect("config|get", -3, get).flags(ADMIN | NO_SCRIPT),
+    control("config|set", -4, set).flags(ADMIN | NO_SCRIPT),
+    inspect("config|rewrite", 2, rewrite).flags(ADMIN | NO_SCRIPT),
+    connection("config|resetstat", 2).flags(ADMIN | NO_SCRIPT),
+];
+
+fn get(view: View, args: Args, reply: &mut Reply) -> Result {
+    let patterns: Vec<_> = args[2..].iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+    let is_wanted =
+        |name: &&str| patterns.iter().any(|pattern| glob_matches(pattern, name.as_bytes()));
+    let names: Vec<_> = Parameter::names().filter(is_wanted).collect();
+    reply.map(names.len());
+    for name in names {
+        reply.bulk(name.as_bytes());
+        reply.bulk_or_null(view.keyspace.settings.get(name).map(str::as_bytes));
+    }
+    Ok(())
+}
+
+/// Sets all parameters or none.
+fn set(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    let changes = parse_changes(&args[2..])?;
+    context.keyspace.settings.update(changes);
+    reply.ok();
+    Ok(())
+}
+
+fn parse_changes(args: Args) -> Result<BTreeMap<&'static str, String>> {
+    let (pairs, []) = args.as_chunks() else { return Err(Error::SYNTAX) };
+    let mut changes = BTreeMap::new();
+    for [name, value] in pairs {
+        let parameter = Parameter::named(name).ok_or_else(|| unknown(name))?;
+        let value = parameter.normalize(value).map_err(|reason| refused(name, &reason))?;
+        if changes.insert(parameter.name, value).is_some() {
+            return Err(refused(name, "duplicate parameter").into());
+        }
+    }
+    Ok(changes)
+}
+
+fn unknown(name: &[u8]) -> String {
+    format!("ERR Unknown option or number of arguments for CONFIG SET - '{}'", shown(name))
+}
+
+fn refused(name: &[u8], reason: &str) -> String {
+    format!("ERR CONFIG SET failed (possibly related to argument '{}') - {reason}", shown(name))
+}
+
+/// There is nothing to write: the settings are already as durable as the data.
+fn rewrite(_: View, _: Args, reply: &mut Reply) -> Result {
+    reply.ok();
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! Commands on whole databases.
+
+use std::ops::Range;
+
+use super::scan::{self, Scan};
+use crate::args::{integer, is};
+use crate::command::category::DANGEROUS;
+use crate::command::flag::FAST;
+use crate::command::{Command, Route, read, write};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::number::parse_integer;
+use crate::store::Entry;
+use crate::view::View;
+use crate::{Args, DATABASES, Event, Reply, glob_matches};
+
+pub(super) const COMMANDS: &[Command] = &[
+    read("dbsize", 1, dbsize).route(Route::ReadAny).flags(FAST),
+    read("keys", 2, keys).route(Route::ReadAny).categories(DANGEROUS),
+    read("scan", -2, scan).route(Route::ReadAny),
+    read("randomkey", 1, randomkey).route(Route::ReadAny),
+    write("flushdb", -1, flushdb).route(Route::WriteAny).categories(DANGEROUS),
+    write("flushall", -1, flushall).route(Route::WriteAny).categories(DANGEROUS),
+    write("swapdb", 3, swapdb).route(Route::WriteAny).flags(FAST).categories(DANGEROUS),
+];
+
+pub(super) fn database_index(arg: &[u8]) -> Result<usize> {
+    let index = usize::try_from(integer(arg)?).ok().filter(|index| *index < DATABASES);
+    index.ok_or(Error::new("ERR DB index is out of range"))
+}
+
+fn dbsize(view: View, _: Args, reply: &mut Reply) -> Result {
+    reply.count(view.database().len());
+    Ok(())
+}
+
+fn keys(view: View, args: Args, reply: &mut Reply) -> Result {
+    list_keys(
+        view,
+        view.database().iter().filter(|entry| glob_matches(args[1], entry.key())),
+        reply,
+    );
+    Ok(())
+}
+
+fn scan(view: View, args: Args, reply: &mut Reply) -> Result {
+    let scan = Scan::parse_with_type(scan::cursor(args[1])?, &args[2..])?;
+    let positions = scan.positions(view.database().len(), false);
+    scan::header(positions.start, reply);
+    let entries = positions.map(|position| view.database().at(position));
+    list_keys(view, entries.filter(|entry| scan.matches_entry(entry)), reply);
+    Ok(())
+}
+
+fn list_keys<'a>(view: View, entries: impl Iterator<Item = &'a Entry>, reply: &mut Reply) {
+    reply.bulks(
+        entries.filter(|entry| view.check_deadline(entry)).map(Entry::key).collect::<Vec<_>>(),
+    );
+}
+
+/// Takes the first key from a random position on that has not expired.
+fn randomkey(view: View, _: Args, reply: &mut Reply) -> Result {
+    let database = view.database();
+    let start = view.random_below(database.len());
+    let mut entries = (start..database.len()).chain(0..start).map(|position| database.at(position));
+    reply.bulk_or_null(entries.find(|entry| view.check_deadline(entry)).map(Entry::key));
+    Ok(())
+}
+
+fn flushdb(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    flush(context, context.caller.db..context.caller.db + 1, args, reply)
+}
+
+fn flushall(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    flush(context, 0..DATABASES, args, reply)
+}
+
+/// With SYNC and ASYNC alike, the keys are gone at once and their memory is freed in steps.
+fn flush(context: &mut Context, dbs: Range<usize>, args: Args, reply: &mut Reply) -> Result {
+    match args {
+        [_] => {}
+        [_, mode] if is(mode, "sync") || is(mode, "async") => {}
+        _ => return Err(Error::SYNTAX),
+    }
+    for database in &mut context.keyspace.databases[dbs.clone()] {
+        context.keyspace.counters.changes.update(|count| count + database.len() as u64);
+        context.keyspace.garbage.add(std::mem::take(database));
+    }
+    context.keyspace.reclaim();
+    report_replaced(context, dbs);
+    reply.ok();
+    Ok(())
+}
+
+fn swapdb(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    parse_integer(args[1]).ok_or("ERR invalid first DB index")?;
+    parse_integer(args[2]).ok_or("ERR invalid second DB index")?;
+    let (first, second) = (database_index(args[1])?, database_index(args[2])?);
+    if first != second {
+        context.keyspace.databases.swap(first, second);
+        context.keyspace.counters.changes.update(|count| count + 1);
+        report_replaced(context, [first, second]);
+    }
+    reply.ok();
+    Ok(())
+}
+
+fn report_replaced(context: &mut Context, dbs: impl IntoIterator<Item = usize>) {
+    let keyspace = &mut *context.keyspace;
+    for db in dbs {
+        keyspace.watches.replace_database(db, &keyspace.databases[db], context.caller.now_ms);
+    }
+    context.events.push(Event::Swapped);
+}

@@ -1,0 +1,187 @@
+//! `maxmemory`: how the use of keys is tracked, and which keys are evicted.
+//!
+//! As in Redis, LRU and LFU evict the worst of a few random keys. Usage is replicated, so all replicas choose alike.
+
+use std::cmp::Reverse;
+
+use crate::context::Context;
+use crate::notify::Class;
+use crate::store::Database;
+use crate::view::View;
+use crate::{Caller, Event, Keyspace};
+
+/// A new key starts above zero, so that LFU does not evict it before it can be read.
+const FIRST_FREQUENCY: u8 = 5;
+/// The clock of [`Usage`] wraps after 194 days.
+const CLOCK_PERIOD: i64 = 1 << 24;
+/// The last day of the period stands for accesses in the future, which a replica with a slow clock sees.
+const IDLE_SECONDS_MAX: i64 = CLOCK_PERIOD - 86_400;
+
+/// The second of a key's last access in the upper 24 bits, and a logarithmic access counter in the lower 8.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Usage(pub(crate) u32);
+
+impl Usage {
+    fn new(at_ms: i64, frequency: u8) -> Self {
+        Self((at_ms.div_euclid(1000) as u32) << 8 | u32::from(frequency))
+    }
+
+    pub(crate) fn idle_seconds(self, now_ms: i64) -> i64 {
+        let idle = (now_ms / 1000 - i64::from(self.0 >> 8)).rem_euclid(CLOCK_PERIOD);
+        if idle > IDLE_SECONDS_MAX { 0 } else { idle }
+    }
+
+    /// The counter, less one for each decay period that has begun since the last access.
+    pub(crate) fn frequency(self, now_ms: i64, policy: &Policy) -> u8 {
+        let period =
+            |second: i64| second.checked_div(policy.decay_minutes as i64 * 60).unwrap_or(0);
+        let decay = period(now_ms / 1000) - period(now_ms / 1000 - self.idle_seconds(now_ms));
+        (self.0 as u8).saturating_sub(decay.try_into().unwrap_or(u8::MAX))
+    }
+}
+
+/// Which key goes first.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Order {
+    #[default]
+    Never,
+    Lru,
+    Lfu,
+    Random,
+    Ttl,
+}
+
+impl Order {
+    pub(crate) fn of_policy(name: &str) -> Self {
+        match name.split_once('-') {
+            Some((_, "lru")) => Self::Lru,
+            Some((_, "lfu")) => Self::Lfu,
+            Some((_, "random")) => Self::Random,
+            Some((_, "ttl")) => Self::Ttl,
+            _ => Self::Never,
+        }
+    }
+}
+
+/// The settings `maxmemory*` and `lfu-*`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Policy {
+    /// Zero for no limit.
+    pub(crate) bytes_max: usize,
+    pub(crate) order: Order,
+    pub(crate) volatile_only: bool,
+    pub(crate) samples: usize,
+    pub(crate) log_factor: usize,
+    pub(crate) decay_minutes: usize,
+}
+
+impl Keyspace {
+    /// Whether there is a memory limit and a policy that evicts.
+    pub fn may_evict(&self) -> bool {
+        self.settings.policy.bytes_max > 0 && self.settings.policy.order != Order::Never
+    }
+
+    /// Whether memory is over the limit.
+    pub fn is_out_of_memory(&self) -> bool {
+        let limit = self.settings.policy.bytes_max as u64;
+        limit > 0 && self.used_memory() > limit
+    }
+
+    /// Whether a local read of the key should be followed by a logged TOUCH. That is at most once a second for each
+    /// key, and only under an LRU or LFU policy.
+    pub fn wants_touch(&self, db: usize, key: &[u8], now_ms: i64) -> bool {
+        matches!(self.settings.policy.order, Order::Lru | Order::Lfu)
+            && self.databases[db].get(key).is_some_and(|entry| entry.usage.idle_seconds(now_ms) > 0)
+    }
+
+    /// Evicts keys until memory is within the limit, or the policy allows no more.
+    pub fn evict(&mut self, now_ms: i64, events: &mut Vec<Event>) {
+        while self.is_out_of_memory() {
+            let mut context = Context::new(self, Caller::internal(0, now_ms), events);
+            let Some((db, position)) = context.view().choose_victim() else { return };
+            context.in_database(db, |context| context.evict(position));
+        }
+    }
+}
+
+impl View<'_> {
+    /// The database and position of the next key to evict.
+    fn choose_victim(self) -> Option<(usize, usize)> {
+        let (policy, now_ms) = (&self.keyspace.settings.policy, self.caller.now_ms);
+        let usage =
+            |&(db, position): &(usize, usize)| self.keyspace.databases[db].at(position).usage;
+        let recency = |key: &(usize, usize)| Reverse(usage(key).idle_seconds(now_ms));
+        let mut samples =
+            (0..policy.samples).map_while(|_| self.random_candidate(policy.volatile_only));
+        match policy.order {
+            Order::Never => None,
+            Order::Random => samples.next(),
+            Order::Lru => samples.min_by_key(recency),
+            Order::Lfu => {
+                samples.min_by_key(|key| (usage(key).frequency(now_ms, policy), recency(key)))
+            }
+            Order::Ttl => self.keyspace.first_to_expire().map(|(_, db, position)| (db, position)),
+        }
+    }
+
+    /// Picks uniformly among the keys of all databases.
+    fn random_candidate(self, volatile_only: bool) -> Option<(usize, usize)> {
+        let size = if volatile_only { Database::volatile_len } else { Database::len };
+        let mut pick = self.random_below(self.keyspace.databases.iter().map(size).sum());
+        for (db, database) in self.keyspace.databases.iter().enumerate() {
+            if pick < size(database) {
+                return Some((db, if volatile_only { database.volatile(pick)?.1 } else { pick }));
+            }
+            pick -= size(database);
+        }
+        None
+    }
+
+    /// The counter after one more access. The higher it is, the less likely it grows.
+    fn next_frequency(self, usage: Usage) -> u8 {
+        let policy = &self.keyspace.settings.policy;
+        let frequency = usage.frequency(self.caller.now_ms, policy);
+        let odds = usize::from(frequency.saturating_sub(FIRST_FREQUENCY)) * policy.log_factor + 1;
+        frequency.saturating_add((self.random_below(odds) == 0).into())
+    }
+}
+
+impl Context<'_> {
+    pub(crate) fn first_usage(&self) -> Usage {
+        Usage::new(self.caller.now_ms, FIRST_FREQUENCY)
+    }
+
+    pub(crate) fn touch_at(&mut self, position: usize) {
+        let view = self.view();
+        let usage = match self.keyspace.settings.policy.order {
+            Order::Lfu => Usage::new(
+                self.caller.now_ms,
+                view.next_frequency(view.database().at(position).usage),
+            ),
+            _ => self.first_usage(),
+        };
+        self.database().set_usage(position, usage);
+    }
+
+    /// Applies the options IDLETIME and FREQ of RESTORE.
+    pub(crate) fn set_usage(
+        &mut self,
+        key: &[u8],
+        idle_seconds: Option<i64>,
+        frequency: Option<u8>,
+    ) {
+        let at_ms =
+            self.caller.now_ms - idle_seconds.unwrap_or(0).clamp(0, IDLE_SECONDS_MAX) * 1000;
+        if let Some(position) = self.find(key) {
+            self.database()
+                .set_usage(position, Usage::new(at_ms, frequency.unwrap_or(FIRST_FREQUENCY)));
+        }
+    }
+
+    fn evict(&mut self, position: usize) {
+        let key = self.database().at(position).key().to_vec();
+        self.remove(&key);
+        self.changed(Class::Evicted, "evicted", &key);
+        self.keyspace.counters.evicted_keys.update(|count| count + 1);
+    }
+}

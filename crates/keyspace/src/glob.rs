@@ -1,0 +1,46 @@
+//! Redis' glob patterns: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape.
+
+/// Whether all of `text` matches. It backtracks only to the last `*`, so the time is at most the product of the lengths.
+pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+    let mut last_star: Option<(&[u8], &[u8])> = None;
+    while let [byte, after @ ..] = text {
+        if pattern == b"*" {
+            return true;
+        } else if let [b'*', rest @ ..] = pattern {
+            (pattern, last_star) = (rest, Some((rest, text)));
+        } else if let Some(rest) = match_byte(pattern, *byte) {
+            (pattern, text) = (rest, after);
+        } else if let Some((rest, [_, retry @ ..])) = last_star {
+            (pattern, text, last_star) = (rest, retry, Some((rest, retry)));
+        } else {
+            return false;
+        }
+    }
+    pattern.iter().all(|byte| *byte == b'*')
+}
+
+/// The rest of the pattern, if its first element matches `byte`.
+fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+    match pattern {
+        [] => None,
+        [b'?', rest @ ..] => Some(rest),
+        [b'[', b'^', class @ ..] => match_class(class, byte, false),
+        [b'[', class @ ..] => match_class(class, byte, true),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
+    }
+}
+
+/// A class without `]` ends with the pattern.
+fn match_class(mut class: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
+    let mut found = false;
+    loop {
+        let (from, to, rest) = match class {
+            [b']', rest @ ..] | rest @ [] => return (found == wanted).then_some(rest),
+            [b'\\', literal, rest @ ..] => (literal, literal, rest),
+            [from, b'-', to, rest @ ..] => (from.min(to), from.max(to), rest),
+            [literal, rest @ ..] => (literal, literal, rest),
+        };
+        found |= (*from..=*to).contains(&byte);
+        class = rest;
+    }
+}

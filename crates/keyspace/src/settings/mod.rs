@@ -1,0 +1,155 @@
+//! The values of CONFIG. They are replicated, because they change what commands do.
+
+mod parameters;
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use crate::Keyspace;
+use crate::eviction::{Order, Policy};
+use crate::notify::Notifications;
+pub(crate) use parameters::Parameter;
+
+/// Snapshots write the length of a string in 32 bits, whatever `proto-max-bulk-len` says.
+const STRING_BYTES_MAX: usize = i32::MAX as usize;
+
+/// The longest string, and the sizes up to which collections keep their compact encodings.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) string_bytes: usize,
+    pub(crate) hash_entries: usize,
+    pub(crate) hash_value: usize,
+    pub(crate) intset_entries: usize,
+    pub(crate) set_entries: usize,
+    pub(crate) set_value: usize,
+    pub(crate) zset_entries: usize,
+    pub(crate) zset_value: usize,
+    pub(crate) hll_sparse_bytes: usize,
+    pub(crate) stream_node_entries: usize,
+    pub(crate) stream_node_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Values::default().limits()
+    }
+}
+
+/// What CONFIG SET has set, normalized, by the parameter's name.
+#[derive(Default)]
+struct Values(BTreeMap<&'static str, String>);
+
+impl Values {
+    fn get(&self, name: &str) -> Option<&str> {
+        let parameter = Parameter::named(name.as_bytes())?;
+        Some(self.0.get(parameter.name).map_or(parameter.default, String::as_str))
+    }
+
+    fn number(&self, name: &str) -> usize {
+        self.get(name).and_then(|text| text.parse().ok()).unwrap_or(usize::MAX)
+    }
+
+    fn limits(&self) -> Limits {
+        Limits {
+            string_bytes: self.number("proto-max-bulk-len").min(STRING_BYTES_MAX),
+            hash_entries: self.number("hash-max-listpack-entries"),
+            hash_value: self.number("hash-max-listpack-value"),
+            intset_entries: self.number("set-max-intset-entries"),
+            set_entries: self.number("set-max-listpack-entries"),
+            set_value: self.number("set-max-listpack-value"),
+            zset_entries: self.number("zset-max-listpack-entries"),
+            zset_value: self.number("zset-max-listpack-value"),
+            hll_sparse_bytes: self.number("hll-sparse-max-bytes"),
+            stream_node_entries: self.number("stream-node-max-entries"),
+            stream_node_bytes: self.number("stream-node-max-bytes"),
+        }
+    }
+
+    fn policy(&self) -> Policy {
+        let name = self.get("maxmemory-policy").unwrap_or_default();
+        Policy {
+            bytes_max: self.number("maxmemory"),
+            order: Order::of_policy(name),
+            volatile_only: name.starts_with("volatile"),
+            samples: self.number("maxmemory-samples"),
+            log_factor: self.number("lfu-log-factor"),
+            decay_minutes: self.number("lfu-decay-time"),
+        }
+    }
+}
+
+pub(crate) struct Settings {
+    values: Values,
+    version: u64,
+    /// False after `DEBUG SET-ACTIVE-EXPIRE 0`.
+    pub(crate) expires_actively: bool,
+
+    // Parsed from the values.
+    pub(crate) limits: Limits,
+    pub(crate) policy: Policy,
+    pub(crate) notifications: Notifications,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self::new(Values::default(), 0, true)
+    }
+}
+
+impl Settings {
+    fn new(values: Values, version: u64, expires_actively: bool) -> Self {
+        let notifications =
+            values.get("notify-keyspace-events").and_then(Notifications::parse).unwrap_or_default();
+        let (limits, policy) = (values.limits(), values.policy());
+        Self { values, version, expires_actively, limits, policy, notifications }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name)
+    }
+
+    /// Takes values from [`Parameter::normalize`].
+    pub(crate) fn update(&mut self, changes: BTreeMap<&'static str, String>) {
+        self.values.0.extend(changes);
+        *self =
+            Self::new(std::mem::take(&mut self.values), self.version + 1, self.expires_actively);
+    }
+}
+
+impl Keyspace {
+    /// A parameter as CONFIG GET shows it. Sizes are in bytes.
+    pub fn setting(&self, name: &str) -> Option<String> {
+        self.settings.get(name).map(str::to_owned)
+    }
+
+    /// Grows with each CONFIG SET, so that callers can cache parameters.
+    pub fn settings_version(&self) -> u64 {
+        self.settings.version
+    }
+}
+
+impl Wire for Settings {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u32(self.values.0.len() as u32);
+        for (name, value) in &self.values.0 {
+            out.bytes(name.as_bytes());
+            out.bytes(value.as_bytes());
+        }
+        out.u64(self.version);
+        out.bool(self.expires_actively);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut values = Values::default();
+        for _ in 0..input.count(8)? {
+            let parameter =
+                Parameter::named(input.bytes()?).ok_or(Malformed("unknown parameter"))?;
+            let value = parameter
+                .normalize(input.bytes()?)
+                .or(Err(Malformed("invalid value of a parameter")))?;
+            values.0.insert(parameter.name, value);
+        }
+        Ok(Self::new(values, input.u64()?, input.bool()?))
+    }
+}

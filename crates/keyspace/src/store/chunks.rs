@@ -1,0 +1,63 @@
+//! A vector in copy-on-write chunks. Growing never moves all items, and a clone costs one pointer for each chunk.
+
+use std::ops::{Index, IndexMut};
+use std::rc::Rc;
+
+const CHUNK: usize = 256;
+
+/// Every chunk but the last is full, and none is empty.
+#[derive(Clone, Debug)]
+pub(crate) struct Chunks<T> {
+    chunks: Vec<Rc<Vec<T>>>,
+    length: usize,
+}
+
+impl<T> Default for Chunks<T> {
+    fn default() -> Self {
+        Self { chunks: Vec::new(), length: 0 }
+    }
+}
+
+impl<T: Clone> Chunks<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.length
+    }
+
+    pub(crate) fn get(&self, position: usize) -> Option<&T> {
+        self.chunks.get(position / CHUNK)?.get(position % CHUNK)
+    }
+
+    pub(crate) fn push(&mut self, item: T) {
+        match self.chunks.last_mut() {
+            Some(last) if last.len() < CHUNK => Rc::make_mut(last).push(item),
+            _ => self.chunks.push(Rc::new(vec![item])),
+        }
+        self.length += 1;
+    }
+
+    /// Removes an item and moves the last one to its position.
+    pub(crate) fn swap_remove(&mut self, position: usize) -> T {
+        self.length -= 1;
+        let last = Rc::make_mut(&mut self.chunks[self.length / CHUNK]).remove(self.length % CHUNK);
+        self.chunks.truncate(self.length.div_ceil(CHUNK));
+        if position == self.length { last } else { std::mem::replace(&mut self[position], last) }
+    }
+
+    pub(crate) fn into_chunks(self) -> Vec<Rc<Vec<T>>> {
+        self.chunks
+    }
+}
+
+impl<T> Index<usize> for Chunks<T> {
+    type Output = T;
+
+    fn index(&self, position: usize) -> &T {
+        &self.chunks[position / CHUNK][position % CHUNK]
+    }
+}
+
+impl<T: Clone> IndexMut<usize> for Chunks<T> {
+    fn index_mut(&mut self, position: usize) -> &mut T {
+        &mut Rc::make_mut(&mut self.chunks[position / CHUNK])[position % CHUNK]
+    }
+}

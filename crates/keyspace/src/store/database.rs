@@ -1,0 +1,201 @@
+//! One database: its entries, their deadlines, and the memory that they take.
+
+use std::rc::Rc;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use super::{Chunks, Entry, Table};
+use crate::eviction::Usage;
+use crate::value::Value;
+
+const DEADLINE_BYTES: usize = 16;
+
+/// The last millisecond in which the entry at `position` exists.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    pub(crate) at_ms: i64,
+    pub(crate) position: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Database {
+    entries: Table<Entry>,
+    /// A binary min-heap. An entry and its deadline point at each other.
+    deadlines: Chunks<Deadline>,
+    entry_bytes: usize,
+}
+
+impl Database {
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.entry_bytes + self.deadlines.len() * DEADLINE_BYTES
+    }
+
+    pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
+        self.entries.find(key)
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
+        self.entries.get(key)
+    }
+
+    pub(crate) fn at(&self, position: usize) -> &Entry {
+        self.entries.at(position)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter()
+    }
+
+    /// Copy-on-write copies of the entries and the deadlines.
+    pub(crate) fn freeze(&self) -> (Chunks<Entry>, Chunks<Deadline>) {
+        (self.entries.items().clone(), self.deadlines.clone())
+    }
+
+    /// Adds a new key without a deadline, and returns its position.
+    pub(crate) fn push(&mut self, mut entry: Entry) -> usize {
+        entry.set_deadline_slot(None);
+        self.entry_bytes += entry.memory();
+        self.entries.push(entry)
+    }
+
+    /// Replaces the value, keeps deadline and usage, and returns the old value.
+    pub(crate) fn replace(&mut self, position: usize, mut entry: Entry) -> Entry {
+        self.entries.at_mut(position).swap_values(&mut entry);
+        self.account(position, entry.memory());
+        entry
+    }
+
+    pub(crate) fn remove(&mut self, position: usize) -> Entry {
+        self.set_deadline(position, None);
+        let entry = self.entries.swap_remove(position);
+        if let Some(slot) = self.entries.items().get(position).and_then(Entry::deadline_slot) {
+            self.deadlines[slot].position = position;
+        }
+        self.entry_bytes -= entry.memory();
+        entry
+    }
+
+    /// Call [`account`](Self::account) after the change.
+    pub(crate) fn value_mut(&mut self, position: usize) -> &mut Value {
+        self.entries.at_mut(position).value_mut()
+    }
+
+    pub(crate) fn account(&mut self, position: usize, memory_before: usize) {
+        self.entry_bytes = self.entry_bytes + self.at(position).memory() - memory_before;
+    }
+
+    pub(crate) fn set_usage(&mut self, position: usize, usage: Usage) {
+        self.entries.at_mut(position).usage = usage;
+    }
+}
+
+/// Deadlines.
+impl Database {
+    /// The number of keys with a deadline.
+    pub(crate) fn volatile_len(&self) -> usize {
+        self.deadlines.len()
+    }
+
+    /// The deadline and position of such a key. Slot 0 has the earliest.
+    pub(crate) fn volatile(&self, slot: usize) -> Option<(i64, usize)> {
+        self.deadlines.get(slot).map(|deadline| (deadline.at_ms, deadline.position))
+    }
+
+    pub(crate) fn deadline(&self, entry: &Entry) -> Option<i64> {
+        entry.deadline_slot().map(|slot| self.deadlines[slot].at_ms)
+    }
+
+    pub(crate) fn has_expired_keys(&self, now_ms: i64) -> bool {
+        self.deadlines.get(0).is_some_and(|first| first.at_ms < now_ms)
+    }
+
+    /// Looks at the top of the heap first, which usually saves a cache miss.
+    pub(crate) fn is_expired(&self, entry: &Entry, now_ms: i64) -> bool {
+        self.has_expired_keys(now_ms) && self.deadline(entry).is_some_and(|at_ms| at_ms < now_ms)
+    }
+
+    pub(crate) fn holds_expired(&self, key: &[u8], now_ms: i64) -> bool {
+        self.get(key).is_some_and(|entry| self.is_expired(entry, now_ms))
+    }
+
+    pub(crate) fn holds_live(&self, key: &[u8], now_ms: i64) -> bool {
+        self.get(key).is_some_and(|entry| !self.is_expired(entry, now_ms))
+    }
+
+    /// Setting the deadlines of a heap in the order of their slots rebuilds the same heap.
+    pub(crate) fn set_deadline(&mut self, position: usize, at_ms: Option<i64>) {
+        match (self.at(position).deadline_slot(), at_ms.map(|at_ms| Deadline { at_ms, position })) {
+            (None, None) => {}
+            (Some(slot), Some(deadline)) => self.sift(slot, deadline),
+            (None, Some(deadline)) => {
+                self.deadlines.push(deadline);
+                self.sift(self.deadlines.len() - 1, deadline);
+            }
+            (Some(slot), None) => {
+                self.entries.at_mut(position).set_deadline_slot(None);
+                self.deadlines.swap_remove(slot);
+                if let Some(moved) = self.deadlines.get(slot) {
+                    self.sift(slot, *moved);
+                }
+            }
+        }
+    }
+
+    /// Puts `deadline` into the heap, starting from the vacant `slot`.
+    fn sift(&mut self, mut slot: usize, deadline: Deadline) {
+        while let Some(next) = self
+            .later_parent(slot, deadline.at_ms)
+            .or_else(|| self.earlier_child(slot, deadline.at_ms))
+        {
+            self.place(slot, self.deadlines[next]);
+            slot = next;
+        }
+        self.place(slot, deadline);
+    }
+
+    fn later_parent(&self, slot: usize, at_ms: i64) -> Option<usize> {
+        Some(slot.checked_sub(1)? / 2).filter(|parent| self.deadlines[*parent].at_ms > at_ms)
+    }
+
+    fn earlier_child(&self, slot: usize, at_ms: i64) -> Option<usize> {
+        let children = 2 * slot + 1..self.deadlines.len().min(2 * slot + 3);
+        let deadline = |child: &usize| self.deadlines[*child].at_ms;
+        children.min_by_key(deadline).filter(|child| deadline(child) < at_ms)
+    }
+
+    fn place(&mut self, slot: usize, deadline: Deadline) {
+        self.deadlines[slot] = deadline;
+        self.entries.at_mut(deadline.position).set_deadline_slot(Some(slot));
+    }
+}
+
+impl Wire for Deadline {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u64(self.at_ms as u64);
+        out.u32(self.position as u32);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self { at_ms: input.u64()? as i64, position: input.u32()? as usize })
+    }
+}
+
+/// The entries of flushed databases. Freeing millions at once would stall the replica.
+#[derive(Default)]
+pub(crate) struct Garbage(Vec<Rc<Vec<Entry>>>);
+
+impl Garbage {
+    pub(crate) fn add(&mut self, database: Database) {
+        self.0.extend(database.entries.items().clone().into_chunks());
+    }
+
+    /// Returns whether more is left.
+    pub(crate) fn free(&mut self, chunks: usize) -> bool {
+        self.0.truncate(self.0.len().saturating_sub(chunks));
+        !self.0.is_empty()
+    }
+}

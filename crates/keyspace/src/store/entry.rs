@@ -1,0 +1,159 @@
+//! A key with its value. A short key and a short string share one allocation.
+
+use std::rc::Rc;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use super::Keyed;
+use crate::eviction::Usage;
+use crate::number::parse_integer;
+use crate::value::{Value, ValueRef};
+
+/// Longer strings are reference-counted, so that copying a chunk during a snapshot stays cheap.
+const INLINE_BYTES_MAX: usize = 1024;
+/// What Redis calls `embstr`.
+const EMBEDDED_BYTES_MAX: usize = 44;
+/// The accounted bytes beyond key and value: the entry, its index slot and the allocator's headers.
+const INLINE_OVERHEAD: usize = 48;
+const SHARED_OVERHEAD: usize = 128;
+const NO_DEADLINE: u32 = u32::MAX;
+
+#[derive(Clone)]
+pub(crate) struct Entry {
+    data: Data,
+    pub(crate) usage: Usage,
+    /// Its slot in the database's heap of deadlines.
+    deadline_slot: u32,
+}
+
+const _: () = assert!(size_of::<Entry>() <= 24);
+
+#[derive(Clone)]
+enum Data {
+    /// One byte for the length of the key, the key, the string.
+    Inline(Box<[u8]>),
+    /// Shared with a running snapshot until the first change.
+    Shared(Rc<(Box<[u8]>, Value)>),
+}
+
+impl Data {
+    fn shared(key: &[u8], value: Value) -> Self {
+        Self::Shared(Rc::new((key.into(), value)))
+    }
+}
+
+impl Entry {
+    pub(crate) fn new(key: &[u8], value: Value) -> Self {
+        match value {
+            Value::String(bytes) if bytes.len() <= INLINE_BYTES_MAX => Self::string(key, &bytes),
+            value => Self::holding(Data::shared(key, value)),
+        }
+    }
+
+    pub(crate) fn string(key: &[u8], bytes: &[u8]) -> Self {
+        Self::holding(match u8::try_from(key.len()) {
+            Ok(length) if bytes.len() <= INLINE_BYTES_MAX => {
+                Data::Inline([&[length], key, bytes].concat().into())
+            }
+            _ => Data::shared(key, Value::String(bytes.to_vec())),
+        })
+    }
+
+    fn holding(data: Data) -> Self {
+        Self { data, usage: Usage::default(), deadline_slot: NO_DEADLINE }
+    }
+
+    /// The same value under another key.
+    pub(crate) fn renamed(self, key: &[u8]) -> Self {
+        match self.data {
+            Data::Inline(bytes) => Self::string(key, split(&bytes).1),
+            Data::Shared(shared) => Self::holding(Data::shared(key, Rc::unwrap_or_clone(shared).1)),
+        }
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        match &self.data {
+            Data::Inline(bytes) => split(bytes).0,
+            Data::Shared(shared) => &shared.0,
+        }
+    }
+
+    pub(crate) fn value(&self) -> ValueRef<'_> {
+        match &self.data {
+            Data::Inline(bytes) => ValueRef::String(split(bytes).1),
+            Data::Shared(shared) => shared.1.borrowed(),
+        }
+    }
+
+    /// Moves an inline string into a buffer that can grow.
+    pub(super) fn value_mut(&mut self) -> &mut Value {
+        match self.data {
+            Data::Shared(ref mut shared) => &mut Rc::make_mut(shared).1,
+            Data::Inline(ref bytes) => {
+                let (key, string) = split(bytes);
+                self.data = Data::shared(key, Value::String(string.to_vec()));
+                self.value_mut()
+            }
+        }
+    }
+
+    pub(super) fn swap_values(&mut self, other: &mut Self) {
+        std::mem::swap(&mut self.data, &mut other.data);
+    }
+
+    pub(crate) fn encoding(&self) -> &'static str {
+        match &self.data {
+            Data::Inline(bytes) if parse_integer(split(bytes).1).is_some() => "int",
+            Data::Inline(bytes) if split(bytes).1.len() <= EMBEDDED_BYTES_MAX => "embstr",
+            Data::Inline(_) => "raw",
+            Data::Shared(shared) => shared.1.encoding(),
+        }
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        match &self.data {
+            Data::Inline(bytes) => INLINE_OVERHEAD + bytes.len(),
+            Data::Shared(shared) => SHARED_OVERHEAD + shared.0.len() + shared.1.memory(),
+        }
+    }
+
+    pub(super) fn deadline_slot(&self) -> Option<usize> {
+        (self.deadline_slot != NO_DEADLINE).then_some(self.deadline_slot as usize)
+    }
+
+    pub(super) fn set_deadline_slot(&mut self, slot: Option<usize>) {
+        self.deadline_slot = slot.map_or(NO_DEADLINE, |slot| slot as u32);
+    }
+}
+
+fn split(inline: &[u8]) -> (&[u8], &[u8]) {
+    inline[1..].split_at(inline[0].into())
+}
+
+impl Keyed for Entry {
+    fn key(&self) -> &[u8] {
+        self.key()
+    }
+}
+
+impl Wire for Entry {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u32(self.usage.0);
+        out.bytes(self.key());
+        out.bool(matches!(self.data, Data::Inline(_)));
+        match &self.data {
+            Data::Inline(bytes) => out.bytes(split(bytes).1),
+            Data::Shared(shared) => shared.1.encode(out),
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let (usage, key, is_inline) = (Usage(input.u32()?), input.bytes()?, input.bool()?);
+        let entry = if is_inline {
+            Self::string(key, input.bytes()?)
+        } else {
+            Self::holding(Data::shared(key, Value::decode(input)?))
+        };
+        Ok(Self { usage, ..entry })
+    }
+}

@@ -1,0 +1,114 @@
+//! A hash table whose items have dense positions.
+
+use std::hash::BuildHasher;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+
+use super::Chunks;
+
+/// A large index is split into shards, so that growing rehashes only a small part at a time.
+const SHARDS: usize = 1024;
+const UNSHARDED_MAX: usize = 14_000;
+
+pub(crate) trait Keyed {
+    fn key(&self) -> &[u8];
+}
+
+/// An item only ever moves to a lower position. A scan from the top therefore misses none.
+#[derive(Clone, Debug)]
+pub(crate) struct Table<T> {
+    items: Chunks<T>,
+    /// Positions by key. The number of shards is a power of two.
+    shards: Box<[HashTable<u32>]>,
+    hasher: DefaultHashBuilder,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self {
+            items: Chunks::default(),
+            shards: Box::new([HashTable::new()]),
+            hasher: DefaultHashBuilder::default(),
+        }
+    }
+}
+
+impl<T: Keyed + Clone> Table<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
+        let (shard, hash) = self.locate(key);
+        self.shards[shard]
+            .find(hash, |at| self.items[*at as usize].key() == key)
+            .map(|at| *at as usize)
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&T> {
+        self.find(key).map(|position| self.at(position))
+    }
+
+    pub(crate) fn at(&self, position: usize) -> &T {
+        &self.items[position]
+    }
+
+    /// The item's key must not change.
+    pub(crate) fn at_mut(&mut self, position: usize) -> &mut T {
+        &mut self.items[position]
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &T> {
+        (0..self.len()).map(|position| self.at(position))
+    }
+
+    pub(crate) fn items(&self) -> &Chunks<T> {
+        &self.items
+    }
+
+    /// Adds an item whose key is not in the table, and returns its position.
+    pub(crate) fn push(&mut self, item: T) -> usize {
+        let position = self.len();
+        if position == UNSHARDED_MAX && self.shards.len() == 1 {
+            self.shards = vec![HashTable::new(); SHARDS].into();
+            (0..position).for_each(|position| self.index(position));
+        }
+        self.items.push(item);
+        self.index(position);
+        position
+    }
+
+    /// Removes an item and moves the last one to its position.
+    pub(crate) fn swap_remove(&mut self, position: usize) -> T {
+        self.unindex(position);
+        let last = self.len() - 1;
+        let (shard, hash) = self.locate(self.items[last].key());
+        if let Some(at) = self.shards[shard].find_mut(hash, |at| *at as usize == last) {
+            *at = position as u32;
+        }
+        self.items.swap_remove(position)
+    }
+
+    /// The shard comes from the middle of the hash, because `HashTable` uses both ends.
+    fn locate(&self, key: &[u8]) -> (usize, u64) {
+        let hash = self.hasher.hash_one(key);
+        ((hash >> 32) as usize & (self.shards.len() - 1), hash)
+    }
+
+    fn index(&mut self, position: usize) {
+        let (shard, hash) = self.locate(self.items[position].key());
+        let rehash = |at: &u32| self.hasher.hash_one(self.items[*at as usize].key());
+        self.shards[shard].insert_unique(hash, position as u32, rehash);
+    }
+
+    fn unindex(&mut self, position: usize) {
+        let (shard, hash) = self.locate(self.items[position].key());
+        let shard = &mut self.shards[shard];
+        if let Ok(found) = shard.find_entry(hash, |at| *at as usize == position) {
+            found.remove();
+        }
+        if shard.len() < shard.capacity() / 16 {
+            shard.shrink_to_fit(|at| self.hasher.hash_one(self.items[*at as usize].key()));
+        }
+    }
+}

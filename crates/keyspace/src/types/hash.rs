@@ -1,0 +1,204 @@
+//! A hash: packed in insertion order while it is small, a table once it has outgrown the limits.
+
+use std::ops::Range;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use super::either;
+use super::packed::Packed;
+use crate::settings::Limits;
+use crate::store::{Keyed, Table};
+use crate::value::Collection;
+
+const PACKED_OVERHEAD: usize = 56;
+const TABLE_OVERHEAD: usize = 320;
+const PAIR_OVERHEAD: usize = 48;
+
+#[derive(Clone)]
+pub(crate) struct Hash(Form);
+
+#[derive(Clone)]
+enum Form {
+    /// Fields and values alternate.
+    Packed(Packed),
+    Table {
+        pairs: Box<Table<Pair>>,
+        memory: usize,
+    },
+}
+
+#[derive(Clone)]
+struct Pair {
+    bytes: Box<[u8]>,
+    field_length: usize,
+}
+
+impl Pair {
+    fn new(field: &[u8], value: &[u8]) -> Self {
+        Self { bytes: [field, value].concat().into(), field_length: field.len() }
+    }
+
+    fn parts(&self) -> (&[u8], &[u8]) {
+        self.bytes.split_at(self.field_length)
+    }
+
+    fn memory(&self) -> usize {
+        PAIR_OVERHEAD + self.bytes.len()
+    }
+}
+
+impl Keyed for Pair {
+    fn key(&self) -> &[u8] {
+        self.parts().0
+    }
+}
+
+impl Default for Hash {
+    fn default() -> Self {
+        Self(Form::Packed(Packed::default()))
+    }
+}
+
+impl Hash {
+    fn table() -> Self {
+        Self(Form::Table { pairs: Box::default(), memory: TABLE_OVERHEAD })
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        match &self.0 {
+            Form::Packed(packed) => packed.len() / 2,
+            Form::Table { pairs, .. } => pairs.len(),
+        }
+    }
+
+    pub(crate) fn is_compact(&self) -> bool {
+        matches!(self.0, Form::Packed(_))
+    }
+
+    pub(crate) fn get(&self, field: &[u8]) -> Option<&[u8]> {
+        match &self.0 {
+            Form::Packed(packed) => unpack(packed).find(|pair| pair.0 == field).map(|pair| pair.1),
+            Form::Table { pairs, .. } => pairs.get(field).map(|pair| pair.parts().1),
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.range(0..self.len())
+    }
+
+    pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = (&[u8], &[u8])> {
+        match &self.0 {
+            Form::Packed(packed) => {
+                either(Some(unpack(packed).take(range.end).skip(range.start)), None)
+            }
+            Form::Table { pairs, .. } => {
+                either(None, Some(range.map(|position| pairs.at(position).parts())))
+            }
+        }
+    }
+
+    pub(crate) fn at(&self, position: usize) -> (&[u8], &[u8]) {
+        self.range(position..position + 1).next().unwrap_or_default()
+    }
+
+    /// Returns whether the field is new.
+    pub(crate) fn insert(&mut self, field: &[u8], value: &[u8], limits: Limits) -> bool {
+        let found = self.find(field);
+        let length = self.len() + usize::from(found.is_none());
+        if self.is_compact()
+            && (length > limits.hash_entries || field.len().max(value.len()) > limits.hash_value)
+        {
+            let packed = std::mem::replace(self, Self::table());
+            packed.iter().for_each(|(field, value)| self.push(field, value));
+        }
+        match found {
+            Some(position) => self.replace(position, field, value),
+            None => self.push(field, value),
+        }
+        found.is_none()
+    }
+
+    /// Returns whether the field existed.
+    pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
+        self.find(field).map(|position| self.remove_at(position)).is_some()
+    }
+
+    pub(super) fn remove_at(&mut self, position: usize) {
+        match &mut self.0 {
+            Form::Packed(packed) => packed.remove(2 * position..2 * position + 2),
+            Form::Table { pairs, memory } => *memory -= pairs.swap_remove(position).memory(),
+        }
+    }
+
+    pub(super) fn find(&self, field: &[u8]) -> Option<usize> {
+        match &self.0 {
+            Form::Packed(packed) => unpack(packed).position(|pair| pair.0 == field),
+            Form::Table { pairs, .. } => pairs.find(field),
+        }
+    }
+
+    fn push(&mut self, field: &[u8], value: &[u8]) {
+        match &mut self.0 {
+            Form::Packed(packed) => [field, value].iter().for_each(|item| packed.push(item)),
+            Form::Table { pairs, memory } => {
+                let position = pairs.push(Pair::new(field, value));
+                *memory += pairs.at(position).memory();
+            }
+        }
+    }
+
+    fn replace(&mut self, position: usize, field: &[u8], value: &[u8]) {
+        match &mut self.0 {
+            Form::Packed(packed) => {
+                packed.remove(2 * position + 1..2 * position + 2);
+                packed.insert(2 * position + 1, value);
+            }
+            Form::Table { pairs, memory } => {
+                *memory -=
+                    std::mem::replace(pairs.at_mut(position), Pair::new(field, value)).memory();
+                *memory += pairs.at(position).memory();
+            }
+        }
+    }
+}
+
+fn unpack(packed: &Packed) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut items = packed.iter();
+    std::iter::from_fn(move || items.next().zip(items.next()))
+}
+
+impl Collection for Hash {
+    fn encoding(&self) -> &'static str {
+        if self.is_compact() { "listpack" } else { "hashtable" }
+    }
+
+    fn memory(&self) -> usize {
+        match &self.0 {
+            Form::Packed(packed) => PACKED_OVERHEAD + packed.size(),
+            Form::Table { memory, .. } => *memory,
+        }
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+impl Wire for Hash {
+    fn encode(&self, out: &mut WireWriter) {
+        out.bool(self.is_compact());
+        out.u32(self.len() as u32);
+        for (field, value) in self.iter() {
+            out.bytes(field);
+            out.bytes(value);
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut hash = if input.bool()? { Self::default() } else { Self::table() };
+        for _ in 0..input.count(8)? {
+            hash.push(input.bytes()?, input.bytes()?);
+        }
+        Ok(hash)
+    }
+}

@@ -1,0 +1,180 @@
+//! A list: a deque of packed, copy-on-write nodes. No reply depends on where the nodes are split.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::rc::Rc;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use super::packed::Packed;
+use crate::value::Collection;
+
+/// Only a node with a single item can be larger.
+const NODE_BYTES: usize = 2048;
+const OVERHEAD: usize = 160;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum End {
+    Left,
+    Right,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct List {
+    /// None is empty.
+    nodes: VecDeque<Rc<Packed>>,
+    length: usize,
+    bytes: usize,
+}
+
+impl List {
+    pub(crate) fn len(&self) -> usize {
+        self.length
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+        self.nodes.iter().flat_map(|node| node.iter())
+    }
+
+    pub(crate) fn iter_from(&self, end: End) -> impl Iterator<Item = &[u8]> {
+        let mut items = self.iter();
+        std::iter::from_fn(move || if end == End::Left { items.next() } else { items.next_back() })
+    }
+
+    pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let (node, offset) = self.locate(range.start);
+        self.nodes.range(node..).flat_map(|node| node.iter()).skip(offset).take(range.len())
+    }
+
+    pub(crate) fn push_back(&mut self, item: &[u8]) {
+        self.insert(self.length, item);
+    }
+
+    pub(crate) fn push(&mut self, end: End, item: &[u8]) {
+        self.insert(if end == End::Left { 0 } else { self.length }, item);
+    }
+
+    pub(crate) fn insert(&mut self, index: usize, item: &[u8]) {
+        let (node, offset) = self.make_room(index, item.len());
+        self.edit(node, |node| node.insert(offset, item));
+    }
+
+    pub(crate) fn replace(&mut self, index: usize, item: &[u8]) {
+        let (node, offset) = self.locate(index);
+        self.edit(node, |node| node.remove(offset..offset + 1));
+        self.insert(index, item);
+    }
+
+    /// Removes up to `count` items at one end.
+    pub(crate) fn trim(&mut self, end: End, count: usize) {
+        let kept = self.length.saturating_sub(count);
+        while let excess @ 1.. = self.length - kept {
+            self.edit(self.nth_node(end, 0), |node| match end {
+                End::Left => node.remove(0..excess.min(node.len())),
+                End::Right => node.remove(node.len().saturating_sub(excess)..node.len()),
+            });
+        }
+    }
+
+    /// Removes up to `limit` occurrences of `item`, starting at `end`, and returns how many.
+    pub(crate) fn remove_equal(&mut self, end: End, item: &[u8], limit: usize) -> usize {
+        let (mut removed, mut searched) = (0, 0);
+        while removed < limit && searched < self.nodes.len() {
+            let node = self.nth_node(end, searched);
+            if let Some(at) = find(&self.nodes[node], end, item) {
+                self.edit(node, |node| node.remove(at..at + 1));
+                removed += 1;
+            } else {
+                searched += 1;
+            }
+        }
+        removed
+    }
+
+    fn nth_node(&self, end: End, n: usize) -> usize {
+        if end == End::Left { n } else { self.nodes.len() - 1 - n }
+    }
+
+    /// The node and the offset in it, found from the nearer end. The end of the list is offset 0 after the last node.
+    fn locate(&self, index: usize) -> (usize, usize) {
+        let (mut node, mut first) =
+            if index < self.length / 2 { (0, 0) } else { (self.nodes.len(), self.length) };
+        while first > index {
+            node -= 1;
+            first -= self.nodes[node].len();
+        }
+        while let Some(passed) = self.nodes.get(node).filter(|next| first + next.len() <= index) {
+            first += passed.len();
+            node += 1;
+        }
+        (node, index - first)
+    }
+
+    /// Like `locate`, but splits or adds nodes until the item fits.
+    fn make_room(&mut self, index: usize, bytes: usize) -> (usize, usize) {
+        let (node, offset) = self.locate(index);
+        let fits = |node: usize| {
+            self.nodes.get(node).is_some_and(|node| node.size() + bytes <= NODE_BYTES)
+        };
+        if fits(node) {
+            (node, offset)
+        } else if offset > 0 {
+            let tail = Rc::make_mut(&mut self.nodes[node]).split_off(offset);
+            self.nodes.insert(node + 1, tail.into());
+            self.make_room(index, bytes)
+        } else if node > 0 && fits(node - 1) {
+            (node - 1, self.nodes[node - 1].len())
+        } else {
+            self.nodes.insert(node, Rc::default());
+            (node, 0)
+        }
+    }
+
+    fn edit(&mut self, at: usize, change: impl FnOnce(&mut Packed)) {
+        let node = Rc::make_mut(&mut self.nodes[at]);
+        let (other_items, other_bytes) = (self.length - node.len(), self.bytes - node.size());
+        change(node);
+        (self.length, self.bytes) = (other_items + node.len(), other_bytes + node.size());
+        if node.len() == 0 {
+            self.nodes.remove(at);
+        }
+    }
+}
+
+fn find(node: &Packed, end: End, item: &[u8]) -> Option<usize> {
+    match end {
+        End::Left => node.iter().position(|other| other == item),
+        End::Right => {
+            node.iter().rev().position(|other| other == item).map(|back| node.len() - 1 - back)
+        }
+    }
+}
+
+impl Collection for List {
+    fn encoding(&self) -> &'static str {
+        "quicklist"
+    }
+
+    fn memory(&self) -> usize {
+        OVERHEAD + self.bytes
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.length == 0
+    }
+}
+
+impl Wire for List {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u32(self.length as u32);
+        self.iter().for_each(|item| out.bytes(item));
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut list = Self::default();
+        for _ in 0..input.count(4)? {
+            list.push_back(input.bytes()?);
+        }
+        Ok(list)
+    }
+}

@@ -1,0 +1,18 @@
+//! The collections as data structures, without commands or replies.
+
+mod hash;
+mod list;
+mod packed;
+mod set;
+
+pub(crate) use hash::Hash;
+pub(crate) use list::{End, List};
+pub(crate) use set::Set;
+
+/// Iterates over whichever of a collection's two representations is present.
+fn either<T>(
+    small: Option<impl Iterator<Item = T>>,
+    large: Option<impl Iterator<Item = T>>,
+) -> impl Iterator<Item = T> {
+    small.into_iter().flatten().chain(large.into_iter().flatten())
+}

@@ -1,0 +1,156 @@
+//! A set: a sorted vector while it holds only a few integers, otherwise a hash with empty values.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use super::{Hash, either};
+use crate::number::parse_integer;
+use crate::settings::Limits;
+use crate::value::Collection;
+
+const INTEGERS_OVERHEAD: usize = 56;
+
+#[derive(Clone)]
+pub(crate) enum Set {
+    Integers(Vec<i64>),
+    Strings(Hash),
+}
+
+impl Default for Set {
+    fn default() -> Self {
+        Self::Integers(Vec::new())
+    }
+}
+
+impl Set {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Integers(numbers) => numbers.len(),
+            Self::Strings(hash) => hash.len(),
+        }
+    }
+
+    pub(crate) fn is_compact(&self) -> bool {
+        match self {
+            Self::Integers(_) => true,
+            Self::Strings(hash) => hash.is_compact(),
+        }
+    }
+
+    pub(crate) fn contains(&self, member: &[u8]) -> bool {
+        self.find(member).is_some()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        self.range(0..self.len())
+    }
+
+    pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        let spell = |number: &i64| Cow::Owned(number.to_string().into_bytes());
+        match self {
+            Self::Integers(numbers) => either(Some(numbers[range].iter().map(spell)), None),
+            Self::Strings(hash) => {
+                either(None, Some(hash.range(range).map(|pair| Cow::Borrowed(pair.0))))
+            }
+        }
+    }
+
+    pub(crate) fn at(&self, position: usize) -> Cow<'_, [u8]> {
+        self.range(position..position + 1).next().unwrap_or_default()
+    }
+
+    /// Returns whether the member is new.
+    pub(crate) fn insert(&mut self, member: &[u8], limits: Limits) -> bool {
+        let numbers = match self {
+            Self::Integers(numbers) => numbers,
+            Self::Strings(hash) => {
+                let limits = Limits {
+                    hash_entries: limits.set_entries,
+                    hash_value: limits.set_value,
+                    ..limits
+                };
+                return hash.insert(member, b"", limits);
+            }
+        };
+        match parse_integer(member).map(|number| (number, numbers.binary_search(&number))) {
+            Some((_, Ok(_))) => return false,
+            Some((number, Err(at))) if numbers.len() < limits.intset_entries => {
+                numbers.insert(at, number)
+            }
+            _ => {
+                let integers = std::mem::replace(self, Self::Strings(Hash::default()));
+                self.extend(integers.iter().chain([member.into()]), limits);
+            }
+        }
+        true
+    }
+
+    /// Returns how many members are new.
+    pub(crate) fn extend(
+        &mut self,
+        members: impl IntoIterator<Item: AsRef<[u8]>>,
+        limits: Limits,
+    ) -> usize {
+        members.into_iter().filter(|member| self.insert(member.as_ref(), limits)).count()
+    }
+
+    /// Returns whether the member existed.
+    pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        self.find(member).map(|position| self.remove_at(position)).is_some()
+    }
+
+    pub(crate) fn remove_at(&mut self, position: usize) {
+        match self {
+            Self::Integers(numbers) => _ = numbers.remove(position),
+            Self::Strings(hash) => hash.remove_at(position),
+        }
+    }
+
+    fn find(&self, member: &[u8]) -> Option<usize> {
+        match self {
+            Self::Integers(numbers) => numbers.binary_search(&parse_integer(member)?).ok(),
+            Self::Strings(hash) => hash.find(member),
+        }
+    }
+}
+
+impl Collection for Set {
+    /// Redis 7.0 has no name for a packed set of strings.
+    fn encoding(&self) -> &'static str {
+        if matches!(self, Self::Integers(_)) { "intset" } else { "hashtable" }
+    }
+
+    fn memory(&self) -> usize {
+        match self {
+            Self::Integers(numbers) => INTEGERS_OVERHEAD + size_of_val(&numbers[..]),
+            Self::Strings(hash) => hash.memory(),
+        }
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+impl Wire for Set {
+    fn encode(&self, out: &mut WireWriter) {
+        out.bool(matches!(self, Self::Strings(_)));
+        match self {
+            Self::Strings(hash) => hash.encode(out),
+            Self::Integers(numbers) => {
+                out.u32(numbers.len() as u32);
+                numbers.iter().for_each(|number| out.u64(*number as u64));
+            }
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        if input.bool()? {
+            return Hash::decode(input).map(Self::Strings);
+        }
+        let numbers = (0..input.count(8)?).map(|_| Ok(input.u64()? as i64));
+        numbers.collect::<Result<_, _>>().map(Self::Integers)
+    }
+}

@@ -1,0 +1,127 @@
+//! WATCH. Watches are replicated, so that every replica reaches the same decision at EXEC.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use crate::snapshot::decode_db;
+use crate::store::Database;
+use crate::{DATABASES, Keyspace};
+
+/// A connection, unique in the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ClientId {
+    /// The node that holds the connection.
+    pub node: u64,
+    /// Its number at that node.
+    pub client: u64,
+}
+
+/// The watchers of one key, and whether the key existed when each began.
+type Watchers = BTreeMap<ClientId, bool>;
+
+#[derive(Default)]
+pub(crate) struct Watches {
+    by_client: BTreeMap<ClientId, BTreeSet<(usize, Vec<u8>)>>,
+    /// Only the watches that are intact. A change to a key removes its watchers here.
+    intact: [BTreeMap<Vec<u8>, Watchers>; DATABASES],
+}
+
+impl Watches {
+    pub(crate) fn invalidate(&mut self, db: usize, key: &[u8]) {
+        self.intact[db].remove(key);
+    }
+
+    /// Deleting a key that had already expired when the watch began is not a change.
+    pub(crate) fn expire(&mut self, db: usize, key: &[u8]) {
+        if let Some(watchers) = self.intact[db].get_mut(key) {
+            watchers.retain(|_, existed| !*existed);
+        }
+    }
+
+    /// After a flush or a swap, a watch stays intact only if its key is missing both before and after.
+    pub(crate) fn replace_database(&mut self, db: usize, new: &Database, now_ms: i64) {
+        for (key, watchers) in &mut self.intact[db] {
+            watchers.retain(|_, existed| !*existed && !new.holds_live(key, now_ms));
+        }
+    }
+
+    /// `existed` is `None` for a watch that is not intact.
+    fn add(&mut self, client: ClientId, db: usize, key: &[u8], existed: Option<bool>) {
+        let is_new = self.by_client.entry(client).or_default().insert((db, key.to_vec()));
+        if let Some(existed) = existed.filter(|_| is_new) {
+            self.intact[db].entry(key.to_vec()).or_default().insert(client, existed);
+        }
+    }
+
+    fn take_intact(&mut self, client: ClientId, db: usize, key: &[u8]) -> Option<bool> {
+        let watchers = self.intact[db].get_mut(key)?;
+        let existed = watchers.remove(&client);
+        if watchers.is_empty() {
+            self.intact[db].remove(key);
+        }
+        existed
+    }
+}
+
+impl Keyspace {
+    /// Starts to watch a key for the client's next transaction.
+    pub fn watch(&mut self, client: ClientId, db: usize, key: &[u8], now_ms: i64) {
+        self.watches.add(client, db, key, Some(self.databases[db].holds_live(key, now_ms)));
+    }
+
+    /// Whether the client has watches. It has none after [`forget_node`](Self::forget_node).
+    pub fn is_watching(&self, client: ClientId) -> bool {
+        self.watches.by_client.contains_key(&client)
+    }
+
+    /// Ends the client's watches, and returns whether one of the keys has changed or expired.
+    pub fn unwatch(&mut self, client: ClientId, now_ms: i64) -> bool {
+        let mut changed = false;
+        for (db, key) in self.watches.by_client.remove(&client).unwrap_or_default() {
+            let exists = self.databases[db].holds_live(&key, now_ms);
+            changed |= self.watches.take_intact(client, db, &key) != Some(exists);
+        }
+        changed
+    }
+
+    /// Drops the watches and subscriptions of a node that has lost its connections.
+    pub fn forget_node(&mut self, node: u64) {
+        let clients = ClientId { node, client: 0 }..=ClientId { node, client: u64::MAX };
+        while let Some((client, _)) = self.watches.by_client.range(clients.clone()).next() {
+            self.unwatch(*client, 0);
+        }
+        self.subscriptions.forget_node(node);
+    }
+}
+
+impl Wire for Watches {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u32(self.by_client.values().map(|keys| keys.len() as u32).sum());
+        for (client, keys) in &self.by_client {
+            for (db, key) in keys {
+                let existed = self.intact[*db].get(key).and_then(|watchers| watchers.get(client));
+                out.u64(client.node);
+                out.u64(client.client);
+                out.u8(*db as u8);
+                out.bytes(key);
+                out.bool(existed.is_some());
+                out.bool(existed == Some(&true));
+            }
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut watches = Self::default();
+        for _ in 0..input.count(1)? {
+            let client = ClientId { node: input.u64()?, client: input.u64()? };
+            watches.add(
+                client,
+                decode_db(input)?,
+                input.bytes()?,
+                input.bool()?.then_some(input.bool()?),
+            );
+        }
+        Ok(watches)
+    }
+}
