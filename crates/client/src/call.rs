@@ -1,4 +1,4 @@
-//! One request, encoded once; its xid is filled in when it is sent.
+//! Request encoding. Each request is encoded once, and its xid is filled in when it is sent.
 
 use bytes::{Bytes, BytesMut};
 use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
@@ -6,26 +6,26 @@ use quorate_zk::wire::{JuteWriter, opcode, xid};
 
 use crate::watches::WatchId;
 
-/// A request, and what is to be known about it while it is on its way.
+/// An encoded request and the metadata needed while it is in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     packet: Bytes,
-    /// Whether doing it twice is the same as doing it once, so that it may be sent again on another connection.
+    /// Whether the request is idempotent and can be resent on another connection.
     pub(crate) repeatable: bool,
-    /// The watch that the answer sets.
+    /// The watch to register when the reply arrives.
     pub(crate) watch: Option<WatchRequest>,
     /// Credentials are sent again on each connection.
     pub(crate) is_auth: bool,
 }
 
-/// A watch that is set once the read it came with was answered.
+/// A watch to register once its read has been answered.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchRequest {
-    /// Its name.
+    /// The watch's id.
     pub(crate) id: WatchId,
     /// The znode.
     pub(crate) path: String,
-    /// Whether it is about children; else about data or existence.
+    /// True for a child watch, false for a data or existence watch.
     pub(crate) children: bool,
     /// Whether it is also set on a znode that does not exist.
     pub(crate) on_absence: bool,
@@ -93,12 +93,12 @@ impl Call {
         Self::new(opcode::CLOSE_SESSION, 0, |_| {})
     }
 
-    /// Size of the packet, without its length.
+    /// The packet size, excluding the length prefix.
     pub(crate) fn len(&self) -> usize {
         self.packet.len() - 4
     }
 
-    /// The packet under an xid.
+    /// Returns the packet with the given xid.
     pub(crate) fn packet_with(&self, xid: i32) -> Bytes {
         let mut packet = BytesMut::from(&self.packet[..]);
         packet[XID_AT].copy_from_slice(&xid.to_be_bytes());
@@ -106,7 +106,7 @@ impl Call {
     }
 }
 
-/// A transaction: all of it happens, or nothing (ZK-3).
+/// An atomic transaction (ZK-3).
 #[derive(Debug)]
 pub struct Multi {
     out: JuteWriter,
@@ -135,19 +135,19 @@ impl Multi {
         self.push(create_opcode(mode, opcode::CREATE), &op)
     }
 
-    /// Deletes a znode; -1 is any version.
+    /// Deletes a znode. Version -1 matches any version.
     #[must_use]
     pub fn delete(self, path: &str, version: i32) -> Self {
         self.push(opcode::DELETE, &Op::Delete { path, version })
     }
 
-    /// Sets a znode's data; -1 is any version.
+    /// Sets a znode's data. Version -1 matches any version.
     #[must_use]
     pub fn set_data(self, path: &str, data: &[u8], version: i32) -> Self {
         self.push(opcode::SET_DATA, &Op::SetData { path, data: Some(data), version })
     }
 
-    /// Fails the transaction unless the znode exists in this version; -1 is any.
+    /// Fails the transaction unless the znode exists and has this version. Version -1 matches any version.
     #[must_use]
     pub fn check(self, path: &str, version: i32) -> Self {
         self.push(opcode::CHECK, &Op::Check { path, version })
@@ -181,7 +181,7 @@ pub(crate) fn create_opcode(mode: CreateMode, plain: i32) -> i32 {
     }
 }
 
-/// Who may do what with a znode.
+/// A znode's access control list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acl(pub Vec<AclEntry>);
 
@@ -189,17 +189,17 @@ impl Acl {
     /// Sum of READ 1, WRITE 2, CREATE 4, DELETE 8, ADMIN 16.
     pub const ALL: i32 = 31;
 
-    /// Everybody may do everything.
+    /// Grants all permissions to everyone.
     pub fn open() -> Self {
         Self::one(Self::ALL, "world", "anyone")
     }
 
-    /// Everybody may read.
+    /// Grants read permission to everyone.
     pub fn read_only() -> Self {
         Self::one(1, "world", "anyone")
     }
 
-    /// Who created it may do everything; needs credentials.
+    /// Grants all permissions to the creator, which must be authenticated.
     pub fn creator() -> Self {
         Self::one(Self::ALL, "auth", "")
     }
@@ -222,7 +222,7 @@ mod tests {
         (header.xid, header.opcode, request)
     }
 
-    /// What this client sends is what our server reads.
+    /// The server decodes this client's requests correctly.
     #[test]
     fn requests_read_as_they_were_meant() {
         let id = Some(WatchId(1));

@@ -1,4 +1,4 @@
-//! The handle: one method for each operation.
+//! The client handle, with one method per operation.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,22 +20,22 @@ use crate::task::{Command, Task};
 use crate::tls::Tls;
 use crate::watches::{Event, EventKind, WatchId};
 
-/// Requests that may wait in the handle before it refuses more.
+/// The maximum number of queued requests. Further requests are rejected.
 const QUEUE_MAX: usize = 8192;
 
-/// How a client behaves.
+/// Client settings.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Session timeout to ask for; servers clamp it.
     pub session_timeout: Duration,
-    /// How long one connection may take to be made.
+    /// The timeout for each connection attempt.
     pub connect_timeout: Duration,
-    /// How long [`Client::connect`] tries, and how long a request waits for a server, before it is refused. Certificates that are not
-    /// accepted end it once all servers were tried.
+    /// How long [`Client::connect`] keeps trying, and how long a request waits for a connection before failing. On
+    /// certificate errors, connecting fails as soon as every server has been tried.
     pub patience: Duration,
-    /// The most that a request or an answer may have, in bytes.
+    /// The maximum size of a request or reply, in bytes.
     pub packet_bytes_max: usize,
-    /// How servers are spoken to through TLS; without it, plainly.
+    /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
 }
 
@@ -51,7 +51,7 @@ impl Default for Options {
     }
 }
 
-/// What became of the session.
+/// The state of the session.
 pub type SessionState = State;
 
 /// A session with a cluster. Clones share it. It ends with [`Client::close`]; if all clones are dropped it is closed
@@ -107,7 +107,7 @@ impl Client {
         })
     }
 
-    /// Creates a znode; gives its path (with the suffix of a sequential one) and its Stat.
+    /// Creates a znode. Returns its path, including any sequence suffix, and its Stat.
     pub fn create(
         &self,
         path: &str,
@@ -121,7 +121,7 @@ impl Client {
         })
     }
 
-    /// Deletes a znode; version -1 is any.
+    /// Deletes a znode. Version -1 matches any version.
     pub fn delete(&self, path: &str, version: i32) -> Pending<()> {
         self.ask(Call::write(opcode::DELETE, &Op::Delete { path, version }), nothing)
     }
@@ -133,7 +133,7 @@ impl Client {
         Pending { absence_is_an_answer: true, ..pending }
     }
 
-    /// As [`exists`](Self::exists); the watch fires when the znode is created, changed or deleted.
+    /// Like [`exists`](Self::exists), but sets a watch that fires when the znode is created, changed or deleted.
     pub fn exists_and_watch(&self, path: &str) -> Pending<(Option<Stat>, Watch)> {
         let (id, sender, watch) = self.new_watch();
         let decode =
@@ -147,12 +147,12 @@ impl Client {
         self.ask(Call::get_data(path, None), reply::data)
     }
 
-    /// As [`get_data`](Self::get_data), with the protocol's null (`None`) told from empty data.
+    /// Like [`get_data`](Self::get_data), but distinguishes null data (`None`) from empty data.
     pub fn data_or_null(&self, path: &str) -> Pending<(Option<Bytes>, Stat)> {
         self.ask(Call::get_data(path, None), reply::data_or_null)
     }
 
-    /// As [`get_data`](Self::get_data); the watch fires when the data is set or the znode deleted.
+    /// Like [`get_data`](Self::get_data), but sets a watch that fires when the data is set or the znode is deleted.
     pub fn get_data_and_watch(&self, path: &str) -> Pending<(Bytes, Stat, Watch)> {
         let (id, sender, watch) = self.new_watch();
         self.ask_watching(Call::get_data(path, Some(id)), (id, sender), |body| {
@@ -160,7 +160,7 @@ impl Client {
         })
     }
 
-    /// Sets a znode's data if it has this version; -1 is any.
+    /// Sets a znode's data if its version matches. Version -1 matches any version.
     pub fn set_data(&self, path: &str, data: &[u8], version: i32) -> Pending<Stat> {
         let op = Op::SetData { path, data: Some(data), version };
         self.ask(Call::write(opcode::SET_DATA, &op), |body| reply::stat(body))
@@ -171,7 +171,8 @@ impl Client {
         self.ask(Call::children(path, None), |body| reply::children(body))
     }
 
-    /// As [`children`](Self::children); the watch fires when a child comes or goes, or the znode is deleted.
+    /// Like [`children`](Self::children), but sets a watch that fires when a child is added or removed, or the znode is
+    /// deleted.
     pub fn children_and_watch(&self, path: &str) -> Pending<(Vec<String>, Stat, Watch)> {
         let (id, sender, watch) = self.new_watch();
         self.ask_watching(Call::children(path, Some(id)), (id, sender), |body| {
@@ -184,28 +185,29 @@ impl Client {
         self.ask(Call::get_acl(path), |body| reply::acl(body))
     }
 
-    /// Sets a znode's access control list if it has this aversion; -1 is any.
+    /// Sets a znode's access control list if its `aversion` matches. Version -1 matches any version.
     pub fn set_acl(&self, path: &str, acl: Acl, version: i32) -> Pending<Stat> {
         let op = Op::SetAcl { path, acl: acl.0, version };
         self.ask(Call::write(opcode::SET_ACL, &op), |body| reply::stat(body))
     }
 
-    /// What was written anywhere before this call is seen by reads after it (ZK-8).
+    /// Ensures that later reads see all writes that completed before this call, on any server (ZK-8).
     pub fn sync(&self, path: &str) -> Pending<()> {
         self.ask(Call::sync(path), nothing)
     }
 
-    /// All of a transaction, or nothing. The inner result tells which operation failed.
+    /// Runs a transaction atomically. If it fails, the inner error identifies the failed operation.
     pub fn multi(&self, multi: Multi) -> Pending<Result<Vec<MultiReply>, MultiRefused>> {
         self.ask(multi.into_call(), |body| reply::multi(body))
     }
 
-    /// Proves an identity: `digest` with `user:password`. It is proven again on every connection.
+    /// Authenticates, for example with scheme `digest` and `user:password`. The credentials are resent on every
+    /// connection.
     pub fn authenticate(&self, scheme: &str, credentials: &[u8]) -> Pending<()> {
         self.ask(Call::auth(scheme, credentials), nothing)
     }
 
-    /// Ends the session: its ephemeral znodes go at once. Requests before it are answered first.
+    /// Closes the session, which immediately deletes its ephemeral znodes. Earlier requests are answered first.
     pub async fn close(&self) -> Result<(), Failure> {
         let (answer, answered) = oneshot::channel();
         if self.commands.send(Command::Close(answer)).await.is_err() {
@@ -217,12 +219,12 @@ impl Client {
         }
     }
 
-    /// What became of the session, now and whenever it changes.
+    /// Subscribes to the session's state.
     pub fn state(&self) -> watch::Receiver<SessionState> {
         self.state.clone()
     }
 
-    /// The session, while it is attached to a server.
+    /// The session id, or `None` while disconnected.
     pub fn session(&self) -> Option<SessionId> {
         match *self.state.borrow() {
             State::Connected { session, .. } => Some(session),
@@ -281,14 +283,14 @@ impl Client {
     }
 }
 
-/// Reads an answer's record, or `None` where the znode does not exist and that is an answer.
+/// Decodes a reply body. The argument is `None` if the znode is missing and the operation allows that.
 type Decode<T> = Box<dyn FnOnce(Option<&Bytes>) -> Result<T, BadPacket> + Send>;
 
 fn record<T>(decode: impl FnOnce(&Bytes) -> Result<T, BadPacket> + Send + 'static) -> Decode<T> {
     Box::new(|body| decode(body.ok_or(BadPacket("no record"))?))
 }
 
-/// A request on its way. Dropping it does not take the request back.
+/// An in-flight request. Dropping it does not cancel the request.
 #[must_use = "the request is on its way; await its outcome"]
 pub struct Pending<T> {
     answered: oneshot::Receiver<Result<Bytes, Failure>>,
@@ -305,7 +307,7 @@ impl<T> Future for Pending<T> {
             return Poll::Ready(Err(Failure::Refused(refusal)));
         }
         let answer = ready!(Pin::new(&mut self.answered).poll(context));
-        // The task ends only with the session, and answers everybody before.
+        // The task runs until the session ends and answers all requests before it exits.
         let answer = answer.unwrap_or(Err(Failure::Unknown(Cause::ConnectionLost)));
         Poll::Ready(self.decoded(answer))
     }
@@ -334,7 +336,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Whether the event has come. It comes before any answer that reflects what it tells.
+    /// Whether the watch has fired. The event arrives before any reply that reflects the change.
     pub fn has_fired(&self) -> bool {
         !self.fired.is_empty() || self.fired.is_terminated()
     }
@@ -367,7 +369,7 @@ fn session_options(servers: usize, options: &Options) -> Result<SessionOptions, 
         connect_timeout: options.connect_timeout,
         patience: options.patience,
         packet_bytes_max: options.packet_bytes_max,
-        // So that a thousand clients do not all try the same server first.
+        // Randomize the order to spread clients across the servers.
         seed: std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), servers),
     })
 }

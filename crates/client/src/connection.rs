@@ -14,7 +14,7 @@ use quorate_zk::wire::{
 use crate::ClientError;
 use crate::tls::{Tls, Wire, through};
 
-/// What a watch saw.
+/// A watch notification.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchEvent {
     /// 1 created, 2 deleted, 3 data changed, 4 children changed.
@@ -23,18 +23,18 @@ pub struct WatchEvent {
     pub path: String,
 }
 
-/// A connection to one server. The session ends with [`close`](Self::close), or by its timeout.
+/// A connection to one server. The session lasts until [`close`](Self::close) is called or it times out.
 #[derive(Debug)]
 pub struct Connection {
     stream: Box<dyn Wire>,
-    /// The socket below it, for its timeouts.
+    /// The underlying socket, used to set timeouts.
     socket: TcpStream,
     next_xid: i32,
     session_timeout: Duration,
     events: Vec<WatchEvent>,
 }
 
-/// Replies larger than this are not taken.
+/// Larger replies are rejected.
 const PACKET_BYTES_MAX: usize = 64 << 20;
 /// There is no such znode.
 const NO_NODE: i32 = -101;
@@ -42,7 +42,7 @@ const NO_NODE: i32 = -101;
 const TOO_LONG: i32 = -5;
 
 impl Connection {
-    /// Connects to the first server that takes a session, through TLS if that is given.
+    /// Connects to the first server that accepts a session, using TLS if configured.
     pub fn connect(
         servers: &[String],
         tls: Option<&Tls>,
@@ -107,8 +107,8 @@ impl Connection {
         }
     }
 
-    /// Names of a znode's children, sorted. A listing that is too long for one packet is asked for in pieces, where the server knows
-    /// those, unless it is to be watched: it may then be of more than one moment.
+    /// Returns the sorted names of a znode's children. If the list exceeds one packet, no watch is requested and the
+    /// server supports paging, it is fetched in pages. A paged list is not an atomic snapshot.
     pub fn children(&mut self, path: &str, watch: bool) -> Result<Vec<String>, ClientError> {
         let listed = self.call(opcode::GET_CHILDREN, |out| {
             out.str(path);
@@ -131,7 +131,7 @@ impl Connection {
                 out.str(&last);
             });
             match piece {
-                // The one to go on from was deleted meanwhile.
+                // The child used as the cursor has been deleted.
                 Err(ClientError::Refused(NO_NODE)) if names.pop().is_some() => {}
                 piece => {
                     let piece = names_of(&piece?)?;
@@ -144,7 +144,7 @@ impl Connection {
         }
     }
 
-    /// Creates a znode that everybody may do everything with; its path comes back.
+    /// Creates a znode with an open ACL and returns its path.
     pub fn create(
         &mut self,
         path: &str,
@@ -170,14 +170,14 @@ impl Connection {
         Ok(JuteReader::new(&reply).str().map_err(malformed)?.to_string())
     }
 
-    /// Sets a znode's data; -1 is any version.
+    /// Sets a znode's data. Version -1 matches any version.
     pub fn set(&mut self, path: &str, data: &[u8], version: i32) -> Result<Stat, ClientError> {
         let op = Op::SetData { path, data: Some(data), version };
         let reply = self.call(opcode::SET_DATA, |out| op.encode_request(out))?;
         JuteReader::new(&reply).stat().map_err(malformed)
     }
 
-    /// Deletes a znode without children; -1 is any version.
+    /// Deletes a childless znode. Version -1 matches any version.
     pub fn delete(&mut self, path: &str, version: i32) -> Result<(), ClientError> {
         let op = Op::Delete { path, version };
         self.call(opcode::DELETE, |out| op.encode_request(out)).map(drop)
@@ -249,7 +249,7 @@ impl Connection {
         self.stream.write_all(&out.finish())
     }
 
-    /// One request, and its answer's record.
+    /// Sends a request and returns the reply body.
     fn call(
         &mut self,
         opcode: i32,
@@ -282,7 +282,7 @@ impl Connection {
         }
     }
 
-    /// An answer, or nothing if it was an event or a ping's.
+    /// Decodes a reply. Returns `None` for watch events and ping replies.
     fn take(&mut self, packet: &Bytes) -> Result<Option<(ReplyHeader, Bytes)>, ClientError> {
         let mut input = JuteReader::new(packet);
         let header = ReplyHeader::decode(&mut input).map_err(malformed)?;

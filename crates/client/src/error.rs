@@ -1,32 +1,32 @@
-//! What a client learns when a request was not done.
+//! Errors of the blocking connection.
 
 use std::io;
 
 use thiserror::Error;
 
-/// A request was not done, or nobody knows.
+/// A request failed or has an unknown outcome.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// No server took the session: nothing happened.
+    /// No server accepted the session, so the request had no effect.
     #[error("no server of {servers} took a session: {last}")]
     Unreachable {
-        /// Who was asked.
+        /// The servers that were tried.
         servers: String,
-        /// What the last one did.
+        /// The error from the last server.
         last: io::Error,
     },
-    /// The server refused: nothing happened.
+    /// The server rejected the request, so it had no effect.
     #[error("{}", error_text(*.0))]
     Refused(i32),
-    /// The connection was lost before the answer came: it may have happened.
+    /// The connection was lost before the reply arrived. The request may have taken effect.
     #[error("the connection was lost before the answer came: {0}")]
     Unknown(#[source] io::Error),
-    /// The server answered something else than what was asked.
+    /// The server sent an unexpected reply.
     #[error("the server's answer does not read: {0}")]
     Malformed(&'static str),
 }
 
-/// ZooKeeper's error codes in words.
+/// Describes a ZooKeeper error code.
 fn error_text(code: i32) -> String {
     let text = match code {
         -6 => "the server does not know this operation",

@@ -1,50 +1,50 @@
-//! What a caller is told when a request was not carried out: the first question is, did it happen?
+//! Request errors, classified by whether the request may have taken effect.
 
 use std::fmt;
 
 use quorate_zk::command::ErrorCode;
 use thiserror::Error;
 
-/// Why there is no result.
+/// Why a request has no result.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Failure {
-    /// Nothing happened, and nothing will.
+    /// The request did not take effect and never will.
     #[error("{0}")]
     Refused(Refusal),
-    /// It may have happened, or may still happen.
+    /// The request may have taken effect, or may still do so.
     #[error("the outcome is unknown: {0}")]
     Unknown(Cause),
 }
 
-/// A definite no.
+/// A definite failure.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
-    /// The server's answer.
+    /// The server returned an error.
     #[error("{0}")]
     Answered(Answered),
     /// The session is over; its ephemeral znodes are gone.
     #[error("the session has expired")]
     SessionExpired,
-    /// No server could be reached for as long as the caller was willing to wait.
+    /// No server could be reached before the timeout.
     #[error("no server could be reached in time")]
     NotConnected,
     /// This client was closed.
     #[error("the client is closed")]
     Closed,
-    /// More requests than allowed are waiting in this client.
+    /// This client's request queue is full.
     #[error("too many requests are in flight; wait for some of them")]
     TooManyInFlight,
-    /// The request is larger than a packet may be.
+    /// The request exceeds the maximum packet size.
     #[error("the request takes {bytes} bytes, a packet may have {limit}")]
     TooLarge {
         /// Size of the request.
         bytes: usize,
-        /// Size of the largest packet.
+        /// The maximum packet size.
         limit: usize,
     },
 }
 
-/// Why nobody knows.
+/// Why the outcome of a request is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Cause {
     /// The connection ended before the answer came.
@@ -53,47 +53,47 @@ pub enum Cause {
     /// The server gave up waiting.
     #[error("the server gave up waiting ({0})")]
     Server(Answered),
-    /// The answer is not what the protocol says.
+    /// The reply violates the protocol.
     #[error("the server's answer is malformed")]
     MalformedAnswer,
 }
 
-/// An error code in an answer, known to us or not.
+/// An error code from a server, which this client may not recognize.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Answered(pub i32);
 
-/// Why no session could be had.
+/// Why a session could not be established.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ConnectError {
-    /// Nobody to ask.
+    /// The server list is empty.
     #[error("no server was named")]
     NoServers,
-    /// A server's address does not read.
+    /// A server address is invalid.
     #[error("`{0}` is no address; write HOST:PORT")]
     BadAddress(String),
-    /// Nobody answered.
+    /// No server responded.
     #[error("none of {servers} could be reached within {patience:?}")]
     Unreachable {
-        /// All of them.
+        /// The servers that were tried.
         servers: String,
-        /// How long was tried.
+        /// How long the client kept trying.
         patience: std::time::Duration,
     },
-    /// One side does not accept the other's certificate: to try again does not help.
+    /// One side rejected the other's certificate. Retrying will not help.
     #[error("no TLS with {servers}: {cause}")]
     Distrusted {
-        /// All of them.
+        /// The servers that were tried.
         servers: String,
-        /// What the first one, or this side, said.
+        /// The first certificate error, from either side.
         cause: String,
     },
-    /// The system has no random bytes or sockets for us.
+    /// The operating system could not provide random bytes or a socket.
     #[error("{0}")]
     System(String),
 }
 
 impl Failure {
-    /// What an error code in an answer means.
+    /// Classifies an error code from a server.
     pub(crate) fn answered(code: i32) -> Self {
         const OPERATION_TIMEOUT: i32 = ErrorCode::OperationTimeout as i32;
         const CONNECTION_LOSS: i32 = -4;

@@ -1,4 +1,5 @@
-//! The Rust client library: ZooKeeper sessions with pipelining, watches and reconnection; and the key/value service ([`kv`]).
+//! The Rust client library. It provides ZooKeeper sessions with pipelining, watches and reconnection, and a client for
+//! the key/value service ([`kv`]).
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -14,28 +15,27 @@
 //! # Ok(()) }
 //! ```
 //!
-//! A request is on its way when its method returns, not when the future is first polled: many may be in flight, and
-//! they take effect in the order of the calls (ZK-6).
+//! A request is submitted when its method is called, even if the future is never polled. Many requests can be in
+//! flight, and they take effect in call order (ZK-6).
 //!
 //! | module | what it is |
 //! | --- | --- |
-//! | `session` | the session as a pure value: what is sent, what answers belong to, when to reconnect |
-//! | `watches` | which one-shot watches are set, which an event fires, how they are set again elsewhere |
-//! | `call`, `reply` | one request encoded; one answer decoded |
+//! | `session` | the sans-IO session: sending requests, matching replies, reconnecting |
+//! | `watches` | registering, firing and restoring one-shot watches |
+//! | `call`, `reply` | request encoding and reply decoding |
 //! | `client` | the methods |
-//! | `task` | the shell: one tokio task with a socket and a timer |
+//! | `task` | the driver: one tokio task with a socket and a timer |
 //! | [`kv`] | the key/value service: etcd's API, with writes that take effect once |
 //! | [`recipes`] | locks, elections, barriers, queues, counters, groups, configurations |
 //! | `stream`, `tls` | a connection, plain or through TLS |
-//! | `connection` | a blocking connection, one request at a time: what a command line needs |
+//! | `connection` | a blocking connection without pipelining, for command-line tools |
 //!
-//! **Why a client of our own**, where the registry has one for this protocol: the session is a pure value, so the simulator's clients and
-//! production's are one; a failure says whether the request may have happened, which locks and counters cannot do without; and the wire
-//! format is the server's own module, read and written in one place. The field's crate is run against our servers as a judge instead
-//! (`interop/rust`).
+//! **Why another ZooKeeper client?** The session is sans-IO, so simulation and production can use the same code. Errors
+//! state whether a request may have taken effect, which locks and counters need to know. The wire format is shared with
+//! the server. The existing third-party crate serves as an independent compatibility test (`interop/rust`).
 //!
-//! Left out so far: chroots, read-only servers, SASL, persistent watches. A request that may have happened is
-//! never repeated.
+//! Chroots, read-only servers, SASL and persistent watches are not supported. A write with an unknown outcome is never
+//! retried.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a client has sockets")]
 
 mod call;

@@ -1,4 +1,4 @@
-//! Answers, decoded.
+//! Reply decoding.
 
 use bytes::Bytes;
 use quorate_zk::command::{AclEntry, Stat};
@@ -6,24 +6,24 @@ use quorate_zk::wire::{BadPacket, JuteReader, opcode};
 
 use crate::failure::Answered;
 
-/// The result of one operation of a transaction that was carried out.
+/// The result of one operation in a successful transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MultiReply {
-    /// Created under this path.
+    /// A znode was created at this path.
     Created(String),
-    /// Set; the Stat is the new one.
+    /// The data was set. Contains the new Stat.
     Set(Stat),
-    /// Deleted, or checked.
+    /// A delete or check succeeded.
     Done,
 }
 
-/// A transaction of which nothing happened.
+/// A transaction that failed and had no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("operation {at} of the transaction failed, so nothing of it happened: {error}")]
 pub struct MultiRefused {
-    /// The operation that failed; the first is 0.
+    /// The zero-based index of the failed operation.
     pub at: usize,
-    /// Why.
+    /// That operation's error.
     pub error: Answered,
 }
 

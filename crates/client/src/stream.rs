@@ -1,5 +1,5 @@
-//! A connection to a server, plain or through TLS. A session's bytes are tried and never waited for: its task waits with
-//! [`Stream::readable`] and [`Stream::writable`]. Everybody else reads and writes as with any stream of tokio's.
+//! A plaintext or TLS connection to a server. The session task uses the non-blocking methods and waits with
+//! [`Stream::readable`] and [`Stream::writable`]. Other callers use it as an ordinary tokio stream.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -12,20 +12,20 @@ use tokio_rustls::client::TlsStream;
 
 use crate::tls::Tls;
 
-/// A connection. Who writes through TLS must flush: it may hold back what the socket did not take at once.
+/// A connection. Flush after writing, because TLS buffers data that the socket does not accept immediately.
 #[derive(Debug)]
 pub enum Stream {
-    /// As it is.
+    /// A plaintext connection.
     Plain(TcpStream),
-    /// Through TLS.
+    /// A TLS connection.
     Tls(Box<TlsStream<TcpStream>>),
 }
 
 impl Stream {
-    /// Dials `HOST:PORT`. The name is looked up again for each connection: servers move.
+    /// Connects to `HOST:PORT`. The name is resolved each time, because a server's address can change.
     pub async fn dial(address: String, tls: Option<Tls>) -> io::Result<Self> {
         let socket = TcpStream::connect(&address).await?;
-        // Without it a lone request waits for an acknowledgement of the one before.
+        // Otherwise Nagle's algorithm delays a request until the previous one is acknowledged.
         let _ = socket.set_nodelay(true);
         match tls {
             None => Ok(Self::Plain(socket)),
@@ -40,17 +40,17 @@ impl Stream {
         }
     }
 
-    /// Waits until something may be read.
+    /// Waits until the socket is readable.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         self.socket().readable().await
     }
 
-    /// Waits until something may be written.
+    /// Waits until the socket is writable.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         self.socket().writable().await
     }
 
-    /// Appends what can be read now; 0 at the end, `WouldBlock` if there is nothing.
+    /// Appends the available bytes to `input`. Returns 0 at end of stream, or `WouldBlock` if no data is available.
     pub(crate) fn try_read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => socket.try_read_buf(input),
@@ -58,12 +58,12 @@ impl Stream {
         }
     }
 
-    /// Whether there may be something to read that the socket does not tell of, until a read would block.
+    /// Whether data may be buffered even though the socket is not readable. If so, keep reading until `WouldBlock`.
     pub(crate) fn may_hold_more(&self) -> bool {
         matches!(self, Self::Tls(_))
     }
 
-    /// Writes what can be written now.
+    /// Writes as much as possible without blocking.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => socket.try_write(bytes),
@@ -71,7 +71,7 @@ impl Stream {
         }
     }
 
-    /// Writes what TLS has taken and not sent, as far as the socket takes it.
+    /// Flushes as much buffered TLS data as possible without blocking.
     pub(crate) fn try_flush(&mut self) -> io::Result<()> {
         match self {
             Self::Tls(stream) if stream.get_ref().1.wants_write() => at_once(stream.flush()),
@@ -79,7 +79,7 @@ impl Stream {
         }
     }
 
-    /// Whether something that was taken is still to be sent.
+    /// Whether buffered data remains to be sent.
     pub(crate) fn holds_back(&self) -> bool {
         matches!(self, Self::Tls(stream) if stream.get_ref().1.wants_write())
     }
@@ -125,7 +125,8 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// What comes of it without waiting; `WouldBlock` if nothing does. Nobody is woken: who waits asks the socket.
+/// Polls a future once and returns `WouldBlock` if it is pending. No waker is registered, so callers must wait on the
+/// socket.
 fn at_once<T>(done: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match pin!(done).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(done) => done,

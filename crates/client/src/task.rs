@@ -1,4 +1,4 @@
-//! The shell around [`Session`]: one task with a socket and a timer. It decides nothing.
+//! The I/O driver for [`Session`]: one task with a socket and a timer. It contains no protocol logic.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,24 +19,24 @@ use crate::session::{CallId, Event, Input, Output, Session, State, WatchId};
 use crate::stream::Stream;
 use crate::tls::{Tls, is_distrust};
 
-/// What the handle asks of the task.
+/// A command from the handle to the task.
 pub(crate) enum Command {
-    /// A request, where its answer goes, and where its watch goes.
+    /// A request, with channels for its reply and its watch event.
     Call(Call, Answer, Option<Fired>),
-    /// The end of the session.
+    /// Close the session.
     Close(Answer),
 }
 
 pub(crate) type Answer = oneshot::Sender<Result<Bytes, Failure>>;
 pub(crate) type Fired = (WatchId, oneshot::Sender<Event>);
 
-/// Answers that may be outstanding before the task takes no more requests from its channel.
+/// The task stops reading its channel when this many requests are outstanding.
 const OUTSTANDING_MAX: usize = 8192;
 const READ_BYTES: usize = 64 * 1024;
 
 type Dialing = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
 
-/// The one task of a client.
+/// A client's background task.
 pub(crate) struct Task {
     session: Session,
     servers: Vec<String>,
@@ -49,15 +49,15 @@ pub(crate) struct Task {
     watches: BTreeMap<WatchId, oneshot::Sender<Event>>,
     state: watch::Sender<State>,
     outputs: Vec<Output>,
-    /// Watches that fired.
+    /// The number of watches that have fired.
     notifications: Arc<AtomicU64>,
-    /// Why a certificate was not accepted, the first time.
+    /// The first certificate error.
     distrust: Arc<OnceLock<String>>,
     /// Every handle is gone.
     abandoned: bool,
 }
 
-/// The way to a server.
+/// The state of the connection to a server.
 enum Link {
     Down,
     Dialing(Dialing),
@@ -99,17 +99,17 @@ impl Task {
         }
     }
 
-    /// Where it counts the watches that fire.
+    /// The shared counter of fired watches.
     pub(crate) fn notifications(&self) -> Arc<AtomicU64> {
         self.notifications.clone()
     }
 
-    /// Where it notes why a certificate was not accepted.
+    /// The shared slot for the first certificate error.
     pub(crate) fn distrust(&self) -> Arc<OnceLock<String>> {
         self.distrust.clone()
     }
 
-    /// Runs until the session is over and nobody can ask any more.
+    /// Runs until the session has ended and all handles are dropped.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         self.step(Input::Wake);
         while !(self.abandoned && self.session.is_over()) {
@@ -142,7 +142,7 @@ impl Task {
         }
     }
 
-    /// Takes everything that was asked meanwhile, so that it leaves in one write.
+    /// Drains the queued commands so that they are sent in one write.
     fn on_commands(&mut self, first: Option<Command>, commands: &mut mpsc::Receiver<Command>) {
         let Some(first) = first else {
             self.abandoned = true;
@@ -201,7 +201,7 @@ impl Task {
         if !is_distrust(error) {
             return self.on_down();
         }
-        let _ = self.distrust.set(error.to_string()); // the first one is told
+        let _ = self.distrust.set(error.to_string()); // keep only the first error
         self.link = Link::Down;
         self.step(Input::Distrusted);
     }
@@ -225,7 +225,7 @@ impl Task {
             match framer.next(input) {
                 Ok(Some(Frame::Packet(packet))) => self.step(Input::Received(packet)),
                 Ok(None) => return,
-                // No server sends a four-letter word: these are not ZooKeeper's bytes.
+                // Servers never send four-letter words, so the peer is not speaking ZooKeeper's protocol.
                 Ok(Some(Frame::FourLetterWord(_))) | Err(_) => return self.on_down(),
             }
         }
@@ -254,7 +254,7 @@ impl Task {
             }
             Output::Answer(id, result) => {
                 if let Some(answer) = self.answers.remove(&id) {
-                    let _ = answer.send(result); // the caller may have lost interest
+                    let _ = answer.send(result); // the caller may have dropped the request
                 }
             }
             Output::Fired(id, event) => {
@@ -269,7 +269,7 @@ impl Task {
         }
     }
 
-    /// What was said before the end is still sent, as far as the socket takes it.
+    /// Disconnects after a best-effort flush.
     fn disconnect(&mut self) {
         self.flush_unsent().ok();
         self.link = Link::Down;
@@ -313,7 +313,7 @@ impl Link {
         matches!(self, Self::Up { stream, .. } if stream.may_hold_more())
     }
 
-    /// Whether anything came; an error is the end of the connection.
+    /// Returns whether any bytes were read. An error means that the connection has ended.
     fn read(&mut self) -> io::Result<bool> {
         let Self::Up { stream, input, .. } = self else { return Ok(false) };
         input.reserve(READ_BYTES);

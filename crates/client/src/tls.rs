@@ -1,4 +1,4 @@
-//! TLS towards servers: whom to trust and what to show says the caller, as a configuration of rustls.
+//! TLS for connections to servers. The caller supplies trust roots and a client certificate in a rustls configuration.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -10,23 +10,23 @@ use rustls::{AlertDescription, ClientConfig, ClientConnection, Error, StreamOwne
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// How servers are spoken to through TLS.
+/// TLS settings for connecting to servers.
 #[derive(Clone, Debug)]
 pub struct Tls {
-    /// Whom to trust, and which certificate to show.
+    /// The trust roots and the client certificate.
     pub config: Arc<ClientConfig>,
-    /// The name that the servers' certificates are for, if not the host that is dialled.
+    /// The name expected in server certificates. Defaults to the host being dialled.
     pub name: Option<ServerName<'static>>,
 }
 
 impl Tls {
-    /// The same, for servers that must be told which protocol is spoken (ALPN).
+    /// Sets the ALPN protocol.
     pub fn speaking(mut self, protocol: &[u8]) -> Self {
         Arc::make_mut(&mut self.config).alpn_protocols = vec![protocol.to_vec()];
         self
     }
 
-    /// Shakes hands with the server at `HOST:PORT`.
+    /// Performs the TLS handshake with the server at `HOST:PORT`.
     pub(crate) async fn shake_hands(
         self,
         address: &str,
@@ -47,7 +47,7 @@ impl Tls {
     }
 }
 
-/// Whether a connection failed because one side does not accept the other's certificate: it will fail again until somebody mends that.
+/// Whether one side rejected the other's certificate. Such errors persist until an operator fixes them.
 pub fn is_distrust(error: &io::Error) -> bool {
     use AlertDescription as Alert;
     match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
@@ -68,11 +68,11 @@ pub fn is_distrust(error: &io::Error) -> bool {
     }
 }
 
-/// A blocking connection, whatever it goes through.
+/// A blocking connection, with or without TLS.
 pub trait Wire: Read + Write + fmt::Debug + Send {}
 impl<T: Read + Write + fmt::Debug + Send> Wire for T {}
 
-/// Has a blocking connection to `HOST:PORT` go through TLS, if there is to be any: hands are shaken with the first bytes.
+/// Wraps a blocking connection to `HOST:PORT` in TLS, if configured. The handshake runs on first use.
 pub fn through(tls: Option<&Tls>, address: &str, stream: TcpStream) -> io::Result<Box<dyn Wire>> {
     let Some(tls) = tls else { return Ok(Box::new(stream)) };
     let connection = ClientConnection::new(tls.config.clone(), tls.name_of(address)?);
@@ -94,7 +94,7 @@ mod tests {
         Tls { config: Arc::new(config), name }
     }
 
-    /// A server must prove to be whom it was dialled as, or whom the caller says.
+    /// A server's certificate must match the dialled host or the configured name.
     #[test]
     fn a_certificate_is_for_the_host_that_was_dialled() {
         let name = |tls: &Tls, address| tls.name_of(address).map(|name| name.to_str().into_owned());
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(name(&tls(Some("zk.example")), "10.0.0.1:2281").unwrap(), "zk.example");
     }
 
-    /// What somebody has to mend is told from what passes by itself.
+    /// Certificate errors are distinguished from transient failures.
     #[test]
     fn a_certificate_that_is_not_accepted_is_told_from_a_server_that_is_down() {
         let failed = |error: Error| is_distrust(&io::Error::new(io::ErrorKind::InvalidData, error));

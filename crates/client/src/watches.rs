@@ -1,4 +1,4 @@
-//! Which one-shot watches this client has set (ZK-12).
+//! The client's registry of one-shot watches (ZK-12).
 //!
 //! ```text
 //!   table      set by                          fired by                     missed while away (setWatches)
@@ -7,8 +7,8 @@
 //!   children   getChildren                     children changed, deleted    changed or deleted since
 //! ```
 //!
-//! Servers keep watches by connection, so after a reconnect all are set again, with the highest zxid
-//! that this client has seen: what changed since fires at once.
+//! Servers track watches per connection, so the client registers them again after reconnecting. It includes the highest
+//! zxid it has seen, and watches on later changes fire immediately.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ use quorate_zk::wire::{JuteWriter, opcode, xid};
 
 use quorate_zk::command::Zxid;
 
-/// Names one watch of this client.
+/// Identifies one of this client's watches.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct WatchId(pub(crate) u64);
 
-/// What a watch is about.
+/// The type of a watch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Table {
     /// The data of a znode that exists.
@@ -32,16 +32,16 @@ pub(crate) enum Table {
     Children,
 }
 
-/// What a watch was waiting for.
+/// The event that triggered a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
-    /// What happened.
+    /// The event type.
     pub kind: EventKind,
-    /// To which znode; empty if the session is over.
+    /// The affected znode, or an empty string if the session ended.
     pub path: String,
 }
 
-/// What happened.
+/// The type of a watch event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventKind {
     /// The znode was created.
@@ -52,12 +52,12 @@ pub enum EventKind {
     DataChanged,
     /// A child was created or deleted.
     ChildrenChanged,
-    /// The session expired or was closed: nothing more will be told.
+    /// The session expired or was closed. No further events will follow.
     SessionOver,
 }
 
 impl EventKind {
-    /// The event with this number in the protocol.
+    /// Converts an event type from its wire code.
     pub(crate) fn from_i32(number: i32) -> Option<Self> {
         match number {
             1 => Some(Self::Created),
@@ -83,16 +83,16 @@ pub(crate) struct Watches {
     set: BTreeMap<(Table, String), Vec<WatchId>>,
 }
 
-/// A setWatches is split so that it stays far below what a packet may have.
+/// setWatches requests are split at this size, well below the packet limit.
 const SET_WATCHES_BYTES: usize = 128 * 1024;
 
 impl Watches {
-    /// A read that asked for a watch was answered.
+    /// Registers a watch after its read was answered.
     pub(crate) fn add(&mut self, table: Table, path: &str, id: WatchId) {
         self.set.entry((table, path.to_owned())).or_default().push(id);
     }
 
-    /// Takes out what an event fires.
+    /// Removes and returns the watches that an event triggers.
     pub(crate) fn fire(&mut self, event: &Event) -> Vec<WatchId> {
         let tables = event.kind.fires().iter();
         tables
@@ -101,12 +101,12 @@ impl Watches {
             .collect()
     }
 
-    /// Takes out all of them.
+    /// Removes and returns all watches.
     pub(crate) fn drain(&mut self) -> Vec<WatchId> {
         std::mem::take(&mut self.set).into_values().flatten().collect()
     }
 
-    /// The packets that set all of them again on another server.
+    /// Builds the packets that restore all watches on another server.
     pub(crate) fn set_again(&self, seen: Zxid) -> Vec<Bytes> {
         let mut packets = Vec::new();
         let mut some: BTreeMap<Table, Vec<&str>> = BTreeMap::new();
@@ -149,7 +149,7 @@ mod tests {
         Event { kind, path: path.to_owned() }
     }
 
-    /// ZK-12: one shot, and only the tables that the event is about.
+    /// ZK-12: an event triggers only the matching watch types, and only once.
     #[test]
     fn an_event_fires_its_tables_once() {
         let mut watches = Watches::default();
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(watches.fire(&event(EventKind::Deleted, "/a")), [WatchId(2)]);
     }
 
-    /// ZK-12: after a reconnect all are set again, each in its table, in packets that servers accept.
+    /// ZK-12: after a reconnect, every watch is restored with its type, in packets within the size limit.
     #[test]
     fn watches_are_set_again_in_packets_of_bounded_size() {
         let mut watches = Watches::default();

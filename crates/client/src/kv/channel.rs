@@ -1,4 +1,4 @@
-//! One server, spoken to by gRPC: a connection that is made when it is needed, and made again when it is lost.
+//! A gRPC channel to one server. It connects lazily and reconnects after a failure.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -21,9 +21,9 @@ use tokio::sync::{Mutex, mpsc};
 use crate::stream::Stream;
 use crate::tls::Tls;
 
-/// A server that does not take a connection for this long is not there.
+/// The connection timeout.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// The largest message taken from a server.
+/// The maximum size of a received message.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 /// Metadata of a call: names, in lower case, and values.
@@ -32,11 +32,11 @@ pub type Metadata = Vec<(&'static str, String)>;
 /// Why a call has no reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CallError {
-    /// There is no connection: it was not sent.
+    /// There was no connection, so the call was not sent.
     NotSent(String),
-    /// The connection was lost: it may have been done.
+    /// The connection was lost. The call may have taken effect.
     Lost(String),
-    /// The server says so.
+    /// The server returned an error status.
     Refused(Status),
 }
 
@@ -49,7 +49,7 @@ impl fmt::Display for CallError {
     }
 }
 
-/// One server.
+/// A channel to one server.
 pub struct Channel {
     address: String,
     tls: Option<Tls>,
@@ -61,29 +61,29 @@ pub struct Channel {
 pub struct Reply {
     /// The message, in protobuf.
     pub message: Bytes,
-    /// It was done before, and this is all that is left of the reply.
+    /// If the call had already been executed, the summary that the server kept of its reply.
     pub left: Option<quorate_etcd::grpc::Left>,
 }
 
 impl Channel {
-    /// A server at `HOST:PORT`, or a URL of it. It is dialled when it is called.
+    /// Creates a channel to `HOST:PORT` or a URL. It connects on the first call.
     pub fn new(address: &str) -> Self {
         let address = address.trim_start_matches("http://").trim_start_matches("https://");
         let address = address.trim_end_matches('/').to_string();
         Self { address, tls: None, connection: Mutex::new(None) }
     }
 
-    /// The same server, through TLS if that is given.
+    /// Enables TLS if `tls` is set.
     pub fn through(self, tls: Option<Tls>) -> Self {
         Self { tls: tls.map(|tls| tls.speaking(b"h2")), ..self }
     }
 
-    /// Where it is.
+    /// The server's address.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// A call with one reply.
+    /// Makes a unary call.
     pub async fn unary(
         &self,
         method: &str,
@@ -94,7 +94,7 @@ impl Channel {
         let mut responses = self.begin(method, metadata, requests).await?;
         let left = responses.left;
         let message = responses.next().await.ok_or_else(nothing)??;
-        // The status comes behind the message.
+        // The status follows the message.
         match responses.next().await {
             None => Ok(Reply { message, left }),
             Some(Err(error)) => Err(error),
@@ -102,7 +102,7 @@ impl Channel {
         }
     }
 
-    /// A call whose requests and replies are streams.
+    /// Starts a bidirectional streaming call.
     pub(super) async fn stream(
         &self,
         method: &str,
@@ -171,7 +171,7 @@ where
 {
     let shaken = handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (sender, connection) = shaken.map_err(|error| error.to_string())?;
-    // It ends with its last user; an error reaches those whose calls it breaks.
+    // The task exits when its last user is dropped. Errors are reported through the affected calls.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
 }
@@ -180,7 +180,7 @@ fn nothing() -> CallError {
     CallError::Lost("the server ended the call without a reply".to_string())
 }
 
-/// What is sent with a call.
+/// The request body of a call.
 pub(super) enum Requests {
     Once(Option<Bytes>),
     Stream(mpsc::Receiver<Bytes>),
@@ -208,7 +208,7 @@ impl http_body::Body for Requests {
     }
 }
 
-/// What comes back.
+/// The response stream of a call.
 pub(super) struct Responses {
     body: Incoming,
     unframer: Unframer,
@@ -232,7 +232,7 @@ impl Responses {
         Ok(Self { body, unframer: Unframer::new(MESSAGE_BYTES_MAX), ended: false, left })
     }
 
-    /// The next message; `None` at the end. May be given up at any time.
+    /// Returns the next message, or `None` at the end of the stream. This method is cancel-safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, CallError>> {
         loop {
             match self.unframer.next_message() {
@@ -266,7 +266,7 @@ impl Responses {
     }
 }
 
-/// What headers or trailers say of a call's end, unless it is good.
+/// Extracts the error status, if any, from headers or trailers.
 fn status(headers: &HeaderMap) -> Option<Status> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let code: u8 = text("grpc-status")?.parse().unwrap_or(Code::Unknown as u8);

@@ -1,5 +1,5 @@
-//! The key/value service's client: the [`Clerk`] over gRPC, so that a write takes effect once although its servers crash and
-//! its answers are lost (KV-3, KV-4); and streams of watches and keep-alives.
+//! The client for the key/value service. It runs the [`Clerk`] over gRPC, so writes take effect exactly once despite
+//! server crashes and lost replies (KV-3, KV-4). It also provides watch and keep-alive streams.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,8 +13,8 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `channel` | one server, by gRPC |
-//! | `shell` | the Clerk's calls carried to servers, and their answers back |
+//! | `channel` | a gRPC channel to one server |
+//! | `shell` | the Clerk's network driver |
 //! | `streams` | watches and keep-alives |
 
 mod channel;
@@ -43,17 +43,17 @@ pub use quorate_etcd::messages::{mvccpb, v3electionpb, v3lockpb};
 pub use quorate_etcd::{Code, Refusal, prefix_end};
 pub use streams::{Received, Watching};
 
-/// How a client behaves.
+/// Client settings.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Name and password, where the servers ask for them.
+    /// The user name and password, if the servers require authentication.
     pub user: Option<(String, String)>,
     /// How long a call may take, over all its attempts.
     pub patience: Duration,
-    /// Writes are numbered, so that they take effect once however often they had to be sent. Servers that are not
-    /// Quorate's refuse that; without it a write is sent once, and if its answer is lost nobody knows what became of it.
+    /// Whether to number writes so that they take effect exactly once despite retries. Only Quorate servers support
+    /// this. If it is off, each write is sent once, and a lost reply leaves its outcome unknown.
     pub exactly_once: bool,
-    /// How servers are spoken to through TLS; without it, plainly.
+    /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
 }
 
@@ -66,10 +66,10 @@ impl Default for Options {
 /// Why a call has no reply.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum KvError {
-    /// Nothing happened, and nothing will: the service says why.
+    /// The service rejected the call. It did not take effect and never will.
     #[error("{0}")]
     Refused(Refusal),
-    /// Nothing happened: a server says why, in words that are not the service's.
+    /// The call had no effect. The server returned a status that is not one of the service's errors.
     #[error("{0}")]
     Failed(Status),
     /// No server could be reached, so nothing happened.
@@ -78,22 +78,22 @@ pub enum KvError {
     /// A watch or a lease has ended.
     #[error("{0}")]
     Ended(String),
-    /// It happened, once, but the answer was lost, and what it told of keys was too large for the servers to keep.
+    /// The call took effect once, but its reply was lost and contained too much key data for the servers to cache.
     #[error("{0}")]
     DoneBefore(DoneBefore),
-    /// It may have happened, once, or may still happen.
+    /// The call may have taken effect or may still do so, but at most once.
     #[error("the outcome is unknown: no server answered in time")]
     Unknown,
 }
 
-/// What is known of a write that happened and whose answer was lost.
+/// A summary of a successful write whose reply was lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DoneBefore {
-    /// The store's revision right after it.
+    /// The store's revision immediately after the write.
     pub revision: i64,
-    /// Of a transaction: whether its comparisons held.
+    /// For a transaction, whether its comparisons succeeded.
     pub succeeded: Option<bool>,
-    /// Of a deletion: how many keys there were.
+    /// For a deletion, the number of keys deleted.
     pub deleted: Option<i64>,
 }
 
@@ -134,7 +134,7 @@ impl From<CallError> for KvError {
     }
 }
 
-/// A client. Its copies share one client id and its connections.
+/// A key/value client. Clones share the client id and connections.
 #[derive(Clone)]
 pub struct Kv {
     servers: Arc<Servers>,
@@ -157,7 +157,7 @@ macro_rules! calls {
 }
 
 impl Kv {
-    /// A client of these servers; nothing is connected yet. It runs tasks on the runtime that it is called on.
+    /// Creates a client without connecting yet. Its tasks run on the current runtime.
     pub fn new<S: AsRef<str>>(servers: &[S], options: Options) -> io::Result<Self> {
         if servers.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a client needs a server"));
@@ -180,25 +180,25 @@ impl Kv {
         put Put(PutRequest) -> Put(PutResponse);
         /// Deletes a range of keys.
         delete_range DeleteRange(DeleteRangeRequest) -> DeleteRange(DeleteRangeResponse);
-        /// Compares, then does one or the other.
+        /// Runs a transaction, whose comparisons select one of two branches.
         txn Txn(TxnRequest) -> Txn(TxnResponse);
-        /// Makes a lease.
+        /// Grants a lease.
         lease_grant LeaseGrant(LeaseGrantRequest) -> LeaseGrant(LeaseGrantResponse);
-        /// How long a lease has left.
+        /// Returns a lease's remaining TTL.
         lease_time_to_live LeaseTimeToLive(LeaseTimeToLiveRequest) -> LeaseTimeToLive(LeaseTimeToLiveResponse);
-        /// All leases.
+        /// Lists all leases.
         lease_leases LeaseLeases(LeaseLeasesRequest) -> LeaseLeases(LeaseLeasesResponse);
-        /// Tells which alarms are raised, raises one, or takes one back.
+        /// Lists, raises or clears alarms.
         alarm Alarm(AlarmRequest) -> Alarm(AlarmResponse);
     }
 
-    /// Forgets revisions before this one.
+    /// Discards the history before this revision.
     pub async fn compact(&self, revision: i64) -> Result<pb::ResponseHeader, KvError> {
         let request = pb::CompactionRequest { revision, ..Default::default() };
         self.done(Request::Compact(request)).await
     }
 
-    /// Ends a lease, and its keys.
+    /// Revokes a lease and deletes its keys.
     pub async fn lease_revoke(&self, id: i64) -> Result<pb::ResponseHeader, KvError> {
         self.done(Request::LeaseRevoke(pb::LeaseRevokeRequest { id })).await
     }
@@ -206,7 +206,7 @@ impl Kv {
     async fn done(&self, request: Request) -> Result<pb::ResponseHeader, KvError> {
         match self.call(request).await? {
             Response::Done(header) => Ok(header),
-            // A header is all there is to these.
+            // These replies contain only a header.
             Response::DoneBefore(left) => Ok(shell::header(&left)),
             _ => Err(KvError::Failed(Status::new(
                 Code::Internal,
@@ -215,7 +215,7 @@ impl Kv {
         }
     }
 
-    /// Makes a call, as often as it takes. A write takes effect once.
+    /// Makes a call, retrying as needed. A write takes effect at most once.
     pub async fn call(&self, request: Request) -> Result<Response, KvError> {
         if request.is_write() && !self.exactly_once {
             let done = tokio::time::timeout(self.patience, self.servers.write_once(&request));
@@ -235,8 +235,9 @@ impl Kv {
         }
     }
 
-    /// One attempt at any method of the API, by its gRPC name and with its message: for what is about one server, or may
-    /// wait for ever. A server that does not answer at all is left for the next one; one that stops answering later is an error.
+    /// Calls any API method by its gRPC name, without retries. Use this for calls that concern a single server or can
+    /// block indefinitely. Unreachable servers are skipped, but the call fails if a server stops responding after
+    /// accepting it.
     pub async fn once<M: Message + Default>(
         &self,
         method: &str,

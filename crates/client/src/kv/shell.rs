@@ -1,7 +1,7 @@
-//! Carries the Clerk's calls to servers, each in a task of its own, and their answers back to it.
+//! The Clerk's network driver, which runs each call in a separate task.
 //!
-//! A server that stands still (a paused process, a host that is gone) takes connections and calls, and says nothing. Who waits for an
-//! answer that may take long therefore asks the server now and then whether it is there, and goes on at the next one if it is not.
+//! A paused process or vanished host can leave a call hanging without an error. During long calls, the client therefore
+//! probes the server periodically, and moves to the next server if a probe fails.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,12 +21,12 @@ use tokio::sync::{mpsc, oneshot};
 use super::channel::{CallError, Channel, Metadata, Responses};
 use super::{KvError, pb};
 
-/// Requests of a stream that wait to be sent.
+/// The capacity of a stream's send queue.
 const REQUESTS_AHEAD: usize = 16;
-/// What every server answers at once, whoever asks.
+/// The health check, which every server answers immediately and without authentication.
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
-/// A caller's question.
+/// A request from the caller.
 pub(super) struct Asked {
     pub(super) request: Request,
     pub(super) patience: Duration,
@@ -36,12 +36,12 @@ pub(super) struct Asked {
 /// The servers, in the order in which they are tried.
 pub(super) struct Servers {
     channels: Vec<Arc<Channel>>,
-    /// The one that answered last: whoever does not leave it to the Clerk begins there.
+    /// The server that answered last. Calls that bypass the Clerk try it first.
     preferred: AtomicUsize,
     user: Option<(String, String)>,
-    /// What the servers know the user by.
+    /// The cached auth token.
     token: tokio::sync::Mutex<Option<String>>,
-    /// What went wrong last, while nothing goes well.
+    /// The most recent error, cleared on success.
     trouble: Mutex<Option<String>>,
 }
 
@@ -56,7 +56,7 @@ impl Servers {
         }
     }
 
-    /// Why no server is reached, if that is so.
+    /// The latest connection error, if no server is reachable.
     pub(super) fn trouble(&self) -> Option<String> {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -69,18 +69,18 @@ impl Servers {
         &self.channels[server.0 as usize - 1]
     }
 
-    /// Every server, as the Clerk numbers them.
+    /// The ids that the Clerk uses for the servers.
     fn ids(&self) -> Vec<NodeId> {
         (1..=self.channels.len() as u64).map(NodeId).collect()
     }
 
-    /// The servers by their places, the one that answered last first.
+    /// The server indexes, starting with the server that answered last.
     fn in_turn(&self) -> impl Iterator<Item = usize> + use<> {
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.channels.len());
         (first..first + count).map(move |at| at % count)
     }
 
-    /// Looks whether a server is there; what a call says of its caller then.
+    /// Probes a server and returns the auth metadata for calls to it.
     async fn reach(&self, at: usize) -> Result<Metadata, CallError> {
         probe(&self.channels[at]).await?;
         let metadata = self.metadata(&self.channels[at]).await?;
@@ -88,7 +88,7 @@ impl Servers {
         Ok(metadata)
     }
 
-    /// The first server that takes a call. The answer may take as long as it likes, while the server is there.
+    /// Sends a call to the first server that accepts it, and waits for as long as that server stays responsive.
     pub(super) async fn once(&self, method: &str, message: &[u8]) -> Result<Bytes, CallError> {
         let mut failure = CallError::NotSent("there is no server".to_string());
         for at in self.in_turn() {
@@ -108,13 +108,13 @@ impl Servers {
         Err(failure)
     }
 
-    /// A connection for streams: to the first server that takes one.
+    /// Opens a stream to the first server that accepts it.
     pub(super) async fn stream(&self, method: &str, first: &Bytes) -> Result<Stream, CallError> {
         let mut failure = CallError::NotSent("there is no server".to_string());
         for at in self.in_turn() {
             let channel = &self.channels[at];
             let (requests, sent) = mpsc::channel(REQUESTS_AHEAD);
-            let _ = requests.try_send(first.clone()); // there is room for one
+            let _ = requests.try_send(first.clone()); // the channel is empty
             let called = async {
                 let metadata = self.reach(at).await?;
                 while_alive(channel, channel.stream(method, &metadata, sent)).await
@@ -131,7 +131,8 @@ impl Servers {
         Err(failure)
     }
 
-    /// A token is forgotten by its server after a while, or when users change: the next call gets another one. Whether it is so.
+    /// Discards the token if the server rejected it as stale, and returns whether it did. Tokens go stale when they
+    /// expire or users change; the next call fetches a new one.
     async fn forget_stale_token<T>(&self, done: &Result<T, CallError>) -> bool {
         let stale = [Some(Refusal::InvalidAuthToken), Some(Refusal::AuthOldRevision)];
         let is_stale = stale.contains(&refusal(done));
@@ -141,7 +142,7 @@ impl Servers {
         is_stale
     }
 
-    /// What each call says of its caller, who authenticates first.
+    /// Returns the auth metadata for a call, authenticating first if necessary.
     async fn metadata(&self, channel: &Channel) -> Result<Metadata, CallError> {
         let Some((name, password)) = &self.user else { return Ok(Metadata::new()) };
         let mut token = self.token.lock().await;
@@ -150,11 +151,11 @@ impl Servers {
                 name: name.clone(),
                 password: password.clone(),
             });
-            // A password takes its time to be compared.
+            // Password verification is slow.
             match while_alive(channel, call(channel, &Metadata::new(), &request)).await {
                 Ok(Response::Authenticate(reply)) => *token = Some(reply.token),
                 Ok(_) => return Err(CallError::NotSent("the server gave no token".to_string())),
-                // What was to be done with the token was not.
+                // The call that needed the token was never sent.
                 Err(CallError::Lost(cause)) => return Err(CallError::NotSent(cause)),
                 Err(error) => return Err(error),
             }
@@ -162,7 +163,7 @@ impl Servers {
         Ok(token.iter().map(|token| ("token", token.clone())).collect())
     }
 
-    /// A write without a number: the first server that is there gets it, once.
+    /// Sends an unnumbered write to the first reachable server, without retries.
     pub(super) async fn write_once(&self, request: &Request) -> Result<Response, KvError> {
         let mut trouble = String::new();
         for at in self.in_turn() {
@@ -182,7 +183,7 @@ impl Servers {
         Err(KvError::Unreachable(trouble))
     }
 
-    /// One attempt at a call, with another token if the one there was is stale.
+    /// Makes one attempt at a call, refreshing the token if it is stale.
     async fn attempt(
         &self,
         channel: &Channel,
@@ -191,7 +192,8 @@ impl Servers {
     ) -> Result<Response, CallError> {
         let done = self.attempt_once(channel, tag.as_ref(), request).await;
         let is_stale = self.forget_stale_token(&done).await;
-        // Users changed while a numbered write was in the log: that is the answer to this number for ever, and the Clerk takes another one.
+        // If users changed while a numbered write was in the log, that number is permanently rejected. The Clerk will
+        // retry with a new one.
         let is_final = tag.is_some() && refusal(&done) == Some(Refusal::AuthOldRevision);
         if !is_stale || is_final {
             return done;
@@ -223,11 +225,11 @@ pub(super) struct Stream {
     pub(super) responses: Responses,
 }
 
-/// Asks a server what it answers at once.
+/// Checks that a server responds.
 async fn probe(server: &Channel) -> Result<(), CallError> {
     let none = Metadata::new();
     match tokio::time::timeout(SILENCE, server.unary(HEALTH, &none, &[])).await {
-        // It may be unwell, but it is there.
+        // Even an error status shows that the server is reachable.
         Ok(Ok(_) | Err(CallError::Refused(_))) => Ok(()),
         Ok(Err(error)) => Err(CallError::NotSent(error.to_string())),
         Err(_) => {
@@ -237,7 +239,7 @@ async fn probe(server: &Channel) -> Result<(), CallError> {
     }
 }
 
-/// Waits for an answer, for as long as the server that is to give it is there.
+/// Waits for a reply for as long as the server responds to probes.
 pub(super) async fn while_alive<T>(
     server: &Channel,
     answer: impl Future<Output = Result<T, CallError>>,
@@ -279,7 +281,7 @@ async fn call(
     })
 }
 
-/// What a write's reply begins with.
+/// Returns the header of a write's reply.
 pub(super) fn header(response: &Response) -> pb::ResponseHeader {
     match response {
         Response::Put(reply) => reply.header,
@@ -292,14 +294,14 @@ pub(super) fn header(response: &Response) -> pb::ResponseHeader {
     .unwrap_or_default()
 }
 
-/// What an attempt came to.
+/// The result of an attempt.
 struct Attempted {
     from: NodeId,
     message: ClerkMessage,
     lost: bool,
 }
 
-/// Runs a Clerk until nobody can ask it any more.
+/// Runs a Clerk until all client handles are dropped.
 pub(super) async fn run(
     servers: Arc<Servers>,
     client: ClientId,
@@ -365,7 +367,7 @@ async fn attempt(servers: &Servers, to: NodeId, message: ClerkMessage) -> Attemp
             let unknown = opening && status.code == Code::Unimplemented;
             (Err(if unknown { Refusal::CallsNotCounted } else { meaning(&status) }), false)
         }
-        // Whether it was done or not, it is sent again under its number.
+        // The outcome does not matter here, because the retry uses the same sequence number.
         Err(CallError::NotSent(cause) | CallError::Lost(cause)) => {
             servers.note(Some(cause));
             (Err(Refusal::Timeout), true)
@@ -374,20 +376,21 @@ async fn attempt(servers: &Servers, to: NodeId, message: ClerkMessage) -> Attemp
     Attempted { from: to, message: ClerkMessage::Answer { attempt, result }, lost }
 }
 
-/// Whether a write may have been done that ended so. A server that has too much to do says it before anything is in a log.
+/// Whether a write that failed with this status may have taken effect. An overloaded server rejects a write before
+/// logging it.
 fn leaves_open(status: &Status) -> bool {
     let open = [Code::Unavailable, Code::DeadlineExceeded, Code::Canceled, Code::Unknown];
     open.contains(&status.code) && status.refusal() != Some(Refusal::TooManyRequests)
 }
 
-/// A status in the service's own terms.
+/// Converts a gRPC status to a service error.
 fn meaning(status: &Status) -> Refusal {
     status.refusal().unwrap_or(match status.code {
         Code::ResourceExhausted => Refusal::RequestTooLarge,
         Code::PermissionDenied => Refusal::PermissionDenied,
         Code::Unauthenticated => Refusal::InvalidAuthToken,
         Code::Unimplemented => Refusal::NotSupported,
-        // It says nothing of whether it was done.
+        // The outcome is unknown.
         _ => Refusal::Timeout,
     })
 }
@@ -396,7 +399,7 @@ fn meaning(status: &Status) -> Refusal {
 mod tests {
     use super::*;
 
-    /// KV-9: etcd sends one code for what nobody knows and for a write that it did not take.
+    /// KV-9: etcd uses the same status code for unknown outcomes and for writes rejected under load.
     #[test]
     fn a_write_that_was_not_taken_is_not_unknown() {
         assert!(!leaves_open(&Refusal::TooManyRequests.into()));

@@ -1,5 +1,5 @@
-//! Watches and keep-alives: streams on one server, which end with its connection. Whoever goes on elsewhere begins after the
-//! last revision that was received.
+//! Watch and keep-alive streams. A stream ends when its connection does. To resume on another server, start after the
+//! last revision received.
 
 use bytes::Bytes;
 use prost::Message;
@@ -10,15 +10,15 @@ use super::{Kv, KvError, pb};
 /// A stream of watches.
 pub struct Watching(Received<pb::WatchResponse>);
 
-/// A stream of replies, and the way to ask for more.
+/// A stream of replies that also accepts further requests.
 pub struct Received<M> {
     stream: Stream,
     message: std::marker::PhantomData<fn() -> M>,
 }
 
 impl<M: Message + Default> Received<M> {
-    /// The next reply; `None` when the stream has ended in order. It may be long in coming: a server that is not there any more, or
-    /// stands still, is an error after a few seconds. May be given up at any time.
+    /// Waits for the next reply, or returns `None` if the stream ended cleanly. There is no timeout, but a dead or
+    /// stalled server causes an error within a few seconds. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<Result<M, KvError>> {
         let Stream { server, responses, .. } = &mut self.stream;
         let next = async { responses.next().await.transpose() };
@@ -30,7 +30,7 @@ impl<M: Message + Default> Received<M> {
         )
     }
 
-    /// Asks for more.
+    /// Sends another request on the stream.
     pub async fn ask(&self, request: &impl Message) -> Result<(), KvError> {
         let sent = self.stream.requests.send(request.encode_to_vec().into()).await;
         sent.map_err(|_| KvError::Unreachable("the stream has ended".to_string()))
@@ -38,7 +38,7 @@ impl<M: Message + Default> Received<M> {
 }
 
 impl Watching {
-    /// What happened next, or that a watch has ended.
+    /// Waits for the next events, or for notice that a watch has ended.
     pub async fn next(&mut self) -> Option<Result<pb::WatchResponse, KvError>> {
         self.0.next().await
     }
@@ -52,7 +52,7 @@ impl Kv {
         self.begin("/etcdserverpb.Watch/Watch", &request).await.map(Watching)
     }
 
-    /// Keeps a lease alive, once now and then whenever it is asked.
+    /// Renews a lease immediately, and again for each request sent on the returned stream.
     pub async fn keep_alive(
         &self,
         id: i64,
@@ -61,7 +61,7 @@ impl Kv {
         self.begin("/etcdserverpb.Lease/LeaseKeepAlive", &request).await
     }
 
-    /// Any stream of the API, by its gRPC name, with its first request.
+    /// Opens any streaming method by its gRPC name and sends the first request.
     pub async fn begin<M>(
         &self,
         method: &str,

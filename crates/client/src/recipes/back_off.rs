@@ -1,5 +1,4 @@
-//! How long to wait after a collision: twice as long at most as the time before, drawn at random, so that those who collided do
-//! not collide again.
+//! Exponential backoff with jitter, which keeps conflicting clients from colliding again.
 
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use quorate_contracts::Random;
 const FIRST: Duration = Duration::from_millis(2);
 const LONGEST: Duration = Duration::from_millis(256);
 
-/// The waits of one contender.
+/// One client's backoff state.
 #[derive(Clone, Debug)]
 pub(super) struct BackOff {
     random: Random,
@@ -20,14 +19,14 @@ impl BackOff {
         Self { random: Random::new(seed), window: FIRST }
     }
 
-    /// The next wait.
+    /// Returns the next delay.
     pub(super) fn next(&mut self) -> Duration {
         let micros = self.random.below(self.window.as_micros() as u64);
         self.window = (2 * self.window).min(LONGEST);
         Duration::from_micros(micros)
     }
 
-    /// It went well.
+    /// Resets the delay after a success.
     pub(super) fn reset(&mut self) {
         self.window = FIRST;
     }

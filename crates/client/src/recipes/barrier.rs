@@ -1,4 +1,5 @@
-//! Barriers (ZK-16): one znode that many wait on, and the double barrier, through which a number of clients go together, in and out.
+//! Barriers (ZK-16). A simple barrier blocks clients on one znode. A double barrier makes a fixed number of clients
+//! enter and leave together.
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 
@@ -7,7 +8,7 @@ use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::Failure;
 
-/// A barrier is closed while its znode is there.
+/// A barrier, which is closed while its znode exists.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     client: Client,
@@ -20,17 +21,18 @@ impl Barrier {
         Self { client: client.clone(), path: path.to_owned() }
     }
 
-    /// Closes it, if it is open.
+    /// Closes the barrier if it is open.
     pub async fn close(&self) -> Result<(), Failure> {
         made(&self.client, &self.path).await
     }
 
-    /// Opens it: all who wait go on.
+    /// Opens the barrier and releases all waiters.
     pub async fn open(&self) -> Result<(), Failure> {
         removed(&self.client, &self.path).await
     }
 
-    /// Waits until it is open. Whoever calls this after [`close`](Self::close) has returned, anywhere, waits.
+    /// Waits until the barrier is open. This call observes any [`close`](Self::close) that has already returned, on any
+    /// client.
     pub async fn wait(&self) -> Result<(), Failure> {
         caught_up(&self.client, &self.path).await?;
         while let (Some(_), watch) = known(|| self.client.exists_and_watch(&self.path)).await? {
@@ -43,7 +45,7 @@ impl Barrier {
 const READY: &str = "ready";
 const MEMBER: &str = "member-";
 
-/// A double barrier: nobody is in before as many as agreed are there, and nobody is out before all have left.
+/// A double barrier. Entering blocks until enough clients have arrived, and leaving blocks until all have left.
 #[derive(Debug)]
 pub struct DoubleBarrier {
     client: Client,
@@ -53,20 +55,21 @@ pub struct DoubleBarrier {
     place: Option<Place>,
 }
 
-/// What one that leaves does next.
+/// The next step for a client that is leaving.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Leaving {
-    /// All have left.
+    /// All clients have left.
     Done,
-    /// It waits until this one has left, and stays itself.
+    /// Keep this client's znode and wait for the named client to leave.
     After(String),
-    /// It deletes its own znode, then waits until this one has left.
+    /// Delete this client's znode, then wait for the named client to leave.
     OwnThenAfter(String),
-    /// It is the last: it deletes its own.
+    /// Delete this client's znode, which is the last one.
     Own,
 }
 
-/// The first in the order of names leaves last, and waits for the last; all others wait for it. So each waits for one other.
+/// The client with the lowest name waits for the one with the highest, and leaves last. All others wait for the lowest,
+/// so each client watches only one znode.
 fn leaving(names: &[String], own: &str) -> Leaving {
     let members = || names.iter().filter(|name| name.starts_with(MEMBER));
     let (Some(first), Some(last)) = (members().min(), members().max()) else {
@@ -82,13 +85,13 @@ fn leaving(names: &[String], own: &str) -> Leaving {
 }
 
 impl DoubleBarrier {
-    /// A barrier of `size` clients below `root`; each has one of these.
+    /// Creates one client's handle for a barrier of `size` clients under `root`.
     pub fn new(client: &Client, root: &str, size: usize) -> Self {
         let own = format!("{MEMBER}{:016x}", drawn());
         Self { client: client.clone(), root: root.to_owned(), size, own, place: None }
     }
 
-    /// Goes in, once all are there.
+    /// Enters the barrier and waits for all clients to arrive.
     pub async fn enter(&mut self) -> Result<(), Failure> {
         made(&self.client, &self.root).await?;
         let ready = self.path(READY);
@@ -99,7 +102,7 @@ impl DoubleBarrier {
         }
         let (mut stat, mut watch) = there?;
         let create = || self.client.create(&own, b"", CreateMode::Ephemeral, Acl::open());
-        // Only this one has its name: it is there because of a try whose answer was lost.
+        // The name is unique, so an existing znode must come from an attempt whose reply was lost.
         unless(ErrorCode::NodeExists, known(create).await.map(drop))?;
         self.place = Some(Place::new(&self.client, own));
         let names = self.names().await?;
@@ -113,7 +116,7 @@ impl DoubleBarrier {
         Ok(())
     }
 
-    /// Goes out, once all want to.
+    /// Leaves the barrier and waits for all clients to leave.
     pub async fn leave(&mut self) -> Result<(), Failure> {
         loop {
             let names = self.names().await?;
@@ -158,7 +161,7 @@ impl DoubleBarrier {
 mod tests {
     use super::*;
 
-    /// ZK-16: whoever leaves waits for one other, and the first by name is the last to go.
+    /// ZK-16: each leaving client waits for one other, and the lowest name leaves last.
     #[test]
     fn who_waits_for_whom_on_the_way_out() {
         let names =

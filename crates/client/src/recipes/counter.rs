@@ -1,5 +1,5 @@
-//! A number that many add to, each addition once (ZK-3, ZK-16): read, then set on condition that nobody was faster; who was slower
-//! backs off at random.
+//! A shared counter with exactly-once additions (ZK-3, ZK-16). Each addition is a read followed by a compare-and-set,
+//! with random backoff on conflict.
 
 use quorate_zk::command::ErrorCode;
 use thiserror::Error;
@@ -20,28 +20,28 @@ pub struct Counter {
     back_off: BackOff,
 }
 
-/// What an addition came to.
+/// The result of an addition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Added {
-    /// The number right after it.
+    /// The value immediately after the addition.
     pub value: i64,
-    /// How often others were faster.
+    /// The number of retries caused by conflicts.
     pub collisions: u32,
 }
 
-/// Why a counter gives no number.
+/// Why a counter operation failed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CounterError {
-    /// The servers.
+    /// A request to the servers failed.
     #[error(transparent)]
     Failure(#[from] Failure),
-    /// The znode holds something else.
+    /// The znode does not contain a number.
     #[error("{path} does not hold a number")]
     NoNumber {
         /// The znode.
         path: String,
     },
-    /// The number would leave 64 bits; nothing was added.
+    /// The sum would overflow 64 bits, so the counter is unchanged.
     #[error("{path} would overflow")]
     Overflow {
         /// The znode.
@@ -50,19 +50,19 @@ pub enum CounterError {
 }
 
 impl Counter {
-    /// The counter at `path`, which begins with 0.
+    /// Opens the counter at `path`. A new counter starts at 0.
     pub async fn open(client: &Client, path: &str) -> Result<Self, Failure> {
         let witness = Witness::new(client, path).await?;
         let back_off = BackOff::new(drawn());
         Ok(Self { client: client.clone(), path: path.to_owned(), witness, back_off })
     }
 
-    /// The number.
+    /// Reads the current value.
     pub async fn value(&self) -> Result<i64, CounterError> {
         self.read().await.map(|(value, _)| value)
     }
 
-    /// Adds to it.
+    /// Adds `amount` to the counter.
     pub async fn add(&mut self, amount: i64) -> Result<Added, CounterError> {
         self.back_off.reset();
         for collisions in 0.. {

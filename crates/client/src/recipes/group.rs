@@ -1,4 +1,4 @@
-//! Group membership (ZK-16): a member is an ephemeral znode, and goes with its session.
+//! Group membership (ZK-16). Each member is an ephemeral znode, which is deleted when its session ends.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,11 @@ pub struct Group {
     root: String,
 }
 
-/// A membership. It ends with [`leave`](Self::leave), when it is dropped, and with the session.
+/// A membership. It lasts until [`leave`](Self::leave) is called, the value is dropped or the session ends.
 #[derive(Debug)]
 pub struct Member(Place);
 
-/// Who was in a group, and how to hear of the next change.
+/// A snapshot of a group's members, with a watch for the next change.
 #[derive(Debug)]
 pub struct Members {
     /// Their names.
@@ -29,13 +29,13 @@ pub struct Members {
 }
 
 impl Group {
-    /// The group below `root`, which is made if it is not there.
+    /// Opens the group under `root`, creating `root` if necessary.
     pub async fn open(client: &Client, root: &str) -> Result<Self, Failure> {
         made(client, root).await?;
         Ok(Self { client: client.clone(), root: root.to_owned() })
     }
 
-    /// Joins under a name; one that another has is refused with `NodeExists`.
+    /// Joins the group. Fails with `NodeExists` if the name is taken.
     pub async fn join(&self, name: &str, data: &[u8]) -> Result<Member, Failure> {
         let path = format!("{}/{name}", self.root);
         loop {
@@ -50,14 +50,14 @@ impl Group {
         }
     }
 
-    /// Whether this session made it: the answer to that was lost.
+    /// Whether this session created the znode, in an attempt whose reply was lost.
     async fn is_own(&self, path: &str) -> Result<bool, Failure> {
         let stat = known(|| self.client.exists(path)).await?;
         let session = self.client.session().map(|session| session.0);
         Ok(stat.is_some_and(|stat| Some(stat.ephemeral_owner) == session))
     }
 
-    /// Who is in it now.
+    /// Returns the current members.
     pub async fn members(&self) -> Result<Members, Failure> {
         caught_up(&self.client, &self.root).await?;
         let (names, _, watch) = known(|| self.client.children_and_watch(&self.root)).await?;
@@ -66,14 +66,14 @@ impl Group {
 }
 
 impl Member {
-    /// Leaves, and returns once the servers know.
+    /// Leaves the group and waits for confirmation.
     pub async fn leave(self) -> Result<(), Failure> {
         self.0.leave().await
     }
 }
 
 impl Members {
-    /// Waits until somebody came or went.
+    /// Waits until a member joins or leaves.
     pub async fn changed(self) -> Result<(), Failure> {
         woken(self.watch).await
     }

@@ -1,4 +1,4 @@
-//! Standing in line: locks, shared locks and elections, each by a sequential ephemeral znode below a common one.
+//! Locks, shared locks and elections, built on sequential ephemeral znodes under a common parent.
 
 use quorate_zk::command::{CreateMode, ErrorCode, Zxid};
 use tokio::sync::oneshot;
@@ -9,9 +9,9 @@ use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::{Failure, Refusal};
 
-/// A lock without a herd (ZK-15), also shared by readers (ZK-16).
+/// A lock that avoids the herd effect (ZK-15) and can be shared by readers (ZK-16).
 ///
-/// Contenders stand in line below one znode; each waits for the one before it, so a release wakes one client.
+/// Contenders queue under one znode. Each watches its predecessor, so a release wakes only one client.
 #[derive(Clone, Debug)]
 pub struct Lock {
     client: Client,
@@ -21,24 +21,24 @@ pub struct Lock {
 /// Whether others may hold a lock at the same time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sharing {
-    /// Nobody else.
+    /// Exclusive access.
     Alone,
-    /// Others who share.
+    /// Access shared with other readers.
     Shared,
 }
 
 impl Lock {
-    /// The lock that stands for `root`, which is made when it is first wanted.
+    /// Returns the lock at `root`. The znode is created on first use.
     pub fn new(client: &Client, root: &str) -> Self {
         Self { client: client.clone(), root: root.to_owned() }
     }
 
-    /// Waits until it is this caller's alone. Dropping the future gives up the place in line.
+    /// Acquires the lock exclusively. Dropping the future removes the caller from the queue.
     pub async fn acquire(&self) -> Result<Held, Failure> {
         self.acquire_as(Sharing::Alone).await
     }
 
-    /// Waits until it is this caller's, alone or with others who share.
+    /// Acquires the lock in exclusive or shared mode.
     pub async fn acquire_as(&self, sharing: Sharing) -> Result<Held, Failure> {
         let (place, token) = self.stand_in_line(sharing, b"").await?;
         while let Turn::After(predecessor) = self.turn_of(&place).await? {
@@ -47,7 +47,7 @@ impl Lock {
         Ok(Held { place, token })
     }
 
-    /// Takes it if nobody has to be waited for.
+    /// Acquires the lock if it is available without waiting.
     pub async fn try_acquire(&self) -> Result<Option<Held>, Failure> {
         let (place, token) = self.stand_in_line(Sharing::Alone, b"").await?;
         match self.turn_of(&place).await? {
@@ -56,7 +56,7 @@ impl Lock {
         }
     }
 
-    /// How many hold it or wait for it.
+    /// The number of holders and waiters.
     pub async fn contenders(&self) -> Result<usize, Failure> {
         caught_up(&self.client, &self.root).await?;
         match self.names().await {
@@ -65,12 +65,12 @@ impl Lock {
         }
     }
 
-    /// Makes the znode that stands in line, in a task of its own: a caller who goes away meanwhile must not leave it behind.
+    /// Creates the contender's znode. This runs in a separate task so that cancellation cannot leak the znode.
     async fn stand_in_line(&self, sharing: Sharing, data: &[u8]) -> Result<(Place, Zxid), Failure> {
         let (stands, standing) = oneshot::channel();
         let (lock, data) = (self.clone(), data.to_vec());
         tokio::spawn(async move {
-            let _ = stands.send(lock.make_place(sharing, &data).await); // dropped, the place is left
+            let _ = stands.send(lock.make_place(sharing, &data).await); // a drop leaves the queue
         });
         standing.await.unwrap_or(Err(Failure::Refused(Refusal::Closed)))
     }
@@ -97,8 +97,8 @@ impl Lock {
         }
     }
 
-    /// The place under this mark, if the create whose answer was lost did happen. What was sent on the lost connection never
-    /// takes effect later: the session is attached anew, and the barrier is behind it.
+    /// Looks for the znode with this mark after the reply to a create was lost. The result is final: the sync runs
+    /// after the session has reattached, when requests from the old connection can no longer take effect.
     async fn find(&self, mark: &Mark) -> Result<Option<(Place, Zxid)>, Failure> {
         caught_up(&self.client, &self.root).await?;
         let names = self.names().await?;
@@ -129,8 +129,8 @@ impl Lock {
     }
 }
 
-/// A leader election (ZK-16): the first in line leads, and the next one follows when it goes. Who leads is told by the data
-/// of its znode.
+/// A leader election (ZK-16). The first candidate in the queue leads, and the next takes over when it leaves. Each
+/// candidate's znode contains its name.
 #[derive(Clone, Debug)]
 pub struct Election {
     lock: Lock,
@@ -142,7 +142,7 @@ impl Election {
         Self { lock: Lock::new(client, root) }
     }
 
-    /// Stands for election under `name`, and waits until it leads.
+    /// Joins the election as `name` and waits to become the leader.
     pub async fn lead(&self, name: &[u8]) -> Result<Held, Failure> {
         let (place, token) = self.lock.stand_in_line(Sharing::Alone, name).await?;
         while let Turn::After(predecessor) = self.lock.turn_of(&place).await? {
@@ -151,7 +151,7 @@ impl Election {
         Ok(Held { place, token })
     }
 
-    /// Who leads, if anybody does, with the token of its lead.
+    /// Returns the current leader's name and fencing token, if there is a leader.
     pub async fn leader(&self) -> Result<Option<(Vec<u8>, Zxid)>, Failure> {
         caught_up(&self.lock.client, &self.lock.root).await?;
         loop {
@@ -163,7 +163,7 @@ impl Election {
             let Some(first) = line.first() else { return Ok(None) };
             let path = format!("{}/{first}", self.lock.root);
             match known(|| self.lock.client.get_data(&path)).await {
-                // It went since: who is next?
+                // That leader has just left, so look again.
                 Err(failure) if failure.is(ErrorCode::NoNode) => {}
                 read => return read.map(|(data, stat)| Some((data.to_vec(), stat.czxid))),
             }

@@ -1,28 +1,28 @@
-//! ZooKeeper's recipes (Hunt et al., section 2.4; ZK-14 to ZK-16): what clients agree on by znodes alone.
+//! ZooKeeper's recipes: coordination primitives built from znodes (Hunt et al., section 2.4; ZK-14 to ZK-16).
 //!
 //! | recipe | module |
 //! | --- | --- |
-//! | leader choice by create (test-and-set), and the simple lock, whose herd is a warning | `simple` |
-//! | lock, shared lock (read/write), leader election: nobody wakes but the next one | `lock` |
+//! | leader choice by create (test-and-set), and a simple lock that shows the herd effect | `simple` |
+//! | lock, shared (read/write) lock and leader election, without the herd effect | `lock` |
 //! | barrier, double barrier | `barrier` |
 //! | queue | `queue` |
 //! | counter | `counter` |
 //! | group membership | `group` |
 //! | configuration under a ready znode | `ready` |
 //!
-//! What decides (whose turn it is, whom to wait for, how long to back off) is pure and stands in `turn` and `back_off`.
+//! The logic for queue order and backoff is pure and lives in `turn` and `back_off`.
 //!
-//! **Lost connections.** A create whose answer was lost may have happened. Every contender's znode carries a name that only it
-//! can have made (`turn::Mark`), so it looks for it before it tries again; where a transaction must not happen twice, it
-//! changes a witness of the caller's as well, which tells (`witness`).
+//! **Lost connections.** A create may have succeeded even though its reply was lost. Each contender therefore uses a
+//! unique znode name (`turn::Mark`) and looks for it before retrying. A transaction that must not run twice also
+//! updates a witness znode, which records whether it succeeded (`witness`).
 //!
-//! **Fresh answers.** Each server answers reads by itself and may lag behind a write that another client has finished. What asks
-//! for the state of others without having written itself (is the barrier closed, who leads, who is there) reads behind a `sync`
-//! (ZK-8): it sees all that was done before it was called.
+//! **Fresh reads.** Each server answers reads locally and may lag behind another client's writes. Read-only queries,
+//! such as checking a barrier or finding the leader, therefore call `sync` first (ZK-8). They see all writes that
+//! completed before the call.
 //!
-//! **Fencing.** A session's end is known to the servers before its client hears of it: a holder that was stopped for a while may
-//! believe that it still holds. [`Held::token`] grows from holder to holder; a resource that keeps the highest one it has seen can
-//! refuse an older holder.
+//! **Fencing.** A session expires on the servers before its client finds out, so a paused client may wrongly believe
+//! that it still holds a lock. [`Held::token`] increases with each holder. A resource can reject stale holders by
+//! remembering the highest token it has seen.
 
 mod back_off;
 mod barrier;
@@ -52,11 +52,11 @@ use crate::client::{Client, Pending, SessionState, Watch};
 use crate::failure::{Failure, Refusal};
 use crate::watches::EventKind;
 
-/// Between two tries of what has an unknown outcome. The session itself waits for a server.
+/// The delay before retrying a request with an unknown outcome. The session handles reconnection itself.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Something that others wait for: a lock, or the lead. It goes with [`release`](Self::release), when it is dropped, and
-/// with the session.
+/// A held lock or leadership. It lasts until [`release`](Self::release) is called, the value is dropped or the session
+/// ends.
 #[derive(Debug)]
 pub struct Held {
     place: Place,
@@ -64,32 +64,32 @@ pub struct Held {
 }
 
 impl Held {
-    /// Grows from holder to holder: the transaction that made this holder's znode. A resource that refuses tokens lower than the
-    /// highest it has seen is safe from a holder that does not know yet that it lost its session (ZK-15).
+    /// The fencing token: the zxid that created this holder's znode, which increases with each holder. A resource that
+    /// rejects tokens below the highest it has seen is safe from holders with expired sessions (ZK-15).
     pub fn token(&self) -> Zxid {
         self.token
     }
 
-    /// The znode that stands for it.
+    /// The path of the holder's znode.
     pub fn path(&self) -> &str {
         &self.place.path
     }
 
-    /// Gives it up, and returns once the servers know.
+    /// Releases the lock or leadership and waits for confirmation.
     pub async fn release(self) -> Result<(), Failure> {
         self.place.leave().await
     }
 
-    /// Waits until the session that holds it is over, by expiry or because it was closed.
+    /// Waits until the holder's session expires or is closed.
     pub async fn lost(&self) {
         let mut state = self.place.client.state();
         let over =
             |state: &SessionState| matches!(state, SessionState::Expired | SessionState::Closed);
-        let _ = state.wait_for(over).await; // an error means that the client is gone, and the session with it
+        let _ = state.wait_for(over).await; // an error means that the client and its session are gone
     }
 }
 
-/// A znode of one's own among those of others. It goes when it is dropped, so that a caller who loses interest blocks nobody.
+/// A znode owned by this client. It is deleted on drop, so that a cancelled caller does not block others.
 #[derive(Debug)]
 struct Place {
     client: Client,
@@ -111,13 +111,13 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         if !self.left {
-            // It is on its way when this returns; if it is lost, the session's end removes the znode.
+            // This submits the delete. If it is lost, the znode is removed when the session ends.
             drop(self.client.delete(&self.path, -1));
         }
     }
 }
 
-/// Repeats a request that does no harm the second time until its outcome is known.
+/// Retries an idempotent request until its outcome is known.
 async fn known<T>(mut ask: impl FnMut() -> Pending<T>) -> Result<T, Failure> {
     loop {
         match ask().await {
@@ -127,17 +127,17 @@ async fn known<T>(mut ask: impl FnMut() -> Pending<T>) -> Result<T, Failure> {
     }
 }
 
-/// After this, reads see all that any client had finished before it.
+/// Ensures that later reads see all writes that have completed so far.
 async fn caught_up(client: &Client, path: &str) -> Result<(), Failure> {
     known(|| client.sync(path)).await
 }
 
-/// Deletes a znode that nobody else makes; that it is gone already is as good.
+/// Deletes a znode that no other client creates. Succeeds if it is already gone.
 async fn removed(client: &Client, path: &str) -> Result<(), Failure> {
     unless(ErrorCode::NoNode, known(|| client.delete(path, -1)).await)
 }
 
-/// Makes a persistent znode and those above it, if they are not there.
+/// Creates a persistent znode and its ancestors, unless they exist.
 async fn made(client: &Client, path: &str) -> Result<(), Failure> {
     for (end, _) in path.match_indices('/').skip(1).chain([(path.len(), "")]) {
         let create = || client.create(&path[..end], b"", CreateMode::Persistent, Acl::open());
@@ -146,7 +146,7 @@ async fn made(client: &Client, path: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A refusal with this code is fine.
+/// Treats the given error code as success.
 fn unless(code: ErrorCode, outcome: Result<(), Failure>) -> Result<(), Failure> {
     match outcome {
         Err(failure) if failure.is(code) => Ok(()),
@@ -154,7 +154,7 @@ fn unless(code: ErrorCode, outcome: Result<(), Failure>) -> Result<(), Failure> 
     }
 }
 
-/// Waits for a watch; a session that ended is a failure.
+/// Waits for a watch to fire. Fails if the session ends.
 async fn woken(watch: Watch) -> Result<(), Failure> {
     match watch.fired().await.kind {
         EventKind::SessionOver => Err(Failure::Refused(Refusal::SessionExpired)),
@@ -162,7 +162,7 @@ async fn woken(watch: Watch) -> Result<(), Failure> {
     }
 }
 
-/// Any number that nobody else draws.
+/// Returns a random number for use as a unique id.
 fn drawn() -> u64 {
     std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), PAUSE)
 }

@@ -1,4 +1,4 @@
-//! A queue: items are sequential znodes, the first is taken first, each by one consumer (ZK-16).
+//! A FIFO queue of sequential znodes. Each item goes to exactly one consumer (ZK-16).
 
 use bytes::Bytes;
 use quorate_zk::command::{CreateMode, ErrorCode};
@@ -20,23 +20,23 @@ pub struct Queue {
     witness: Witness,
 }
 
-/// What was taken.
+/// An item taken from the queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueItem {
-    /// Its number in the queue: it grows.
+    /// The item's sequence number, which increases in queue order.
     pub number: u64,
-    /// What was put.
+    /// The item's data.
     pub data: Bytes,
 }
 
 impl Queue {
-    /// The queue below `root`, which is made if it is not there.
+    /// Opens the queue under `root`, creating `root` if necessary.
     pub async fn open(client: &Client, root: &str) -> Result<Self, Failure> {
         let witness = Witness::new(client, root).await?;
         Ok(Self { client: client.clone(), root: root.to_owned(), witness })
     }
 
-    /// Puts an item at the end, once.
+    /// Appends an item exactly once.
     pub async fn put(&mut self, data: &[u8]) -> Result<(), Failure> {
         let path = format!("{}/{ITEM}", self.root);
         let create =
@@ -79,7 +79,7 @@ impl Queue {
     }
 }
 
-/// The items among these names, the first first.
+/// Selects the names that are items and sorts them in queue order.
 fn items(names: &[String]) -> Vec<(u64, &str)> {
     let items = names.iter().filter(|name| name.starts_with(ITEM));
     let mut items: Vec<_> =

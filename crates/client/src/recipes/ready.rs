@@ -1,13 +1,13 @@
-//! A configuration in several znodes under a ready znode (Hunt et al., section 2.3; ZK-12): who reads it gets one version whole, or
-//! is told.
+//! A configuration stored in several znodes and guarded by a ready znode (Hunt et al., section 2.3; ZK-12). A reader
+//! either gets one complete version or detects the concurrent update.
 //!
 //! ```text
 //! writer   delete ready; write f1, f2, ..., all in flight at once; create ready
 //! reader   exists(ready, watch), read f1, f2, ...                if the watch fired before the last answer, again
 //! ```
 //!
-//! A server tells of a change before it answers anything that reflects it: a reader that saw `ready` and has not been told
-//! when the last file was answered has read no file of a newer version.
+//! A server delivers a watch event before any reply that reflects the change. So if the watch on `ready` has not fired
+//! by the last reply, all files belong to the same version.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ use crate::failure::Failure;
 
 const READY: &str = "ready";
 
-/// A configuration, for its one writer and its readers.
+/// A configuration with a single writer and any number of readers.
 #[derive(Clone, Debug)]
 pub struct ReadyConfig {
     client: Client,
     root: String,
 }
 
-/// One version of it, whole.
+/// One complete version of a configuration.
 #[derive(Debug)]
 pub struct Configuration {
     /// The files by name.
@@ -37,15 +37,15 @@ pub struct Configuration {
 }
 
 impl ReadyConfig {
-    /// The configuration below `root`, which is made if it is not there.
+    /// Opens the configuration under `root`, creating `root` if necessary.
     pub async fn open(client: &Client, root: &str) -> Result<Self, Failure> {
         made(client, root).await?;
         Ok(Self { client: client.clone(), root: root.to_owned() })
     }
 
-    /// Puts this in the place of the version before it. At a failure readers find no version until it is published again.
+    /// Replaces the current version. If this fails, readers see no version until the next successful publish.
     pub async fn publish(&self, files: &BTreeMap<String, Vec<u8>>) -> Result<(), Failure> {
-        // Known before anything follows: after a lost connection what was not sent yet goes on without what was.
+        // Wait for this delete. After a reconnect, queued writes would proceed even if it had been lost.
         removed(&self.client, &self.path(READY)).await?;
         let (there, _) = known(|| self.client.children(&self.root)).await?;
         let mut sets = Vec::new();
@@ -62,7 +62,7 @@ impl ReadyConfig {
         for name in there.iter().filter(|name| *name != READY && !files.contains_key(*name)) {
             deletes.push(self.client.delete(&self.path(name), -1));
         }
-        // A write that failed must not be followed by the word that all is there.
+        // Create the ready znode only if every write succeeded.
         for set in sets {
             set.await?;
         }
@@ -74,7 +74,8 @@ impl ReadyConfig {
         unless(ErrorCode::NodeExists, known(create).await.map(drop))
     }
 
-    /// Waits until there is a version, and reads it: the newest that was published before this was called, or a later one.
+    /// Waits until a version is available and reads it. It is at least as recent as any version published before the
+    /// call.
     pub async fn read(&self) -> Result<Configuration, Failure> {
         caught_up(&self.client, &self.root).await?;
         loop {
@@ -90,7 +91,7 @@ impl ReadyConfig {
         }
     }
 
-    /// Whether all files that were listed were there.
+    /// Reads the files. Returns false if a listed file has disappeared.
     async fn read_files(&self, files: &mut BTreeMap<String, Bytes>) -> Result<bool, Failure> {
         let (names, _) = known(|| self.client.children(&self.root)).await?;
         let names = names.into_iter().filter(|name| name != READY);
@@ -113,7 +114,7 @@ impl ReadyConfig {
 }
 
 impl Configuration {
-    /// Waits until it is about to be replaced.
+    /// Waits until the writer starts replacing this version.
     pub async fn changed(self) -> Result<(), Failure> {
         woken(self.watch).await
     }

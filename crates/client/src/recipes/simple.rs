@@ -1,7 +1,7 @@
-//! One znode that one of many makes: leader choice by create (ZK-14), and the lock that follows from it.
+//! Leader choice by racing to create one znode (ZK-14), and a lock built on it.
 //!
-//! The lock has a herd: all who wait watch the same znode, a release wakes every one of them, and one wins. It is here to show what
-//! [`Lock`](super::Lock) spares; `crates/quorate/tests/recipes.rs` counts both.
+//! This lock suffers from the herd effect: all waiters watch the same znode, so a release wakes them all. It exists for
+//! comparison with [`Lock`](super::Lock); `crates/quorate/tests/recipes.rs` counts the notifications of both.
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 
@@ -10,16 +10,16 @@ use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::Failure;
 
-/// What came of a test-and-set.
+/// The result of a test-and-set.
 #[derive(Debug)]
 pub enum Choice {
-    /// This caller was the first: exactly one is.
+    /// This caller is the sole winner.
     Won(Held),
-    /// Somebody else was; this is what it calls itself.
+    /// Another caller won. Contains the winner's name.
     Lost(Vec<u8>),
 }
 
-/// A lock that is one ephemeral znode.
+/// A lock that consists of one ephemeral znode.
 #[derive(Clone, Debug)]
 pub struct SimpleLock {
     client: Client,
@@ -27,12 +27,12 @@ pub struct SimpleLock {
 }
 
 impl SimpleLock {
-    /// The lock that is the znode at `path`.
+    /// Returns the lock at `path`.
     pub fn new(client: &Client, path: &str) -> Self {
         Self { client: client.clone(), path: path.to_owned() }
     }
 
-    /// Test-and-set (ZK-14): makes the znode under `name`, or tells who did.
+    /// Test-and-set (ZK-14): creates the znode with `name` in its data, or returns the current owner's name.
     pub async fn choose(&self, name: &[u8]) -> Result<Choice, Failure> {
         let data = [name, &drawn().to_be_bytes()[..]].concat();
         loop {
@@ -41,7 +41,7 @@ impl SimpleLock {
                     let place = Place::new(&self.client, path);
                     return Ok(Choice::Won(Held { place, token: stat.czxid }));
                 }
-                // The answer was lost, or it was lost the time before: whose is the one that is there?
+                // An earlier attempt may have succeeded without a reply, so check the znode's owner.
                 Err(failure) if failure.is(ErrorCode::NodeExists) => {
                     if let Some(choice) = self.whose(&data).await? {
                         return Ok(choice);
@@ -53,7 +53,7 @@ impl SimpleLock {
         }
     }
 
-    /// Waits until it is this caller's.
+    /// Acquires the lock, waiting if necessary.
     pub async fn acquire(&self) -> Result<Held, Failure> {
         loop {
             if let Choice::Won(held) = self.choose(b"").await? {
@@ -65,7 +65,7 @@ impl SimpleLock {
         }
     }
 
-    /// `None` if the znode went meanwhile.
+    /// Determines the owner. Returns `None` if the znode has been deleted.
     async fn whose(&self, own: &[u8]) -> Result<Option<Choice>, Failure> {
         match known(|| self.client.get_data(&self.path)).await {
             Ok((data, stat)) if data == own => {

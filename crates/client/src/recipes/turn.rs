@@ -1,36 +1,36 @@
-//! Whose turn it is among contenders that stand in line by sequential znodes, and whom the others wait for.
+//! Decides which contender holds a lock and which znode each waiter watches.
 //!
 //! ```text
 //! write-3f…-0000000004   write-a1…-0000000007   read-77…-0000000008   read-0c…-0000000009   write-e2…-0000000012
 //!        holds      ◀────── waits for ◀─────────────┴─── wait for ───────┘  ◀──── waits for ─────┘
 //! ```
 //!
-//! One that waits for its predecessor only is woken once, and wakes nobody else: N waiters cost O(1) notifications a release
-//! (ZK-15). Readers wait for the last writer before them.
+//! Each waiter watches only its predecessor, so a release costs O(1) notifications regardless of the number of waiters
+//! (ZK-15). Readers watch the last writer ahead of them.
 
 use std::fmt;
 
-/// What a contender wants.
+/// The requested lock mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wish {
-    /// To be there with other readers.
+    /// Access shared with other readers.
     Read,
-    /// To be alone.
+    /// Exclusive access.
     Write,
 }
 
 /// What a contender does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Turn {
-    /// It is its turn.
+    /// The contender holds the lock.
     Own,
-    /// It waits until the znode of this name is gone.
+    /// The contender must wait until the named znode is deleted.
     After(String),
-    /// Its own znode is not there: the session ended, or somebody deleted it.
+    /// The contender's znode is missing, because it was deleted or the session ended.
     Gone,
 }
 
-/// The part of a znode's name that only its maker can have chosen, so that it is found again after a lost answer.
+/// A unique prefix of a znode's name, which lets its creator find it after a lost reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Mark(String);
 
@@ -43,7 +43,7 @@ impl Mark {
         Self(format!("{word}{drawn:016x}-"))
     }
 
-    /// The name that this mark has, among others.
+    /// Finds the name that starts with this mark.
     pub(super) fn find<'a>(&self, names: &'a [String]) -> Option<&'a str> {
         names.iter().map(String::as_str).find(|name| name.starts_with(&self.0))
     }
@@ -58,7 +58,7 @@ impl fmt::Display for Mark {
 const READ: &str = "read-";
 const WRITE: &str = "write-";
 
-/// Whose turn it is, for the contender whose znode has this name. Names that no contender made are left out.
+/// Returns the next step for the contender named `own`. Znodes that are not contenders are ignored.
 pub(super) fn turn(names: &[String], own: &str) -> Turn {
     let Some(number) = sequence(own).filter(|_| names.iter().any(|name| name == own)) else {
         return Turn::Gone;
@@ -71,7 +71,7 @@ pub(super) fn turn(names: &[String], own: &str) -> Turn {
     }
 }
 
-/// The contenders, the first in line first.
+/// The contenders in queue order.
 pub(super) fn in_line(names: &[String]) -> Vec<&str> {
     let mut line: Vec<&str> =
         names.iter().map(String::as_str).filter(|name| is_contender(name)).collect();
@@ -87,7 +87,7 @@ fn is_before(name: &str, number: u64) -> bool {
     sequence(name).is_some_and(|other| other < number)
 }
 
-/// The number at a sequential znode's end. It has ten digits, and more once those do not suffice.
+/// Parses a sequential znode's suffix, which has at least ten digits.
 pub(super) fn sequence(name: &str) -> Option<u64> {
     name.rsplit_once('-')?.1.parse().ok()
 }
@@ -100,7 +100,7 @@ mod tests {
         list.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    /// ZK-15, ZK-16: the table of the module's picture, in an order as servers may list it.
+    /// ZK-15, ZK-16: the example from the module documentation, listed in arbitrary order.
     #[test]
     fn each_waits_for_the_one_that_blocks_it() {
         let names = names(&[
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(in_line(&names)[0], "write-3f-0000000004");
     }
 
-    /// Without a writer before them, readers are there together.
+    /// Readers share the lock if no writer is ahead of them.
     #[test]
     fn readers_do_not_wait_for_readers() {
         let names = names(&["read-1-0000000001", "read-2-0000000002", "write-3-0000000003"]);
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(turn(&names, "write-3-0000000003"), Turn::After("read-2-0000000002".to_owned()));
     }
 
-    /// Numbers are compared as numbers: the eleventh digit does not sort before the tenth.
+    /// Suffixes are compared numerically, so eleven-digit numbers sort after ten-digit ones.
     #[test]
     fn numbers_beyond_ten_digits_come_after_the_others() {
         let names = names(&["write-1-10000000000", "write-2-9999999999"]);

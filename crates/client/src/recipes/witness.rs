@@ -1,5 +1,5 @@
-//! Transactions that happen once, also when an answer is lost: each changes an ephemeral znode of the caller's as well, whose
-//! version tells afterwards whether it happened.
+//! Exactly-once transactions. Each also updates an ephemeral witness znode. If the reply is lost, the witness's version
+//! shows whether the transaction was applied.
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 
@@ -16,18 +16,18 @@ pub(super) struct Witness {
     version: i32,
 }
 
-/// The name that all witnesses begin with: listings leave them out.
+/// The name prefix of witnesses, used to exclude them from listings.
 pub(super) const NAME: &str = "witness-";
 
 impl Witness {
-    /// A new witness below `root`, which is made if it is not there.
+    /// Creates a witness under `root`, creating `root` if necessary.
     pub(super) async fn new(client: &Client, root: &str) -> Result<Self, Failure> {
         made(client, root).await?;
         let path = format!("{root}/{NAME}{:016x}", drawn());
         loop {
             match client.create(&path, b"", CreateMode::Ephemeral, Acl::open()).await {
                 Ok(_) => break,
-                // Nobody else draws this name: the create before this one happened.
+                // The name is unique, so the previous attempt must have succeeded.
                 Err(failure) if failure.is(ErrorCode::NodeExists) => break,
                 Err(Failure::Unknown(_)) => tokio::time::sleep(PAUSE).await,
                 Err(failure) => return Err(failure),
@@ -36,7 +36,7 @@ impl Witness {
         Ok(Self { place: Place::new(client, path), version: 0 })
     }
 
-    /// Carries out a transaction once: `multi` is asked for again if it is known not to have happened.
+    /// Runs a transaction exactly once. `multi` is called again only if the previous attempt definitely had no effect.
     pub(super) async fn carry_out(
         &mut self,
         multi: impl Fn() -> Multi,

@@ -1,4 +1,4 @@
-//! How a session is had, kept over several connections, and ended.
+//! Establishing, reconnecting and closing a session.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::call::Call;
 use crate::failure::{Cause, Failure, Refusal};
 use crate::watches::{Event, EventKind};
 
-/// Between two rounds over all servers.
+/// The range of the pause after all servers have been tried.
 const ROUND_PAUSE_MIN_MS: u64 = 50;
 const ROUND_PAUSE_MAX_MS: u64 = 500;
 
@@ -90,13 +90,14 @@ impl Session {
         self.send_close(now, out);
     }
 
-    /// Ends a connection that does not do what it should.
+    /// Closes a misbehaving connection.
     pub(super) fn give_up_connection(&mut self, now: Time, out: &mut Vec<Output>) {
         out.push(Output::Disconnect);
         self.on_disconnected(now, out);
     }
 
-    /// With TLS 1.3 a server looks at our certificate when this side has taken the handshake for done: then it was not.
+    /// Handles a certificate error. In TLS 1.3, the server can reject our certificate after our side of the handshake
+    /// has finished; this still counts as a failed dial.
     pub(super) fn on_distrusted(&mut self, now: Time, out: &mut Vec<Output>) {
         self.trusted = self.trusted.or(Some(false));
         if let Phase::Greeting { since } = self.phase {
@@ -130,14 +131,14 @@ impl Session {
         self.phase = Phase::Waiting { until: now + self.pause() };
     }
 
-    /// Certificates do not mend themselves while somebody waits for a first session: once all servers were tried, and none of those
-    /// that are there accepts them, there will be none. A session that was had is worth trying for as long as it lives.
+    /// Whether to give up on establishing the session: all servers were tried, and every reachable one failed with a
+    /// certificate error. An established session keeps retrying for as long as it lives.
     fn is_hopeless(&self) -> bool {
         let tried_all = self.failed_attempts >= self.servers.len();
         self.id == SessionId(0) && self.trusted == Some(false) && tried_all
     }
 
-    /// The first round over the servers goes without a pause.
+    /// The delay before the next attempt. There is none until every server has been tried.
     fn pause(&mut self) -> Duration {
         if self.failed_attempts < self.servers.len() {
             return Duration::ZERO;
@@ -145,7 +146,7 @@ impl Session {
         Duration::from_millis(self.random.between(ROUND_PAUSE_MIN_MS, ROUND_PAUSE_MAX_MS))
     }
 
-    /// What was sent and not answered: sent again if that changes nothing, else nobody knows.
+    /// Requeues unanswered idempotent requests and reports an unknown outcome for the rest.
     fn settle_in_flight(&mut self, now: Time, out: &mut Vec<Output>) {
         for auth in self.auth_in_flight.drain(..).flatten() {
             self.queue.push_front(auth);
@@ -156,7 +157,7 @@ impl Session {
             .map(|sent| sent.waiting)
             .partition(|waiting| waiting.call.repeatable);
         for mut waiting in again.into_iter().rev() {
-            // Its patience begins when its server is lost.
+            // The request's timeout starts when the connection is lost.
             waiting.since = now;
             self.queue.push_front(waiting);
         }
@@ -196,7 +197,7 @@ impl Session {
         }
     }
 
-    /// Nothing comes after this: everybody who waits is told.
+    /// Ends the session and notifies all pending requests and watches.
     pub(super) fn finish(&mut self, ending: Ending, out: &mut Vec<Output>) {
         if self.is_over() {
             return;

@@ -1,4 +1,4 @@
-//! A client's session as a pure value: one way in, one list out, time as an argument.
+//! The client session as a sans-IO state machine.
 //!
 //! ```text
 //!            Connect(server)              connected                 accepted
@@ -6,16 +6,16 @@
 //!      ▲                        │                         │  refused               │
 //!      └────────────────────────┴─────────────────────────┼────────────────────────┘   a connection fails
 //!                                                         ▼
-//!                                                       Over (expired, closed, or never had: certificates are not accepted)
+//!                                                       Over (expired, closed, or certificates rejected)
 //! ```
 //!
 //! Invariants:
 //! - Answers come in the order of the requests (ZK-6); an answer out of order ends the connection.
-//! - Each server is shown the highest zxid seen, so that no server with an older state takes the session (ZK-7).
-//! - A request that was sent when the connection failed is answered [`Failure::Unknown`], unless it may be repeated.
+//! - The client sends each server the highest zxid it has seen, so a lagging server rejects the session (ZK-7).
+//! - If the connection fails, in-flight requests fail with [`Failure::Unknown`] unless they are safe to retry.
 //! - Watches are set again before anything else is sent (ZK-12).
 //!
-//! Not here: sockets and timers ([`crate::task`]), what an answer's record says ([`crate::reply`]).
+//! Sockets and timers are in [`crate::task`], and reply decoding is in [`crate::reply`].
 
 mod lifecycle;
 #[cfg(test)]
@@ -34,60 +34,60 @@ use crate::failure::Failure;
 use crate::watches::Watches;
 pub(crate) use crate::watches::{Event, WatchId};
 
-/// Names one request of this client.
+/// Identifies one of this client's requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct CallId(pub(crate) u64);
 
-/// Which of the servers named at the start; the first is 0.
+/// A zero-based index into the configured server list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ServerIndex(pub usize);
 
-/// What a session is to be like.
+/// Session settings.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionOptions {
     /// How many servers there are.
     pub(crate) servers: usize,
     /// Session timeout to ask for; servers have limits of their own.
     pub(crate) timeout: Duration,
-    /// How long a connection may take to be made, and then to be greeted.
+    /// The timeout for connecting, and separately for the session handshake.
     pub(crate) connect_timeout: Duration,
     /// How long a request waits for a server before it is refused.
     pub(crate) patience: Duration,
-    /// The most that requests and answers may have, in bytes.
+    /// The maximum size of a request or reply, in bytes.
     pub(crate) packet_bytes_max: usize,
     /// Decides in which order servers are tried.
     pub(crate) seed: u64,
 }
 
-/// What happened.
+/// An input to the session.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
-    /// The deadline has come.
+    /// The deadline is due.
     Wake,
-    /// The connection asked for by [`Output::Connect`] is made.
+    /// The connection requested by [`Output::Connect`] is established.
     Connected,
-    /// It could not be made, or it ended.
+    /// The connection failed or was closed.
     Disconnected,
-    /// Likewise, because one side does not accept the other's certificate.
+    /// The connection failed because one side rejected the other's certificate.
     Distrusted,
-    /// A packet came, without its length.
+    /// A packet arrived. Its length prefix has been removed.
     Received(Bytes),
-    /// The caller asks.
+    /// The caller submits a request.
     Call(CallId, Call),
     /// The caller closes the session. Answered like a call.
     Close(CallId),
 }
 
-/// What is to be done, in this order.
+/// An action for the driver. Actions must be performed in order.
 #[derive(Clone, Debug)]
 pub(crate) enum Output {
     /// Make a connection.
     Connect(ServerIndex),
-    /// End the connection, or the attempt.
+    /// Close the connection or cancel the attempt.
     Disconnect,
-    /// Send a packet; its length is in front.
+    /// Send a packet, which includes its length prefix.
     Send(Bytes),
-    /// Tell the caller.
+    /// Deliver a result to the caller.
     Answer(CallId, Result<Bytes, Failure>),
     /// A watch fired.
     Fired(WatchId, Event),
@@ -95,21 +95,21 @@ pub(crate) enum Output {
     State(State),
 }
 
-/// What a caller may want to know about the session.
+/// The session state visible to callers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
-    /// No connection just now. The session may live on, and its ephemeral znodes with it.
+    /// Currently disconnected. The session and its ephemeral znodes may still exist.
     Connecting,
     /// Attached to a server.
     Connected {
-        /// Which one.
+        /// The server.
         server: ServerIndex,
         /// The session.
         session: SessionId,
     },
-    /// The servers gave the session up.
+    /// The servers expired the session.
     Expired,
-    /// The caller closed it, or it was never had because certificates are not accepted.
+    /// The caller closed the session, or certificate errors prevented it from being established.
     Closed,
 }
 
@@ -119,11 +119,11 @@ enum Phase {
     Waiting { until: Time },
     /// A connection is being made.
     Dialing { since: Time },
-    /// The first packet was sent.
+    /// The connect request has been sent.
     Greeting { since: Time },
     /// Attached.
     Serving { heard: Time, sent: Time },
-    /// Nothing comes after this.
+    /// The session has ended.
     Over(Ending),
 }
 
@@ -159,17 +159,17 @@ pub(crate) struct Session {
     servers: VecDeque<ServerIndex>,
     /// Attempts that failed since the session was last attached.
     failed_attempts: usize,
-    /// Whether certificates are accepted, as far as the attempts have shown: one server with which they are is enough.
+    /// Whether certificates have been accepted in the attempts so far. Success with one server is enough.
     trusted: Option<bool>,
     id: SessionId,
     password: [u8; 16],
-    /// As negotiated.
+    /// The negotiated session timeout.
     timeout: Duration,
     seen: Zxid,
     last_xid: i32,
     queue: VecDeque<Waiting>,
     in_flight: VecDeque<InFlight>,
-    /// Credentials on their way: servers answer them ahead of other requests.
+    /// In-flight auth requests, which servers answer ahead of other requests.
     auth_in_flight: VecDeque<Option<Waiting>>,
     /// Credentials that were accepted.
     credentials: Vec<Call>,
@@ -178,7 +178,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// A session that is still to be had.
+    /// Creates a session that is not yet established.
     pub(crate) fn new(options: SessionOptions) -> Self {
         assert!(options.servers > 0, "a session needs a server");
         let mut random = Random::new(options.seed);
@@ -203,17 +203,17 @@ impl Session {
         }
     }
 
-    /// Requests that are not answered yet.
+    /// The number of unanswered requests.
     pub(crate) fn outstanding(&self) -> usize {
         self.queue.len() + self.in_flight.len() + self.auth_in_flight.len()
     }
 
-    /// Whether nothing will happen any more.
+    /// Whether the session has ended.
     pub(crate) fn is_over(&self) -> bool {
         matches!(self.phase, Phase::Over(_))
     }
 
-    /// Takes one input; appends what is to be done to `out`.
+    /// Handles one input and appends the resulting actions to `out`.
     pub(crate) fn step(&mut self, now: Time, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Wake => self.on_wake(now, out),
@@ -251,13 +251,13 @@ impl Session {
         self.timeout / 3
     }
 
-    /// A server that says nothing for so long is given up, with a third of the timeout left to find another.
+    /// The read timeout. It leaves a third of the session timeout for finding another server.
     fn silence_max(&self) -> Duration {
         self.timeout * 2 / 3
     }
 }
 
-/// How long the answer to closeSession is waited for.
+/// How long to wait for the reply to closeSession.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn shuffled(servers: usize, random: &mut Random) -> VecDeque<ServerIndex> {

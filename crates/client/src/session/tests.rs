@@ -1,4 +1,4 @@
-//! The session's story, told packet by packet.
+//! Packet-level tests of the session.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::*;
 use crate::failure::{Cause, Failure, Refusal};
 use crate::watches::EventKind;
 
-/// A session, the time, and everything that came out.
+/// A test fixture with a session, a clock and the collected outputs.
 struct World {
     session: Session,
     now: Time,
@@ -54,7 +54,7 @@ impl World {
         self.receive(welcome.encode())
     }
 
-    /// A packet comes as it went: with its length, which the framer takes off.
+    /// Delivers a packet after stripping its length prefix, as the framer would.
     fn receive(&mut self, packet: Bytes) -> Vec<Output> {
         self.step(Input::Received(packet.slice(4..)))
     }
@@ -105,7 +105,7 @@ fn set_data() -> Call {
 
 const LOST: Failure = Failure::Unknown(Cause::ConnectionLost);
 
-/// ZK-6: many are in flight; each answer goes to the oldest request.
+/// ZK-6: with many requests in flight, each reply is matched to the oldest.
 #[test]
 fn answers_go_to_requests_in_order() {
     let mut world = World::attached();
@@ -115,7 +115,7 @@ fn answers_go_to_requests_in_order() {
     assert_eq!(answers(&world.answer(2, 10, -101)), [(2, Err(Failure::answered(-101)))]);
 }
 
-/// ZK-6: an answer out of order ends the connection; what was in flight is unknown.
+/// ZK-6: an out-of-order reply closes the connection, and in-flight writes have an unknown outcome.
 #[test]
 fn an_answer_out_of_order_ends_the_connection() {
     let mut world = World::attached();
@@ -126,7 +126,8 @@ fn an_answer_out_of_order_ends_the_connection() {
     assert_eq!(answers(&out), [(1, Err(LOST)), (2, Err(LOST))]);
 }
 
-/// ZK-7: the same session, shown with the highest zxid seen. A write in flight is unknown, a read is asked again.
+/// ZK-7: the session reconnects with the highest zxid seen. In-flight reads are retried, and in-flight writes have an
+/// unknown outcome.
 #[test]
 fn a_lost_connection_moves_the_session() {
     let mut world = World::attached();
@@ -149,7 +150,7 @@ fn a_lost_connection_moves_the_session() {
     assert_eq!(sent(&world.receive(welcome.encode())), [(4, 4)]);
 }
 
-/// ZK-12: watches and credentials are there again before any other request.
+/// ZK-12: watches and credentials are restored before any other request.
 #[test]
 fn a_new_connection_begins_with_credentials_and_watches() {
     let mut world = World::attached();
@@ -168,7 +169,7 @@ fn a_new_connection_begins_with_credentials_and_watches() {
     assert!(world.receive(notification(1, "/a", Zxid(7))).is_empty(), "a watch fires once");
 }
 
-/// ZK-11: the client pings in time, and leaves a server that is silent while there is time to find another.
+/// ZK-11: the client pings on time, and abandons a silent server early enough to find another.
 #[test]
 fn a_silent_server_is_left_in_time() {
     let mut world = World::attached();
@@ -179,7 +180,7 @@ fn a_silent_server_is_left_in_time() {
     assert!(matches!(world.step(Input::Wake)[..], [Output::Connect(_)]));
 }
 
-/// ZK-13: a refused session is over: everybody is told, and nothing can be asked any more.
+/// ZK-13: when a session expires, all waiters are notified and further requests fail.
 #[test]
 fn an_expired_session_tells_everybody() {
     let mut world = World::attached();
@@ -203,7 +204,7 @@ fn an_expired_session_tells_everybody() {
     assert_eq!(world.session.deadline(), None);
 }
 
-/// A request that no server can be found for is refused in the end: nothing happened.
+/// If no server is reachable, a request eventually fails without taking effect.
 #[test]
 fn a_request_without_a_server_is_refused_after_a_while() {
     let mut world = World::new(2);
@@ -216,7 +217,7 @@ fn a_request_without_a_server_is_refused_after_a_while() {
     assert_eq!(told, [(1, Err(Failure::Refused(Refusal::NotConnected)))]);
 }
 
-/// Every server is tried, and none twice before all were.
+/// Servers are tried in round-robin order.
 #[test]
 fn servers_take_turns() {
     let mut world = World::new(3);
@@ -236,7 +237,7 @@ fn servers_take_turns() {
     assert_eq!(tried[..3].iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
 }
 
-/// After how many of these failed attempts at a first session nobody tries any more.
+/// Returns the number of failed attempts after which the client stops trying to establish a session.
 fn given_up_after(servers: usize, attempts: &[&[Input]]) -> Option<usize> {
     let mut world = World::new(servers);
     let ends = attempts.iter().position(|attempt| {
@@ -247,8 +248,8 @@ fn given_up_after(servers: usize, attempts: &[&[Input]]) -> Option<usize> {
     ends.map(|at| at + 1)
 }
 
-/// ZK-18: certificates that no server accepts, or that are not accepted of any, end the first round. Servers that are merely down, or
-/// do not serve yet, are tried again.
+/// ZK-18: if certificates are rejected with every server, in either direction, the client gives up after one round.
+/// Servers that are only down or not ready are retried.
 #[test]
 fn certificates_that_are_not_accepted_end_the_first_round() {
     let (down, distrusted): (&[Input], &[Input]) = (&[Input::Disconnected], &[Input::Distrusted]);
@@ -262,7 +263,7 @@ fn certificates_that_are_not_accepted_end_the_first_round() {
     assert_eq!(given_up_after(2, &[not_serving, distrusted, not_serving, distrusted]), None);
 }
 
-/// ZK-11: a session that was had is not given up for a certificate that somebody may be renewing just now.
+/// ZK-11: an established session survives certificate errors, because a renewal may be in progress.
 #[test]
 fn a_session_outlives_certificates_that_are_not_accepted() {
     let mut world = World::attached();
@@ -289,7 +290,7 @@ fn closing_answers_what_came_before() {
     assert_eq!(answers(&out), [(2, Ok(0))]);
 }
 
-/// ZK-20 for clients: a server's nonsense ends the connection, not the program.
+/// ZK-20 for clients: a malformed packet closes the connection without a panic.
 #[test]
 fn nonsense_ends_the_connection() {
     for nonsense in

@@ -10,7 +10,7 @@ use crate::call::{Call, WatchRequest};
 use crate::failure::{Failure, Refusal};
 use crate::watches::{Event, EventKind, Table};
 
-/// Bytes of xid, zxid and error.
+/// The combined size of the xid, zxid and error fields.
 const REPLY_HEADER_BYTES: usize = 16;
 
 impl Session {
@@ -32,7 +32,7 @@ impl Session {
         }
     }
 
-    /// Sends what waited for a server, in order.
+    /// Sends the queued requests in order.
     pub(super) fn send_queue(&mut self, now: Time, out: &mut Vec<Output>) {
         for waiting in std::mem::take(&mut self.queue) {
             self.transmit(now, waiting, out);
@@ -58,7 +58,7 @@ impl Session {
         out.push(Output::Send(packet));
     }
 
-    /// Positive, and 1 again after the last.
+    /// Returns the next xid. Xids are positive and wrap around to 1.
     fn next_xid(&mut self) -> i32 {
         self.last_xid = self.last_xid.checked_add(1).unwrap_or(1);
         self.last_xid
@@ -148,7 +148,7 @@ impl Session {
         self.closing.is_some_and(|(closing, _)| closing == id)
     }
 
-    /// `exists` sets its watch also on a znode that is not there; the other reads do not.
+    /// Registers a watch. Only `exists` can watch a missing znode.
     fn set_watch(&mut self, watch: &WatchRequest, error: i32) {
         const NO_NODE: i32 = ErrorCode::NoNode as i32;
         let table = match (error, watch.children) {
