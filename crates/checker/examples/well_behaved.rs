@@ -1,7 +1,7 @@
-//! Writes a long history of a map that works, as JSON lines on standard output: what `.ci/million` measures the checker with.
+//! Prints a long history of a correct map as JSON lines. `.ci/million` uses it to benchmark the checker.
 //!
-//! `well_behaved OPERATIONS CLIENTS KEYS unique|few`: are values unique, or are there few, so that reads do not tell which write they
-//! saw?
+//! Usage: `well_behaved OPERATIONS CLIENTS KEYS unique|few`. With `few`, values repeat, so a read does not identify the
+//! write it saw.
 #![allow(clippy::print_stdout, reason = "its output is its purpose")]
 
 #[path = "../tests/suite/generate.rs"]

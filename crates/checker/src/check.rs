@@ -1,4 +1,4 @@
-//! The check: a history into parts, each part to an engine, the answers into a verdict.
+//! Partitions a history, runs an engine on each part, and combines the results into a verdict.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,7 +15,8 @@ use crate::verdict::{Answer, Part, Verdict};
 /// A history of a model's operations.
 pub type HistoryOf<M> = History<<M as Model>::Input, <M as Model>::Output>;
 
-/// Whether a history is linearizable with respect to a model (LIN-2). Never wrong; at a limit the answer is unknown.
+/// Checks whether a history is linearizable with respect to a model (LIN-2). The answer is exact, or unknown if a limit
+/// is reached.
 pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, limits: &Limits<'_>) -> Verdict {
     let mut parts: Vec<_> = split(model, history)
         .into_iter()
@@ -36,7 +37,7 @@ pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, limits: &Limits<'_>) -
     Verdict { answer, parts, steps }
 }
 
-/// The operations of each part. One part without a key if any operation has none.
+/// Groups operations by key. If any operation has no key, the whole history is one part.
 pub(crate) fn split<M: Model>(
     model: &M,
     history: &HistoryOf<M>,
@@ -57,7 +58,7 @@ pub(crate) fn split<M: Model>(
     keys.map(|(key, number)| (key, std::mem::take(&mut parts[number]))).collect()
 }
 
-/// One part on its way.
+/// The progress of checking one part.
 struct Work<'h, M: Model> {
     key: Option<String>,
     operations: Vec<OpId>,
@@ -66,11 +67,11 @@ struct Work<'h, M: Model> {
     found: Option<Found>,
 }
 
-/// Steps that each part may take in the first round; four times as many in each further one.
+/// Each part's step budget in the first round. It quadruples with every round.
 const FIRST_ROUND: u64 = 1 << 14;
 
-/// Takes the parts in turns, with growing patience: one part may be hard, and another one plainly wrong. Ends when all
-/// are decided, when one is wrong (after the round, so that others have the same chance), or at a limit.
+/// Checks the parts in round-robin order with a growing budget, so that a hard part cannot hide an obvious violation in
+/// another. Stops when all parts are decided, at a limit, or at the end of a round that found a violation.
 fn decide<M: Model>(model: &M, parts: &mut [Work<'_, M>], limits: &Limits<'_>) {
     let mut budget = FIRST_ROUND.min(limits.steps_max);
     loop {

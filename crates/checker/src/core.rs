@@ -1,9 +1,9 @@
-//! The smallest sub-history that already fails (QuickXplain, Junker 2004).
+//! Finds a minimal failing sub-history (QuickXplain, Junker 2004).
 //!
-//! Leaving operations out would prove nothing: without its write, every read is wrong. Instead the others are *relaxed*: they
-//! may have happened at any time, before they were called even, or never, with any result. What contradicts itself even so
-//! is a contradiction among the operations that were kept. Relaxing more can only make more orders possible, so that
-//! halving finds a set of which every member is needed.
+//! Simply deleting operations would prove nothing, because a read is invalid without its write. Instead, the other
+//! operations are *relaxed*: they may take effect at any time (even before their call) or never, with any result. Any
+//! remaining contradiction is among the kept operations. Relaxing only ever allows more orders, so bisection finds a
+//! minimal set.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,11 +13,11 @@ use crate::limits::Limits;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
-/// Steps that one question may take, and all together.
+/// The step budgets per query and in total.
 const STEPS_EACH: u64 = 1 << 17;
 const STEPS_ALL: u64 = 1 << 19;
 
-/// The operations of a sub-history that already fails, by their calls; `None` if it would take too long to find one.
+/// Returns a minimal failing sub-history in call order, or `None` if finding one would take too long.
 pub(crate) fn smallest<'h, M: Model>(
     model: &'h M,
     prefix: &Problem<'h, M>,
@@ -25,7 +25,7 @@ pub(crate) fn smallest<'h, M: Model>(
     limits: &Limits<'_>,
 ) -> Option<Vec<Place>> {
     let mut question = Question { model, prefix, limits, steps_left: STEPS_ALL };
-    // Those near the end are the most telling, so they are kept if there is a choice.
+    // Prefer operations near the failure, because they are the most informative.
     let end = prefix.call(stuck).call;
     let mut candidates: Vec<_> = prefix.places().collect();
     candidates.sort_by_key(|place| {
@@ -43,7 +43,8 @@ pub(crate) fn smallest<'h, M: Model>(
     question.fails(&core).then_some(core)
 }
 
-/// Operations near the stuck one with which it is tried alone: most contradictions are among two or three.
+/// How many nearby operations to try pairing with the stuck one. Most contradictions involve only two or three
+/// operations.
 const NEAR_MAX: usize = 300;
 
 struct Question<'q, 'h, M: Model> {
@@ -54,7 +55,7 @@ struct Question<'q, 'h, M: Model> {
 }
 
 impl<'h, M: Model> Question<'_, 'h, M> {
-    /// Whether these operations contradict each other, as far as one can tell with the steps that are left.
+    /// Whether these operations can be proved contradictory within the remaining budget.
     fn fails(&mut self, kept: &[Place]) -> bool {
         let mut keep = vec![false; self.prefix.calls.len()];
         kept.iter().for_each(|place| keep[place.index()] = true);
@@ -65,7 +66,7 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         matches!(found, Some(Found::Stuck(_)))
     }
 
-    /// The stuck operation alone, with one other, and with one other and a write of what it saw.
+    /// Tries the stuck operation alone, then with one other, then also with a write of the value it saw.
     fn two_or_three(&mut self, stuck: Place, candidates: &[Place]) -> Option<Vec<Place>> {
         let seen = match self.access(stuck, true) {
             Access::Reads(value) | Access::Swaps(value, _) => value,
@@ -85,14 +86,14 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         Some(core)
     }
 
-    /// What an operation does to a variable; relaxed, nothing is known of its result.
+    /// An operation's access to a variable. The result of a relaxed operation is ignored.
     fn access(&self, place: Place, kept: bool) -> Access<'h> {
         let call = self.prefix.call(place);
         self.model.access(call.input, call.output.filter(|_| kept))
     }
 
-    /// Which relaxed operations can help to explain the kept ones: in an order with as few of them as possible, each writes what
-    /// is seen next. `None` where that cannot be told from what operations do to a variable.
+    /// Finds the relaxed operations that can help explain the kept ones. In an order that uses as few as possible, each
+    /// writes a value that is observed next. Returns `None` if the variable accesses do not determine this.
     fn helpful(&self, keep: &[bool]) -> Option<Vec<bool>> {
         let mut wanted: BTreeSet<&Value> = BTreeSet::new();
         let mut relaxed = Vec::new();
@@ -123,8 +124,8 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         }
     }
 
-    /// Those of the candidates that are needed, besides the given ones, for a contradiction. `news`: the given ones have grown
-    /// since it was last known that they contradict nothing.
+    /// Returns the candidates that must be added to `given` to get a contradiction. `news` is true if `given` has grown
+    /// since it was last found consistent.
     fn needed(&mut self, given: &mut Vec<Place>, news: bool, candidates: &[Place]) -> Vec<Place> {
         if news && self.fails(given) {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Where and why a part breaks: how far one gets, what cannot come next, and which operations contradict each other.
+//! Explains a violation: the longest valid prefix, the operations that cannot follow it, and those that conflict.
 
 use crate::check::HistoryOf;
 use crate::engine::{Decider, Found, Place, Problem, Stuck, states_along};
@@ -8,7 +8,7 @@ use crate::model::{Model, Step};
 use crate::verdict::Breach;
 use crate::{core, words};
 
-/// Explains a part that was shown to be wrong. Gives an order of its longest prefix that has one, too.
+/// Explains a non-linearizable part. Also returns an order for its longest linearizable prefix.
 pub(crate) fn explain<'h, M: Model>(
     model: &'h M,
     history: &HistoryOf<M>,
@@ -32,7 +32,7 @@ pub(crate) fn explain<'h, M: Model>(
     (order, breach)
 }
 
-/// Halves the history until it is known which return breaks it: of every longer prefix it is known that none has an order.
+/// Bisects the history to find the first return that makes it non-linearizable. All longer prefixes fail too.
 fn farthest<M: Model>(model: &M, problem: &Problem<'_, M>, limits: &Limits<'_>) -> Stuck {
     let mut returns: Vec<_> =
         problem.places().filter(|place| !problem.call(*place).is_open()).collect();
@@ -45,14 +45,14 @@ fn farthest<M: Model>(model: &M, problem: &Problem<'_, M>, limits: &Limits<'_>) 
         }
     };
     let first_bad = returns.partition_point(|place| order_before(*place).is_some());
-    // Everything before the first return can be explained: nothing was answered by then.
+    // The prefix before the first return is trivially linearizable.
     let at = returns[first_bad.saturating_sub(1)];
     Stuck { order: order_before(at).unwrap_or_default(), at }
 }
 
 const STEPS_EACH: u64 = 1 << 20;
 
-/// What might come next after the order, and why it cannot.
+/// Lists the candidates to follow the order, each with the reason why the model rejects it.
 fn refused<M: Model>(
     model: &M,
     problem: &Problem<'_, M>,

@@ -1,10 +1,9 @@
-//! A history: what clients asked, what they were told, and when (LIN-1).
+//! Histories: records of client requests, their responses and their timing (LIN-1).
 //!
-//! Only the *order of events* decides anything; times are for people and pictures. Events are ordered as they are
-//! recorded, so a recorder must be told of things in the order in which they happened.
+//! The verdict depends only on the *order of events*; timestamps are for display. Events must therefore be recorded in
+//! the order in which they happened.
 //!
-//! Not here: what an operation means (that is a [`Model`](crate::Model)), how histories are written down
-//! ([`formats`](crate::formats)).
+//! See [`Model`](crate::Model) for the meaning of operations and [`formats`](crate::formats) for file formats.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,13 +18,13 @@ impl fmt::Display for ClientId {
     }
 }
 
-/// A time in nanoseconds since any fixed start.
+/// A time in nanoseconds since an arbitrary fixed origin.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Nanos(pub u64);
 
-/// A place in the order of changes that a system itself tells of: ZooKeeper's zxid, etcd's revision. An answer to a write
-/// stands at its own change, one to a read at the newest change that its server had made by then. The first is 1 or more; 0 is
-/// before all.
+/// A position in the change order that the system reports, such as ZooKeeper's zxid or etcd's revision. A write has the
+/// position of its own change, and a read has that of the latest change its server had applied. Position 0 precedes all
+/// changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Position(pub u64);
 
@@ -35,12 +34,12 @@ impl fmt::Display for Position {
     }
 }
 
-/// An operation of one history: the number of its invocation, from 0.
+/// Identifies an operation by its zero-based index in invocation order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OpId(pub(crate) u32);
 
 impl OpId {
-    /// Its place in [`History::operations`].
+    /// The operation's index in [`History::operations`].
     pub fn index(self) -> usize {
         self.0 as usize
     }
@@ -50,24 +49,24 @@ impl OpId {
     }
 }
 
-/// A place in the order of all events of a history. 0 is before the first event.
+/// A position in a history's event order. 0 precedes the first event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Moment(pub(crate) u32);
 
 impl Moment {
     pub(crate) const BEGIN: Self = Self(0);
-    /// After every event: where operations without an answer end.
+    /// Later than every event. Used as the return of unanswered operations.
     pub(crate) const NEVER: Self = Self(u32::MAX);
 }
 
 /// What a client knows about its operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<O> {
-    /// It happened, with this result.
+    /// The operation took effect and returned this result.
     Returned(O),
-    /// It did not happen and never will.
+    /// The operation did not take effect and never will.
     Refused,
-    /// It may have happened, may still happen, or never.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -84,41 +83,41 @@ impl<O> Outcome<O> {
 /// One operation of one client.
 #[derive(Clone, Debug)]
 pub struct Operation<I, O> {
-    /// Who asked.
+    /// The calling client.
     pub client: ClientId,
-    /// What was asked.
+    /// The request.
     pub input: I,
-    /// What came of it.
+    /// The outcome.
     pub outcome: Outcome<O>,
-    /// When it was asked.
+    /// The invocation time.
     pub called: Nanos,
     /// When the answer came, or when the client gave up waiting; `None` if neither was recorded.
     pub ended: Option<Nanos>,
     /// Which server answered, if that is known.
     pub server: Option<Arc<str>>,
-    /// Where the answer stands in the system's own order of changes, if it says so.
+    /// The position that the response reported, if any.
     pub position: Option<Position>,
     pub(crate) call: Moment,
     pub(crate) ret: Moment,
 }
 
 impl<I, O> Operation<I, O> {
-    /// Whether this one had ended before the other began: then it comes first in every order (LIN-1).
+    /// Whether this operation returned before the other was called, and so must be ordered first (LIN-1).
     pub fn precedes(&self, other: &Self) -> bool {
         self.ret < other.call
     }
 }
 
-/// Something that is no operation but worth seeing in the picture: a node was killed, a network was cut.
+/// An annotation for the visualization, such as a node crash or a network partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Note {
-    /// When.
+    /// The time of the event.
     pub at: Nanos,
-    /// What, in a few words.
+    /// A short description.
     pub text: String,
 }
 
-/// All operations of a run, in the order of their invocations, and notes.
+/// A run's operations in invocation order, with any annotations.
 ///
 /// ```
 /// use quorate_checker::models::{Register, register::{Input, Output}};
@@ -136,7 +135,7 @@ pub struct History<I, O> {
     operations: Vec<Operation<I, O>>,
     notes: Vec<Note>,
     events: u32,
-    /// False if the times only number the events.
+    /// False if the timestamps are only sequence numbers.
     timed: bool,
 }
 
@@ -152,7 +151,7 @@ impl<I, O> History<I, O> {
         Self::default()
     }
 
-    /// A client asks. Gives the name under which its end is told.
+    /// Records an invocation. Use the returned id to record its completion.
     pub fn invoke(&mut self, client: ClientId, at: Nanos, input: I) -> OpId {
         let call = self.next_moment();
         let id = OpId::at(self.operations.len());
@@ -170,45 +169,45 @@ impl<I, O> History<I, O> {
         id
     }
 
-    /// The operation happened, with this result.
+    /// Records that the operation returned this result.
     ///
     /// # Panics
-    /// If its end was told before: an operation ends once.
+    /// If the operation has already completed.
     pub fn returned(&mut self, op: OpId, at: Nanos, output: O) {
         self.end(op, at, Outcome::Returned(output));
     }
 
-    /// The operation did not happen and never will. (A result such as "the value was another one" is no
-    /// refusal: it says something about the state.)
+    /// Records that the operation did not take effect and never will. A failed comparison reveals something about the
+    /// state, so record it as a result instead.
     ///
     /// # Panics
-    /// If its end was told before.
+    /// If the operation has already completed.
     pub fn refused(&mut self, op: OpId, at: Nanos) {
         self.end(op, at, Outcome::Refused);
     }
 
-    /// The client gave up waiting. The operation may happen at any later time, or never. Operations whose end is
-    /// not told at all are taken in the same way.
+    /// Records that the client stopped waiting. The operation may take effect at any later time, or never. Operations
+    /// without a recorded completion are treated the same way.
     ///
     /// # Panics
-    /// If its end was told before.
+    /// If the operation has already completed.
     pub fn unknown(&mut self, op: OpId, at: Nanos) {
         let operation = &mut self.operations[op.index()];
         assert!(operation.ended.is_none(), "operation {} has ended before", op.0);
         operation.ended = Some(at);
     }
 
-    /// Tells which server answered.
+    /// Records which server answered.
     pub fn served_by(&mut self, op: OpId, server: &str) {
         self.operations[op.index()].server = Some(server.into());
     }
 
-    /// Tells where the answer stands in the system's own order of changes.
+    /// Records the position that the response reported.
     pub fn stands_at(&mut self, op: OpId, position: Position) {
         self.operations[op.index()].position = Some(position);
     }
 
-    /// Something worth seeing in the picture.
+    /// Adds an annotation for the visualization.
     pub fn note(&mut self, at: Nanos, text: impl Into<String>) {
         self.notes.push(Note { at, text: text.into() });
     }
@@ -218,35 +217,35 @@ impl<I, O> History<I, O> {
         &self.operations
     }
 
-    /// One of them.
+    /// The operation with this id.
     pub fn operation(&self, id: OpId) -> &Operation<I, O> {
         &self.operations[id.index()]
     }
 
-    /// Their names.
+    /// The ids of all operations.
     pub fn ids(&self) -> impl Iterator<Item = OpId> + use<I, O> {
         (0..self.operations.len()).map(OpId::at)
     }
 
-    /// What else happened.
+    /// The annotations.
     pub fn notes(&self) -> &[Note] {
         &self.notes
     }
 
-    /// Whether times are times: false if they only number the events.
+    /// Whether the timestamps are real times rather than sequence numbers.
     pub fn is_timed(&self) -> bool {
         self.timed
     }
 
-    /// Says that the times only number the events.
+    /// Marks the timestamps as sequence numbers.
     pub(crate) fn untimed(&mut self) {
         self.timed = false;
     }
 
-    /// The same history in other words. The closure may say that something did not happen after all.
+    /// Converts the history to other input and output types. The closure can also mark an operation as refused.
     ///
     /// # Errors
-    /// The first error of the closure.
+    /// Returns the first error from the closure.
     pub fn translate<J, P, E>(
         self,
         mut words: impl FnMut(OpId, ClientId, I, Outcome<O>) -> Result<(J, Outcome<P>), E>,
@@ -266,8 +265,8 @@ impl<I, O> History<I, O> {
         })
     }
 
-    /// A history of operations with known times. Where times are equal nothing is said about the order, except that a
-    /// client's operation that began earlier came first.
+    /// Builds a history from timestamped operations. Equal timestamps count as concurrent, except that each client's
+    /// own operations keep their order.
     pub fn from_intervals(operations: Vec<Interval<I, O>>) -> Self {
         let mut events = Vec::with_capacity(2 * operations.len());
         for (index, operation) in operations.iter().enumerate() {
@@ -276,7 +275,7 @@ impl<I, O> History<I, O> {
                 events.push((ended.max(operation.called), false, index));
             }
         }
-        // A client whose operation ends at this very time asks again after that: its call goes behind the returns.
+        // If a client's call coincides with the return of its previous operation, order the call after the returns.
         let ends: std::collections::BTreeSet<_> = operations
             .iter()
             .filter(|o| o.ended.is_some_and(|ended| ended > o.called))
@@ -333,19 +332,19 @@ impl<I, O> History<I, O> {
 /// One operation with its times, for [`History::from_intervals`].
 #[derive(Clone, Debug)]
 pub struct Interval<I, O> {
-    /// Who asked.
+    /// The calling client.
     pub client: ClientId,
-    /// What was asked.
+    /// The request.
     pub input: I,
-    /// What came of it.
+    /// The outcome.
     pub outcome: Outcome<O>,
-    /// When it was asked.
+    /// The invocation time.
     pub called: Nanos,
-    /// When its end was known.
+    /// The completion time.
     pub ended: Option<Nanos>,
     /// Which server answered, if that is known.
     pub server: Option<Arc<str>>,
-    /// Where the answer stands in the system's own order of changes, if it says so.
+    /// The position that the response reported, if any.
     pub position: Option<Position>,
 }
 
@@ -365,7 +364,7 @@ mod tests {
         }
     }
 
-    /// LIN-1: equal times say nothing about the order of two clients, but a client's own operations keep theirs.
+    /// LIN-1: equal timestamps are concurrent across clients, but each client's own operations stay ordered.
     #[test]
     fn equal_times_are_concurrent_except_for_one_client() {
         let history = History::from_intervals(vec![

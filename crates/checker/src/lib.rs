@@ -1,9 +1,8 @@
-//! Whether what clients saw can be explained: linearizability (Herlihy & Wing 1990), weaker promises, and pictures.
+//! Checks histories for linearizability (Herlihy & Wing 1990) and weaker guarantees, and visualizes the results.
 //!
-//! A [`History`] says what clients asked, what they were told, and in which order the calls and returns happened. It is
-//! *linearizable* if there is one order of all operations that respects real time and that the object's sequential
-//! specification, the [`Model`], allows (LIN-1). [`check()`] finds such an order, or shows that there is none, or says that a limit
-//! was met: it never guesses.
+//! A [`History`] records client requests, their responses, and the order of calls and returns. It is *linearizable* if
+//! some total order of its operations respects real time and satisfies the object's sequential specification, the
+//! [`Model`] (LIN-1). [`check()`] finds such an order, proves that none exists, or reports that it reached a limit.
 //!
 //! ```text
 //!   formats -> History -> check -> Verdict -> picture
@@ -14,16 +13,16 @@
 //! | module | what it is |
 //! | --- | --- |
 //! | [`history`] | operations, clients, the recorder: `invoke`, `returned`, `refused`, `unknown` |
-//! | [`model`] | the trait for a sequential specification; [`models`] has those that come along |
-//! | `check` | parts by key, taken in turns |
-//! | `engine` | the polynomial way for unique values (`chains`), the complete search (`search`) |
+//! | [`model`] | the trait for a sequential specification; [`models`] has the built-in ones |
+//! | `check` | partitions by key and schedules the parts |
+//! | `engine` | a polynomial algorithm for unique values (`chains`) and a complete search (`search`) |
 //! | `explain`, `core`, `words` | where and why a history breaks |
-//! | [`promises`] | weaker than linearizability, and serializability of transactions, by cycles |
+//! | [`promises`] | weaker guarantees and serializability, checked by cycle detection |
 //! | [`picture`] | one self-contained page, or a few lines of text |
 //! | [`formats`] | Jepsen's logs and EDN, key-value histories, JSON lines |
 //!
-//! This crate depends on nothing of ours, so that it can judge us and others. It is pure: no clock, no threads; whoever has a
-//! clock gives [`Limits`].
+//! This crate depends on no other Quorate crate and can check any system. It uses no clock or threads; callers supply
+//! timeouts through [`Limits`].
 
 pub mod check;
 mod core;

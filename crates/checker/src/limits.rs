@@ -1,25 +1,25 @@
-//! When to give up: histories exist that no checker decides in reasonable time (the problem is NP-complete).
+//! Resource limits. Checking linearizability is NP-complete, so some histories cannot be decided in reasonable time.
 
-/// How much a check may take. At the limit the answer is "unknown", never a guess.
+/// The resource limits of a check. If one is reached, the answer is "unknown".
 #[derive(Clone, Copy)]
 pub struct Limits<'a> {
-    /// Steps of the model that the searches of all parts may look at together; ten million or so are a second.
+    /// The maximum number of model steps across all parts. Ten million steps take about a second.
     pub steps_max: u64,
-    /// Bytes that the searches of all parts may hold together, about.
+    /// The approximate memory limit across all parts, in bytes.
     pub bytes_max: usize,
-    /// Asked every now and then; `true` ends the check. The caller has the clock.
+    /// Polled periodically; returning `true` stops the check. Use it to implement a timeout.
     pub expired: &'a dyn Fn() -> bool,
 }
 
 impl Default for Limits<'_> {
-    /// No limit in time, 2 GiB of memory.
+    /// No time limit, and 2 GiB of memory.
     fn default() -> Self {
         Self { steps_max: u64::MAX, bytes_max: 2 << 30, expired: &|| false }
     }
 }
 
 impl Limits<'_> {
-    /// At most so many steps; nothing else is limited more than by default.
+    /// The default limits, plus a step limit.
     pub fn steps(steps_max: u64) -> Self {
         Self { steps_max, ..Self::default() }
     }

@@ -1,6 +1,6 @@
-//! What an object does if its operations come one after the other: its sequential specification.
+//! Sequential specifications, which define how an object behaves when operations run one at a time.
 //!
-//! The checker asks nothing else of an object. Built-in ones are in [`models`](crate::models); a user's own implements
+//! The checker needs nothing else to check an object. Use one of the built-in [`models`](crate::models) or implement
 //! [`Model`].
 
 use std::borrow::Cow;
@@ -10,8 +10,8 @@ use crate::value::Value;
 
 /// A sequential specification.
 ///
-/// Deterministic: a state, an input and an output leave one possible next state. Where an object may choose, let the
-/// state be the set of states it may be in.
+/// A model must be deterministic: a state, an input and an output determine the next state. For a nondeterministic
+/// object, use the set of its possible states as the state.
 ///
 /// ```
 /// use quorate_checker::{ClientId, History, Limits, Model, Nanos, Step, check};
@@ -40,18 +40,18 @@ use crate::value::Value;
 /// assert!(check(&Counter, &history, &Limits::default()).is_linearizable());
 /// ```
 pub trait Model {
-    /// What is asked. Equal inputs must have equal effects.
+    /// An operation's request. Equal inputs must have equal effects.
     type Input: Clone + Eq + Hash;
-    /// What is answered.
+    /// An operation's response.
     type Output: Clone + Eq + Hash;
-    /// What the object remembers.
+    /// The object's state.
     type State: Clone + Eq + Hash;
 
     /// The state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// Whether the operation can come next, and what it does. Without an output (it is not known) every answer is
-    /// possible, and only the effect counts.
+    /// Returns whether the operation is allowed in this state, and its effect. If `output` is `None`, the response is
+    /// unknown and only the effect matters.
     fn step(
         &self,
         state: &Self::State,
@@ -59,28 +59,26 @@ pub trait Model {
         output: Option<&Self::Output>,
     ) -> Step<Self::State>;
 
-    /// Whether an operation with this input and output changes nothing *in every state in which it can come*: a
-    /// read, a failed compare-and-set. (A write of the value that is there does not count: elsewhere it would change
-    /// something.) The search is much faster if it knows; `false` is never wrong.
+    /// Whether this operation changes nothing *in every state that allows it*, like a read or a failed compare-and-set.
+    /// Writing the current value does not qualify, because it would change other states. This hint makes the search
+    /// much faster; `false` is always safe.
     fn observes(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
         false
     }
 
-    /// The part of the object that the operation concerns, if the object falls into parts that know nothing of each
-    /// other: a history is linearizable if and only if each part is (Herlihy & Wing, locality). `None` for
-    /// *any* operation means that the object is one piece.
+    /// The key of the independent part that the operation accesses. A history is linearizable if and only if each part
+    /// is (Herlihy & Wing, locality). If *any* operation returns `None`, the history is not partitioned.
     fn key<'a>(&self, _input: &'a Self::Input) -> Option<Cow<'a, str>> {
         None
     }
 
-    /// The operation in a few words, as on a bar of the picture: `write 1`, `read 2`. Without an output the
-    /// result is not known.
+    /// A short label for the operation, such as `write 1` or `read 2`. `output` is `None` if the result is unknown.
     fn describe(&self, input: &Self::Input, output: Option<&Self::Output>) -> String;
 
-    /// The state in a few words.
+    /// A short description of the state.
     fn describe_state(&self, state: &Self::State) -> String;
 
-    /// Why an operation cannot come next in a state, in words.
+    /// Explains why an operation is not allowed in a state.
     fn refusal(
         &self,
         state: &Self::State,
@@ -90,8 +88,8 @@ pub trait Model {
         format!("{} is impossible at {}", self.describe(input, output), self.describe_state(state))
     }
 
-    /// The operation as an access to one variable, where it is one: it opens a polynomial way to decide histories in
-    /// which every written value is unique.
+    /// Describes the operation as an access to one variable, if possible. This enables a polynomial-time check when all
+    /// written values are unique.
     fn access<'a>(&self, _input: &'a Self::Input, _output: Option<&'a Self::Output>) -> Access<'a> {
         Access::Other
     }
@@ -101,7 +99,7 @@ pub trait Model {
         None
     }
 
-    /// About how many bytes a state takes: the search stays below its memory limit by this.
+    /// The approximate size of a state in bytes, used to enforce the memory limit.
     fn state_bytes(&self, _state: &Self::State) -> usize {
         size_of::<Self::State>()
     }
@@ -110,26 +108,26 @@ pub trait Model {
 /// What an operation does to a state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step<S> {
-    /// It cannot come next with this output.
+    /// The operation cannot produce this output in this state.
     Impossible,
-    /// It can, and changes nothing.
+    /// The operation is allowed and leaves the state unchanged.
     Stays,
-    /// It can, and leads to this state.
+    /// The operation is allowed and leads to this state.
     Moves(S),
 }
 
 /// What an operation does to one variable (see [`Model::access`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access<'a> {
-    /// It saw this value and changed nothing.
+    /// Reads this value.
     Reads(&'a Value),
-    /// Whatever was there, this value is there after it.
+    /// Writes this value unconditionally.
     Writes(&'a Value),
-    /// The first was there, the second is there after it. (If the output is not known: or nothing happened.)
+    /// Replaces the first value with the second. If the output is unknown, the swap may have failed.
     Swaps(&'a Value, &'a Value),
-    /// This was appended to what was there.
+    /// Appends this value.
     Appends(&'a Value),
-    /// It changed nothing, and nothing is known of what it saw.
+    /// Changes nothing and has no known result.
     Nothing,
     /// Something else.
     Other,

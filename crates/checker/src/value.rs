@@ -1,4 +1,4 @@
-//! Values as histories have them: nothing, numbers, text, lists.
+//! The values in a history: nil, booleans, numbers, text and lists.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,22 +9,22 @@ use serde::ser::{Serialize, SerializeSeq, Serializer};
 /// A value in a history. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Value {
-    /// Nothing: `nil`, `null`.
+    /// `nil` or `null`.
     #[default]
     Nil,
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
     /// Text. Fractions, keywords and maps are kept as the text in which they were written.
     Text(Arc<str>),
-    /// Several values in order.
+    /// A list of values.
     List(Arc<[Value]>),
 }
 
 impl Value {
-    /// What is there after an append: text grows by text, a list by an element; appended to nothing a value stands alone
-    /// (a number begins a list).
+    /// Returns the result of an append. Text is concatenated, and a list gains an element. Appending to nil yields the
+    /// value itself, except that a number starts a list.
     pub fn appended(&self, more: &Self) -> Self {
         match (self, more) {
             (Self::Nil, Self::Text(_) | Self::List(_)) => more.clone(),
@@ -35,7 +35,7 @@ impl Value {
         }
     }
 
-    /// Bytes it takes.
+    /// The value's size in memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -45,7 +45,7 @@ impl Value {
             }
     }
 
-    /// As text without quotes, for use as a key.
+    /// Formats the value without quotes, for use as a key.
     pub(crate) fn as_key(&self) -> Arc<str> {
         match self {
             Self::Text(text) => text.clone(),

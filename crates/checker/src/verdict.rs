@@ -1,4 +1,4 @@
-//! What a check came to.
+//! The results of a check.
 
 use std::fmt;
 
@@ -8,11 +8,11 @@ use crate::history::OpId;
 /// Yes, no, or undecided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// There is an order that explains everything (LIN-1).
+    /// A valid order exists (LIN-1).
     Linearizable,
-    /// There is none.
+    /// No valid order exists.
     NotLinearizable,
-    /// A limit was met first.
+    /// The check reached a limit before it could decide.
     Unknown,
 }
 
@@ -26,55 +26,55 @@ impl fmt::Display for Answer {
     }
 }
 
-/// What a check came to, part by part.
+/// The result of a check, with details for each part.
 #[derive(Clone, Debug)]
 pub struct Verdict {
-    /// About the whole history: no if one part says no.
+    /// The overall answer. A history is not linearizable if any part is not.
     pub answer: Answer,
-    /// The parts, by key. One without a key if the object is one piece.
+    /// The parts, sorted by key. An unpartitioned history has a single part without a key.
     pub parts: Vec<Part>,
-    /// Steps of the model that the searches took.
+    /// The total number of model steps searched.
     pub steps: u64,
 }
 
 impl Verdict {
-    /// Whether the answer is yes.
+    /// Whether the history was proved linearizable.
     pub fn is_linearizable(&self) -> bool {
         self.answer == Answer::Linearizable
     }
 
-    /// The parts that were shown to be wrong.
+    /// The parts that are not linearizable.
     pub fn breaches(&self) -> impl Iterator<Item = (&Part, &Breach)> {
         self.parts.iter().filter_map(|part| Some((part, part.breach.as_ref()?)))
     }
 }
 
-/// What became of one part.
+/// The result for one part.
 #[derive(Clone, Debug)]
 pub struct Part {
-    /// Its key, if the object falls into parts.
+    /// The part's key, if the history is partitioned.
     pub key: Option<String>,
-    /// About this part alone.
+    /// The answer for this part.
     pub answer: Answer,
-    /// How it was decided.
+    /// The engine that checked it.
     pub engine: Engine,
-    /// Its operations, by their calls.
+    /// The part's operations, in call order.
     pub operations: Vec<OpId>,
-    /// An order that explains the part, or, if there is none, the longest prefix of it that has one.
+    /// A valid order for the part or, failing that, for its longest linearizable prefix.
     pub order: Vec<OpId>,
-    /// Where it breaks, if it does.
+    /// The violation, if any.
     pub breach: Option<Breach>,
 }
 
-/// Where a part breaks.
+/// A linearizability violation in one part.
 #[derive(Clone, Debug)]
 pub struct Breach {
-    /// Everything before this operation's return can be explained, and with it nothing can.
+    /// The first operation whose return makes the history non-linearizable.
     pub stuck: OpId,
-    /// A sub-history that already fails: whatever else happened or did not happen, at any time, these operations
-    /// contradict each other, and each of them is needed for it. `None` if the limits did not allow to find it.
+    /// A minimal set of operations that contradict each other, regardless of whether and when any others took effect.
+    /// `None` if it could not be found within the limits.
     pub core: Option<Vec<OpId>>,
-    /// Why, in words.
+    /// A human-readable explanation.
     pub why: String,
     /// The operations that might have come next after [`Part::order`], and why each could not.
     pub refused: Vec<(OpId, String)>,

@@ -1,11 +1,11 @@
-//! Why a part breaks, in words a person would use.
+//! Human-readable explanations of violations.
 
 use crate::check::HistoryOf;
 use crate::history::{OpId, Operation};
 use crate::model::{Access, Model};
 use crate::value::Value;
 
-/// One or more sentences.
+/// Explains a violation in one or more sentences.
 pub(crate) fn why<M: Model>(
     model: &M,
     history: &HistoryOf<M>,
@@ -36,7 +36,7 @@ pub(crate) fn tell<M: Model>(model: &M, history: &HistoryOf<M>, id: OpId) -> Str
     format!("{} {}", operation.client, short(&label(model, operation), LABEL_MAX))
 }
 
-/// An operation in a few words.
+/// A short label for an operation.
 pub(crate) fn label<M: Model>(model: &M, operation: &Operation<M::Input, M::Output>) -> String {
     model.describe(&operation.input, operation.outcome.output())
 }
@@ -65,7 +65,7 @@ impl<'c, M: Model> Case<'c, M> {
         self.history.operation(one).precedes(self.history.operation(other))
     }
 
-    /// What somebody saw, if all that the core says is about one value that was seen.
+    /// The read and its value, if the core concerns a single observed value.
     fn seen(&self) -> Option<(OpId, &'c Value)> {
         let mut seen = self.core.iter().filter_map(|id| match self.access(*id) {
             Access::Reads(value) => Some((*id, value)),
@@ -96,7 +96,8 @@ impl<'c, M: Model> Case<'c, M> {
         })
     }
 
-    /// A value was seen although it had been overwritten: `W(a)` ended before `W(b)` began, which ended before the read began.
+    /// A value was seen although it had been overwritten: `W(a)` ended before `W(b)` began, which ended before the read
+    /// began.
     fn stale(&self) -> Option<String> {
         let (read, value) = self.seen()?;
         let writes: Vec<_> = self.core.iter().copied().filter(|id| *id != read).collect();
@@ -110,7 +111,7 @@ impl<'c, M: Model> Case<'c, M> {
         })
     }
 
-    /// *a* was written or seen, somebody saw *b* after that, and somebody saw *a* again after that.
+    /// Explains a value that reappears: *a* was written or read, then *b* was read, then *a* was read again.
     fn went_back(&self) -> Option<String> {
         let [first, second, third] = *self.core else { return None };
         let (a, verb) = match self.access(first) {
@@ -132,7 +133,7 @@ impl<'c, M: Model> Case<'c, M> {
         })
     }
 
-    /// Somebody does not see what was there, or was appended, before it asked.
+    /// Explains a read that misses data which was read or appended before the read began.
     fn lacks(&self) -> Option<String> {
         let [one, other] = self.core else { return None };
         let (first, read) =
@@ -158,7 +159,7 @@ impl<'c, M: Model> Case<'c, M> {
         }
     }
 
-    /// Two clients swapped from one and the same value, which was there once.
+    /// Explains a lost update: two compare-and-sets succeeded on a value that was written only once.
     fn lost_update(&self) -> Option<String> {
         let [one, other] = *self.core else { return None };
         let (Access::Swaps(found, _), Access::Swaps(again, _)) =
@@ -192,7 +193,7 @@ impl<'c, M: Model> Case<'c, M> {
         )
     }
 
-    /// Which of them had ended before which others began: what no order may turn around.
+    /// Describes the real-time constraints among the core's operations.
     fn time_order(&self) -> String {
         let mut facts = Vec::new();
         for (i, one) in self.core.iter().enumerate() {
@@ -209,7 +210,7 @@ fn writes_value(access: Access<'_>, value: &Value) -> bool {
     matches!(access, Access::Writes(written) if written == value)
 }
 
-/// Whether one text or list is the beginning of another.
+/// Whether one string or list is a prefix of another.
 fn begins(less: &Value, more: &Value) -> bool {
     match (less, more) {
         (Value::Text(less), Value::Text(more)) => more.starts_with(&**less),
@@ -222,7 +223,7 @@ fn value(value: &Value) -> String {
     short(&value.to_string(), LABEL_MAX)
 }
 
-/// Longer texts are cut in the middle; their ends tell more than their beginnings.
+/// Shortens text by cutting out the middle. It keeps more of the end, which is usually more informative.
 pub(crate) fn short(text: &str, max: usize) -> String {
     let count = text.chars().count();
     if count <= max {
@@ -234,5 +235,5 @@ pub(crate) fn short(text: &str, max: usize) -> String {
 }
 
 const LABEL_MAX: usize = 48;
-/// More operations are not told one by one.
+/// The maximum number of operations to list individually.
 const TOLD_MAX: usize = 5;

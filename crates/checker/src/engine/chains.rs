@@ -1,19 +1,18 @@
-//! The polynomial way, for variables whose written values are all different (after Gibbons & Korach 1997).
+//! A polynomial-time algorithm for variables with unique written values (based on Gibbons & Korach 1997).
 //!
-//! If every value was written once, a read tells which write it saw. The operations then fall into *chains*: a write, the reads
-//! of its value, the compare-and-set or append that went on from it, the reads of that, and so on. Nothing else can
-//! come between the operations of a chain, and their order within it is known. So only whole chains have to
-//! be put into order:
+//! If every value is written once, each read identifies the write it saw. The operations then form *chains*: a write,
+//! the reads of its value, the compare-and-set or append that builds on it, the reads of that result, and so on. A
+//! chain is contiguous and its internal order is known, so only whole chains need to be ordered:
 //!
 //! ```text
 //!   chain B must come before chain C    if some operation of B ended before one of C began,
 //!                                       that is, if first_return(B) < last_call(C)
 //! ```
 //!
-//! If there is an order it is found from front to back ([`in_order`]). The chain of the initial value comes first. An append that
-//! no read saw stands at the end of some chain, where it matters to nobody: it is a chain of its own.
+//! If an order exists, [`in_order`] builds it from front to back. The chain of the initial value comes first. An
+//! unobserved append could end any chain without affecting a read, so it is treated as a separate chain.
 //!
-//! Not here: deletions, failed compare-and-sets and values written twice; `search` decides those.
+//! Histories with deletions, failed compare-and-sets or repeated values are left to `search`.
 
 use rustc_hash::FxHashMap;
 
@@ -23,7 +22,7 @@ use crate::history::Moment;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
-/// `None` if the history is not of that kind.
+/// Returns `None` if the algorithm does not apply to this history.
 pub(super) fn decide<M: Model>(model: &M, problem: &Problem<'_, M>) -> Option<Found> {
     let accesses: Vec<_> =
         problem.calls.iter().map(|call| model.access(call.input, call.output)).collect();
@@ -38,23 +37,24 @@ pub(super) fn decide<M: Model>(model: &M, problem: &Problem<'_, M>) -> Option<Fo
     Some(order.map_or(Found::Stuck(None), Found::Order))
 }
 
-/// The values that the variable had, numbered; 0 is the initial one.
+/// The variable's values. Index 0 is the initial value.
 struct Values {
     values: Vec<Written>,
 }
 
-/// One value: who wrote it, what was there before, who saw it.
+/// A value with its writer, its predecessor and its readers.
 #[derive(Clone, Default)]
 struct Written {
     writer: Option<Place>,
-    /// The value that must have been there right before.
+    /// The value that must immediately precede this one.
     before: Option<u32>,
     readers: Vec<Place>,
 }
 
 const INITIAL: u32 = 0;
 
-/// `None` where the history contradicts itself. (An `Option` around it is `None` where the history is not of the right kind.)
+/// `None` means that the history is contradictory. In an enclosing `Option`, `None` means that the algorithm does not
+/// apply.
 type Contradiction<T> = Option<T>;
 
 impl Values {
@@ -70,7 +70,7 @@ impl Values {
         };
         for (place, access) in problem.places().zip(accesses) {
             let (value, before) = match access {
-                // A read that has not ended tells nothing.
+                // An unanswered read adds no constraint.
                 Access::Reads(_) | Access::Nothing if problem.call(place).is_open() => continue,
                 Access::Reads(value) => {
                     let value = number(value, &mut values);
@@ -88,7 +88,7 @@ impl Values {
         Some(Some(values))
     }
 
-    /// Value *i + 1* is the one that was there after the *i*-th write or append.
+    /// Value *i + 1* is the result of the *i*-th write or append.
     fn from_appends<M: Model>(
         problem: &Problem<'_, M>,
         accesses: &[Access<'_>],
@@ -130,7 +130,7 @@ impl Values {
         u32::try_from(self.values.len() - 1).expect("there are fewer values than operations")
     }
 
-    /// `None` if it was written before, or was there from the beginning.
+    /// Records a write. Returns `None` if the value is a duplicate or the initial value.
     fn write(&mut self, value: u32, before: Option<u32>, writer: Place) -> Option<()> {
         let written = &mut self.values[value as usize];
         if value == INITIAL || written.writer.is_some() {
@@ -140,7 +140,7 @@ impl Values {
         Some(())
     }
 
-    /// A read saw these tokens one after the other. `None`: that contradicts another read, or cannot be.
+    /// Records that a read saw this token sequence. Returns `None` if that is impossible or contradicts another read.
     fn see(&mut self, reader: Place, tokens: &[u32], appended: &[bool]) -> Contradiction<()> {
         let mut before = INITIAL;
         for (i, token) in tokens.iter().enumerate() {
@@ -159,7 +159,7 @@ impl Values {
         Some(())
     }
 
-    /// The chains, that of the initial value first. `None` if the operations of one contradict each other.
+    /// Builds the chains, starting with that of the initial value. Returns `None` if a chain is inconsistent.
     fn chains<M: Model>(&self, problem: &Problem<'_, M>) -> Contradiction<Vec<Chain>> {
         let happened = self.happened(problem)?;
         let mut after: Vec<Option<u32>> = vec![None; self.values.len()];
@@ -170,7 +170,7 @@ impl Values {
                 Some(before) if after[before as usize].is_none() => {
                     after[before as usize] = Some(value);
                 }
-                // Two operations cannot both have gone on from one value.
+                // A value cannot have two successors.
                 Some(_) => return None,
             }
         }
@@ -188,13 +188,13 @@ impl Values {
                 Some(chain)
             })
             .collect();
-        // What is left goes round in a circle and has no beginning.
+        // Any remaining values form a cycle.
         let all = happened.iter().filter(|happened| **happened).count();
         chains.filter(|_| count == all)
     }
 
-    /// Which values were there at some time: the initial one, those whose writer was told so, and those that somebody saw or
-    /// went on from. `None` if one of them was never written.
+    /// Finds the values that the variable definitely held: the initial value, acknowledged writes, and values that were
+    /// read or built on. Returns `None` if one of them was never written.
     fn happened<M: Model>(&self, problem: &Problem<'_, M>) -> Contradiction<Vec<bool>> {
         let mut happened = vec![false; self.values.len()];
         for (i, written) in self.values.iter().enumerate() {
@@ -214,7 +214,7 @@ impl Values {
     }
 }
 
-/// Operations that stand next to each other in every order.
+/// Operations that are contiguous in every valid order.
 struct Chain {
     order: Vec<Place>,
     first_return: Moment,
@@ -226,12 +226,12 @@ impl Chain {
         Self { order: Vec::new(), first_return: Moment::NEVER, last_call: Moment::BEGIN }
     }
 
-    /// The write of the next value, and its reads. `None` if one of them ended before what comes before it began.
+    /// Appends the next value's write and reads. Returns `None` if this violates real-time order.
     fn add<M: Model>(&mut self, problem: &Problem<'_, M>, written: &Written) -> Contradiction<()> {
         if let Some(writer) = written.writer {
             self.add_one(problem, writer, self.last_call)?;
         }
-        // Reads of one value come in the order of their calls, which contradicts nothing.
+        // Reads of the same value can always be placed in call order.
         let all_before = self.last_call;
         for reader in &written.readers {
             self.add_one(problem, *reader, all_before)?;
@@ -256,10 +256,10 @@ impl Chain {
     }
 }
 
-/// All operations in order, the first chain first. `None` if no order of the chains respects time.
+/// Orders all operations, starting with the first chain. Returns `None` if no order of the chains respects real time.
 ///
-/// A chain can come first if its last call is not after the first return of any other. If any can, then so can the one with
-/// the earliest last call, or the one with the earliest first return.
+/// A chain can come first if its last call is not after the first return of any other. If any can, then so can the one
+/// with the earliest last call, or the one with the earliest first return.
 fn in_order(chains: Vec<Chain>) -> Contradiction<Vec<Place>> {
     let by = |key: fn(&Chain) -> Moment| {
         let mut places: Vec<usize> = (1..chains.len()).collect();
@@ -290,7 +290,7 @@ fn in_order(chains: Vec<Chain>) -> Contradiction<Vec<Place>> {
     Some(order.into_iter().flat_map(|chain| chains[chain].order.iter().copied()).collect())
 }
 
-/// Chains in some order, of which those that were placed are passed over.
+/// A sorted list of chains that skips those already placed.
 struct Left {
     places: Vec<usize>,
     next: usize,

@@ -1,12 +1,12 @@
-//! Deciding one part of a history: [`chains`] where written values are unique, [`search`] otherwise.
+//! Checks one part of a history, using [`chains`] if written values are unique and [`search`] otherwise.
 //!
 //! | module | what it is |
 //! | --- | --- |
 //! | `problem` | the operations of one part, as both engines see them; its prefixes and relaxations |
-//! | `chains` | polynomial: values written once put the operations into chains, chains into order |
-//! | `search` | complete for every model: Wing & Gong's search with Lowe's memory of configurations, and more |
+//! | `chains` | a polynomial-time algorithm for unique values |
+//! | `search` | a complete search for any model: Wing & Gong's, with Lowe's memoization and further pruning |
 //! | `states` | states and transitions, each computed once |
-//! | `replay` | every order that is found is run through the model before it is believed |
+//! | `replay` | verifies each order found by running it through the model |
 
 mod chains;
 mod problem;
@@ -31,27 +31,27 @@ pub enum Engine {
     Search,
 }
 
-/// What an engine found out.
+/// An engine's result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Found {
     /// An order of the operations that explains the history.
     Order(Vec<Place>),
-    /// There is none. What is known of how far one gets, if the engine knows.
+    /// No valid order exists. Includes the point of failure, if the engine knows it.
     Stuck(Option<Stuck>),
-    /// It would take more memory than allowed.
+    /// The check would exceed the memory limit.
     OutOfMemory,
 }
 
-/// As far as any order gets.
+/// The point at which every order fails.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Stuck {
-    /// An order of the longest prefix of the history that has one.
+    /// An order for the longest linearizable prefix of the history.
     pub(crate) order: Vec<Place>,
-    /// The operation whose return ends that prefix: with it, no order is left.
+    /// The operation whose return makes the history non-linearizable.
     pub(crate) at: Place,
 }
 
-/// A part on its way to a decision. It can be asked to go on for a while, so that no part waits for another.
+/// A resumable check of one part. Checks run in slices so that no part starves another.
 pub(crate) enum Decider<'h, M: Model> {
     Chained(Option<Found>),
     Searching(Box<Search<'h, M>>),
@@ -72,7 +72,7 @@ impl<'h, M: Model> Decider<'h, M> {
         }
     }
 
-    /// Goes on for so many steps. `None`: not decided yet.
+    /// Runs for up to `steps` steps. Returns `None` if still undecided.
     pub(crate) fn run(&mut self, steps: u64, limits: &Limits<'_>) -> Option<Found> {
         match self {
             Self::Chained(found) => found.take(),
@@ -80,7 +80,7 @@ impl<'h, M: Model> Decider<'h, M> {
         }
     }
 
-    /// Transitions looked at so far.
+    /// The number of transitions examined so far.
     pub(crate) fn steps(&self) -> u64 {
         match self {
             Self::Chained(_) => 0,
@@ -88,7 +88,7 @@ impl<'h, M: Model> Decider<'h, M> {
         }
     }
 
-    /// Bytes held, about.
+    /// The approximate memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Chained(_) => 0,

@@ -3,7 +3,7 @@
 use crate::history::{History, Moment, OpId, Outcome};
 use crate::model::Model;
 
-/// An operation's place in its [`Problem`].
+/// An operation's index in its [`Problem`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Place(pub(crate) u32);
 
@@ -13,8 +13,7 @@ impl Place {
     }
 }
 
-/// One operation: what, and between which moments it must take effect. One that never returned may also never take
-/// effect.
+/// An operation and the interval in which it must take effect. If it never returned, it need not take effect at all.
 #[derive(Debug)]
 pub(crate) struct Call<'h, M: Model> {
     pub(crate) id: OpId,
@@ -37,13 +36,13 @@ impl<M: Model> Call<'_, M> {
     }
 }
 
-/// The operations of one part, by the moment of their call.
+/// The operations of one part, in call order.
 pub(crate) struct Problem<'h, M: Model> {
     pub(crate) calls: Vec<Call<'h, M>>,
 }
 
 impl<'h, M: Model> Problem<'h, M> {
-    /// Those operations of a history that may have happened.
+    /// Collects the operations that may have taken effect.
     pub(crate) fn of(
         history: &'h History<M::Input, M::Output>,
         ids: impl Iterator<Item = OpId>,
@@ -70,8 +69,8 @@ impl<'h, M: Model> Problem<'h, M> {
             .map(Place)
     }
 
-    /// The prefix that ends right before a moment: operations called by then. Those that had not returned may not have
-    /// happened by then; if they have, it was with the result that they returned later.
+    /// The prefix containing the operations called before `end`. Those still pending at `end` need not have taken
+    /// effect, but if they have, they must produce the result they later returned.
     pub(crate) fn before(&self, end: Moment) -> Self {
         let called = self.calls.iter().take_while(|call| call.call < end);
         let calls = called
@@ -79,11 +78,10 @@ impl<'h, M: Model> Problem<'h, M> {
         Self { calls: calls.collect() }
     }
 
-    /// As if little were known: of all operations that are not kept it is only known that they were asked for: they
-    /// may have happened at any time, before they were called even, or never. What is
-    /// contradictory even so is a contradiction among the kept ones.
+    /// Relaxes all operations that are not kept, so that they may take effect at any time (even before their call) or
+    /// never. Any remaining contradiction is among the kept operations.
     ///
-    /// Those that cannot `help` to explain the kept ones, if that is known, are left out.
+    /// If `help` is given, operations that cannot help explain the kept ones are dropped.
     pub(crate) fn relaxed(&self, keep: &[bool], help: Option<&[bool]>) -> Self {
         let useful = |i: usize| help.is_none_or(|help| help[i]);
         let calls = self.calls.iter().zip(keep).enumerate();

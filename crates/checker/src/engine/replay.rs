@@ -1,11 +1,11 @@
-//! Runs an order through the model. An engine may be clever; this is not.
+//! Verifies an order by running it through the model. This is deliberately simple, as a check on the engines.
 
 use super::{Place, Problem};
 use crate::history::Moment;
 use crate::model::{Model, Step};
 
-/// Whether the order explains the problem: it has every operation that returned, none twice, none before one that had
-/// ended before it began, and the model allows each output.
+/// Whether the order is valid: it contains every completed operation, has no duplicates, respects real time, and
+/// produces outputs that the model allows.
 pub(crate) fn proves<M: Model>(model: &M, problem: &Problem<'_, M>, order: &[Place]) -> bool {
     let mut seen = vec![false; problem.calls.len()];
     let all_new = order.iter().all(|place| !std::mem::replace(&mut seen[place.index()], true));
@@ -16,7 +16,7 @@ pub(crate) fn proves<M: Model>(model: &M, problem: &Problem<'_, M>, order: &[Pla
         && states_along(model, problem, order).is_some_and(|states| states.count_is(order.len()))
 }
 
-/// Read backwards, no call may come after a return that the order puts behind it.
+/// No operation may be ordered after one that was called after it returned.
 fn respects_time<M: Model>(problem: &Problem<'_, M>, order: &[Place]) -> bool {
     let mut latest_call = Moment::BEGIN;
     order.iter().all(|place| {
@@ -39,7 +39,7 @@ pub(crate) fn states_along<M: Model>(
     Some(states)
 }
 
-/// The states after each operation, in the order in which the problem has them.
+/// The state after each operation, in the problem's own order.
 pub(crate) fn states_after_each<M: Model>(model: &M, problem: &Problem<'_, M>) -> Vec<M::State> {
     let mut states = States { last: model.initial(), count: 0 };
     let each = problem.places().map_while(|place| {
@@ -49,7 +49,7 @@ pub(crate) fn states_after_each<M: Model>(model: &M, problem: &Problem<'_, M>) -
     each.collect()
 }
 
-/// Where a replay has got to.
+/// The progress of a replay.
 pub(crate) struct States<S> {
     pub(crate) last: S,
     count: usize,

@@ -1,4 +1,4 @@
-//! States and transitions, each computed and kept once, so that a configuration holds a number instead of a state.
+//! Interns states and caches transitions, so that a configuration needs only a state id.
 
 use std::hash::{BuildHasher, Hash};
 
@@ -6,21 +6,21 @@ use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use crate::model::{Model, Step};
 
-/// A state, by number.
+/// The id of an interned state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct StateId(pub(crate) u32);
 
-/// What an operation asks and is answered, by number: operations of one class are interchangeable.
+/// The id of an (input, output) pair. Operations of the same class are interchangeable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct ClassId(pub(crate) u32);
 
 type Class<'h, M> = (&'h <M as Model>::Input, Option<&'h <M as Model>::Output>);
 
-/// The states met so far.
+/// The states seen so far.
 pub(crate) struct States<'h, M: Model> {
     model: &'h M,
     states: Vec<M::State>,
-    /// The state of the same hash that was met before, if any.
+    /// The previous state with the same hash, if any.
     earlier: Vec<Option<StateId>>,
     by_hash: FxHashMap<u64, StateId>,
     classes: Vec<Class<'h, M>>,
@@ -31,7 +31,7 @@ pub(crate) struct States<'h, M: Model> {
 }
 
 impl<'h, M: Model> States<'h, M> {
-    /// Knows the initial state only, which is number 0.
+    /// Creates a table that contains only the initial state, with id 0.
     pub(crate) fn new(model: &'h M) -> Self {
         let mut states = Self {
             model,
@@ -60,7 +60,7 @@ impl<'h, M: Model> States<'h, M> {
         class
     }
 
-    /// Whether operations of this class change nothing, wherever they can come.
+    /// Whether operations of this class never change the state.
     pub(crate) fn observes(&self, class: ClassId) -> bool {
         self.observers[class.0 as usize]
     }
@@ -81,7 +81,7 @@ impl<'h, M: Model> States<'h, M> {
         next
     }
 
-    /// Bytes held, about.
+    /// The approximate memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -106,7 +106,7 @@ impl<'h, M: Model> States<'h, M> {
 }
 
 const TRANSITION_BYTES: usize = 24;
-/// What is kept with each state: the number of an earlier one, an entry by hash.
+/// The overhead per state: a collision link and a hash table entry.
 const STATE_BYTES: usize = 40;
 
 fn number(index: usize) -> u32 {

@@ -1,5 +1,5 @@
-//! Appended values as an alphabet: if each was appended once and none begins another, what a read saw can be taken
-//! apart in one way only, and tells the order of the appends.
+//! Splits read results into appended values. If the values are unique and prefix-free, the split is unambiguous and
+//! reveals the order of the appends.
 
 use rustc_hash::FxHashMap;
 
@@ -7,14 +7,14 @@ use crate::value::Value;
 
 /// The written values, by number.
 pub(crate) enum Tokens<'a> {
-    /// Non-empty texts of which none begins another, sorted.
+    /// Sorted, non-empty, prefix-free strings.
     Texts(Vec<(&'a str, u32)>),
     /// Distinct numbers, which are appended to lists.
     Numbers(FxHashMap<i64, u32>),
 }
 
 impl<'a> Tokens<'a> {
-    /// `None` if what a read saw could be taken apart in more than one way.
+    /// Returns `None` if a read result could be split in more than one way.
     pub(crate) fn of(values: &[&'a Value]) -> Option<Self> {
         let numbered = || (0..).zip(values);
         if let Some(texts) = numbered().map(|(i, v)| Some((v.as_text()?, i))).collect() {
@@ -32,7 +32,7 @@ impl<'a> Tokens<'a> {
         (none_begins_another && none_empty).then_some(Self::Texts(texts))
     }
 
-    /// The numbers of the values of which this one consists; `None` if it consists of something else, too.
+    /// Splits a value into token numbers. Returns `None` if any part is not a token.
     pub(crate) fn take_apart(&self, value: &Value) -> Option<Vec<u32>> {
         match (self, value) {
             (_, Value::Nil) => Some(Vec::new()),
@@ -48,7 +48,7 @@ impl<'a> Tokens<'a> {
 fn take_text_apart(texts: &[(&str, u32)], mut rest: &str) -> Option<Vec<u32>> {
     let mut found = Vec::new();
     while !rest.is_empty() {
-        // As none begins another, the one that begins the rest is the greatest that is not above it.
+        // The tokens are prefix-free, so only the greatest token that sorts at or before the rest can match.
         let above = texts.partition_point(|(text, _)| *text <= rest);
         let (text, number) = texts.get(above.checked_sub(1)?)?;
         rest = rest.strip_prefix(text)?;

@@ -1,4 +1,4 @@
-//! Reads EDN, the notation of Clojure's data: as much of it as histories use. Not here: what the data mean.
+//! A parser for the subset of EDN (Clojure's data notation) that histories use. It does not interpret the data.
 
 use super::ReadError;
 use crate::value::Value;
@@ -6,7 +6,7 @@ use crate::value::Value;
 /// A form.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Form {
-    /// Nil, truth, numbers, strings; vectors, lists and sets of forms that are values.
+    /// Nil, a boolean, a number, a string, or a vector, list or set of values.
     Value(Value),
     /// `:name`.
     Keyword(String),
@@ -19,14 +19,14 @@ pub(super) enum Form {
 }
 
 impl Form {
-    /// The value with this keyword as its key.
+    /// Looks up a keyword in a map.
     pub(super) fn field(&self, name: &str) -> Option<&Form> {
         let Self::Map(entries) = self else { return None };
         let is_named = |key: &Form| matches!(key, Form::Keyword(key) if key == name);
         entries.iter().find(|(key, _)| is_named(key)).map(|(_, value)| value)
     }
 
-    /// As a value; keywords, symbols and maps become text.
+    /// Converts the form to a value. Keywords, symbols and maps become text.
     pub(super) fn to_value(&self) -> Value {
         match self {
             Self::Value(value) => value.clone(),
@@ -51,11 +51,11 @@ pub(super) struct Reader<'a> {
     depth: u32,
 }
 
-/// Deeper nesting than that is no history, and would use up the stack.
+/// A nesting limit that prevents stack overflow. Real histories are much shallower.
 const DEPTH_MAX: u32 = 64;
 
 impl<'a> Reader<'a> {
-    /// A reader of a text that begins at this line.
+    /// Creates a reader for text that starts at the given line number.
     pub(super) fn new(text: &'a str, line: u32) -> Self {
         Self { rest: text, line, depth: 0 }
     }
@@ -81,7 +81,7 @@ impl<'a> Reader<'a> {
         Ok(Some(form))
     }
 
-    /// Goes into a vector, so that its forms can be read one by one. Says whether there was one.
+    /// Enters a vector so that its forms can be read one by one. Returns false if no vector starts here.
     pub(super) fn enter_vector(&mut self) -> bool {
         self.skip();
         let vector = self.rest.starts_with('[');
@@ -91,7 +91,7 @@ impl<'a> Reader<'a> {
         vector
     }
 
-    /// Whether the vector that was entered ends here.
+    /// Consumes the vector's closing bracket, and returns whether there was one.
     pub(super) fn leave_vector(&mut self) -> bool {
         self.skip();
         let ends = self.rest.starts_with(']');
@@ -189,7 +189,7 @@ impl<'a> Reader<'a> {
         Form::Value(self.advance(end).into())
     }
 
-    /// `#{set}`, `#_ discarded`, `#tag form`: a tag is dropped, its form is what counts.
+    /// Parses `#{set}`, `#_ discarded` and `#tag form`. Tags are ignored.
     fn dispatch(&mut self) -> Result<Form, ReadError> {
         if self.rest.starts_with("#{") {
             return self.sequence(2);

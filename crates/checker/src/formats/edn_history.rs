@@ -1,8 +1,8 @@
 //! Histories in EDN: Jepsen's own, and the key-value form with `:key`.
 //!
-//! The order of the maps is the order of the events; `:time` (nanoseconds) is for people. `:fail` means that the operation did
-//! not happen, except for a `:cas` without an `:error`: it found another value, which says something about the state.
-//! Maps whose process is no number (`:nemesis`) become notes.
+//! Events are ordered as they appear in the file; `:time` (nanoseconds) is only for display. `:fail` means that the
+//! operation had no effect. A failed `:cas` without an `:error` also shows that the value was different. Maps with a
+//! non-numeric process (`:nemesis`) become notes.
 
 use super::ReadError;
 use super::edn::{Form, Reader};
@@ -75,7 +75,8 @@ fn add(events: &mut Events, line: u32, form: &Form) -> Result<(), ReadError> {
     )
 }
 
-/// A compare-and-set that failed for no other reason found another value; anything else that failed did not happen.
+/// A compare-and-set that failed without an error observed a different value. Any other failed operation did not
+/// happen.
 pub(super) fn failed(f: &str, with_error: bool) -> Event {
     if f == "cas" && !with_error { Event::Ok(Value::Bool(false)) } else { Event::Fail }
 }
@@ -93,8 +94,8 @@ struct Keys {
 }
 
 impl Keys {
-    /// They are if every operation names a pair, and every read a pair of a key and nothing. (In a history without keys a read
-    /// asks for nothing, a write may write a pair.)
+    /// Keys are independent if every argument is a pair and every read's is `[key nil]`. Writes alone are ambiguous,
+    /// because a history without keys can also write pairs.
     fn of(history: &History<Said, Value>) -> Self {
         let mut reads = 0;
         let is_pair = |said: &Said| said.value.as_list().is_some_and(|list| list.len() == 2);

@@ -1,4 +1,4 @@
-//! From a list of events to a history: each end finds its beginning.
+//! Builds a history from events by matching each completion to its invocation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,28 +8,28 @@ use crate::history::{ClientId, History, Nanos, OpId, Position};
 use crate::models::Said;
 use crate::value::Value;
 
-/// What an event says.
+/// An invocation or completion.
 pub(super) enum Event {
     Invoke(Said),
-    /// It happened, with this result.
+    /// The operation succeeded with this result.
     Ok(Value),
-    /// It did not happen.
+    /// The operation had no effect.
     Fail,
-    /// It may have happened.
+    /// The outcome is unknown.
     Info,
 }
 
-/// Who and what ties an end to its beginning: the client, or an id where a client has several operations on their way.
+/// Links a completion to its invocation: the client, plus an id if the client has concurrent operations.
 pub(super) type Thread = (ClientId, Option<u64>);
 
-/// What an end says of the server: its name, and where it stood in the order of changes.
+/// The server name and position reported in a completion.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Answered<'a> {
     pub(super) server: Option<&'a str>,
     pub(super) position: Option<Position>,
 }
 
-/// A history while it is read.
+/// A history under construction.
 #[derive(Default)]
 pub(super) struct Events {
     pub(super) history: History<Said, Value>,
@@ -41,14 +41,14 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// The time of the next event: as given, or its number.
+    /// The next event's timestamp, which defaults to its sequence number.
     pub(super) fn time(&mut self, given: Option<u64>) -> Nanos {
         self.events += 1;
         self.any_time |= given.is_some();
         Nanos(given.unwrap_or(self.events))
     }
 
-    /// One piece of memory for each name and key, however often it occurs.
+    /// Interns a name or key.
     pub(super) fn word(&mut self, word: &str) -> Arc<str> {
         if let Some(known) = self.words.get(word) {
             return known.clone();

@@ -1,4 +1,4 @@
-//! Which model a history is about, if nobody says.
+//! Infers a history's model when none is specified.
 
 use crate::history::History;
 use crate::models::Said;
@@ -9,11 +9,11 @@ use crate::value::Value;
 pub enum Guess {
     /// One variable.
     Register,
-    /// A map; this is what a read of a missing key sees.
+    /// A map, with the value returned for missing keys.
     Kv(Value),
     /// A queue.
     Queue,
-    /// A set; whether nobody reads all members.
+    /// A set. The flag is true if no operation reads all members.
     Set(bool),
     /// A lock.
     Lock,
@@ -21,7 +21,7 @@ pub enum Guess {
     Txn,
 }
 
-/// Guesses by the names of the operations. An empty history is one of a register.
+/// Infers the model from the operation names. An empty history defaults to a register.
 pub fn guess_model(history: &History<Said, Value>) -> Guess {
     let has = |names: &[&str]| {
         history.operations().iter().any(|operation| names.contains(&&*operation.input.f))
@@ -41,7 +41,7 @@ pub fn guess_model(history: &History<Said, Value>) -> Guess {
     }
 }
 
-/// What a read of a missing key sees: an empty text if anybody ever saw one that nobody wrote.
+/// Infers the value of a missing key. It is the empty string if that was read but never written.
 fn missing(history: &History<Said, Value>) -> Value {
     let empty = Value::from("");
     let operations = history.operations();

@@ -1,8 +1,7 @@
 //! Jepsen's log lines: `INFO  jepsen.util - 3 :invoke :cas [1 2]`.
 //!
-//! A line counts if a process number is followed by `:invoke`, `:ok`, `:fail` or `:info`; others are passed over, as logs have all
-//! sorts of lines. The order of the lines is the order of the events. `:timed-out` is the outcome of an operation that may have
-//! happened if it could change anything, and of a read of which nothing is known.
+//! Only lines with a process number followed by `:invoke`, `:ok`, `:fail` or `:info` are parsed. Events are ordered as
+//! they appear in the log. With `:timed-out`, a write may have taken effect and a read provides no information.
 
 use super::ReadError;
 use super::edn::Reader;
@@ -36,7 +35,7 @@ pub(super) fn read(text: &str) -> Result<(History<Said, Value>, Vec<u32>), ReadE
     }
 }
 
-/// What stands in a line: process, type, and the rest.
+/// A line split into process, event type and remainder.
 struct Found<'a> {
     client: ClientId,
     kind: &'a str,

@@ -1,4 +1,4 @@
-//! Our own format: one JSON object a line.
+//! Quorate's native format, with one JSON object per line.
 //!
 //! ```text
 //! {"type":"invoke","client":1,"time":100,"f":"write","key":"x","value":1}      two lines an operation,
@@ -9,8 +9,8 @@
 //! {"note":"kill -9 n2","time":310}
 //! ```
 //!
-//! Times are nanoseconds since any start. `id` tells operations of one client apart that overlap; `server` is who answered,
-//! `position` where it stood in the system's own order of changes (zxid, revision).
+//! Times are nanoseconds since an arbitrary origin. `id` distinguishes a client's overlapping operations. `server`
+//! names the server that answered, and `position` is the zxid or revision it reported.
 
 use std::borrow::Cow;
 
@@ -181,13 +181,13 @@ impl LineReader {
     }
 }
 
-/// The lines in the order of their calls. (Where calls are at one time, a line near it will do for a message.)
+/// Returns line numbers in call order. Simultaneous calls may be swapped, which is acceptable for error messages.
 fn lines_by_call(mut numbered: Vec<(Nanos, u32)>) -> Vec<u32> {
     numbered.sort_by_key(|(called, _)| *called);
     numbered.into_iter().map(|(_, line)| line).collect()
 }
 
-/// Writes a history, to be read again later or elsewhere: two events an operation, in their order.
+/// Serializes a history in event order, with two events per operation.
 pub fn write<M: Spoken>(model: &M, history: &HistoryOf<M>) -> String {
     let mut events = Vec::new();
     for (id, operation) in (0_u64..).zip(history.operations()) {

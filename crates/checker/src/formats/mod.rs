@@ -1,4 +1,4 @@
-//! The formats in which people keep histories (LIN-3).
+//! History file formats (LIN-3).
 //!
 //! | format | what it looks like | module |
 //! | --- | --- | --- |
@@ -6,8 +6,8 @@
 //! | EDN | `{:process 3, :type :invoke, :f :cas, :value [1 2]}`, one map a line or a vector of them | `edn`, `edn_history` |
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
 //!
-//! All give a history of what was [`Said`](crate::models::Said); [`understand`] puts it into the words of a model.
-//! `docs/histories.md` describes them for those who write histories.
+//! Every parser produces a history of [`Said`](crate::models::Said) values, which [`understand`] converts to a model's
+//! types. `docs/histories.md` documents the formats.
 
 mod edn;
 mod edn_history;
@@ -24,32 +24,32 @@ use crate::value::Value;
 
 pub use guess::{Guess, guess_model};
 
-/// A way to write a history down.
+/// A history file format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
-    /// Lines of a Jepsen log; lines that tell of no operation are passed over.
+    /// A Jepsen log. Lines that describe no operation are skipped.
     JepsenLog,
     /// Jepsen's `history.edn`, and anything else with maps of the same keys.
     Edn,
-    /// Our own.
+    /// Quorate's native format.
     JsonLines,
 }
 
-/// A history as it was written down.
+/// A parsed history that is not yet tied to a model.
 #[derive(Clone, Debug)]
 pub struct Written {
-    /// What was said.
+    /// The parsed operations.
     pub history: History<Said, Value>,
-    /// The line of each operation's invocation, from 1.
+    /// The one-based line number of each operation's invocation.
     pub lines: Vec<u32>,
-    /// How it was written.
+    /// The input format.
     pub format: Format,
 }
 
 /// Why a history cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadError {
-    /// The line, from 1.
+    /// The one-based line number.
     pub line: u32,
     /// What is wrong with it.
     pub reason: String,
@@ -69,10 +69,10 @@ impl ReadError {
     }
 }
 
-/// Reads a history; without a format, the text says which it is.
+/// Parses a history. If no format is given, it is detected from the text.
 ///
 /// # Errors
-/// The first line that makes no sense, and why.
+/// Returns the first invalid line and the reason.
 pub fn read(text: &str, format: Option<Format>) -> Result<Written, ReadError> {
     let format = format.unwrap_or_else(|| format_of(text));
     let (history, lines) = match format {
@@ -83,10 +83,10 @@ pub fn read(text: &str, format: Option<Format>) -> Result<Written, ReadError> {
     Ok(Written { history, lines, format })
 }
 
-/// Puts a history into the words of a model.
+/// Converts a parsed history to a model's input and output types.
 ///
 /// # Errors
-/// The first operation that the model does not understand.
+/// Reports the first operation that the model does not support.
 pub fn understand<M: Spoken>(
     model: &M,
     written: Written,
@@ -101,7 +101,7 @@ pub fn understand<M: Spoken>(
     })
 }
 
-/// What the first line with anything on it looks like.
+/// Detects the format from the first non-blank line.
 fn format_of(text: &str) -> Format {
     let first = text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     let after_brace = first.strip_prefix('{').map(str::trim_start);

@@ -13,16 +13,16 @@ use crate::value::Value;
 /// A map from keys to values.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Kv {
-    /// What a read of a missing key sees: nothing, or an empty text.
+    /// The value of a missing key: nil or the empty string.
     pub missing: Value,
 }
 
-/// What is asked of a map.
+/// An operation on a map.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Input {
-    /// Which variable.
+    /// The key.
     pub key: Arc<str>,
-    /// What of it.
+    /// The operation on that key.
     pub op: register::Input,
 }
 

@@ -1,7 +1,7 @@
-//! A lock with fencing tokens, and what it protects.
+//! A model of a lock with fencing tokens and of the resource it protects.
 //!
-//! Who gets the lock gets a token, greater than all before. What the lock protects accepts the use of a token unless it has seen a
-//! greater one: so a holder that was paused and lost the lock without knowing it does no harm.
+//! Each holder gets a token greater than all earlier ones. The resource accepts a token unless it has seen a greater
+//! one, so a paused holder that has lost the lock can do no harm.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,50 +12,50 @@ use crate::history::{ClientId, Outcome};
 use crate::model::{Model, Step};
 use crate::value::Value;
 
-/// Locks by name, free at first.
+/// A set of named locks, initially free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lock {
-    /// Whether a holder may lose the lock without releasing it, as with a session or lease that expires. The tokens must
-    /// then still grow, and no use of an older token may be accepted after that of a newer one.
+    /// Whether a holder can lose the lock without releasing it, as when a session or lease expires. Tokens must still
+    /// increase, and an older token must be rejected once a newer one has been used.
     pub may_expire: bool,
 }
 
-/// What is asked.
+/// A client's request on a named lock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Input {
-    /// Which lock.
+    /// The lock's name.
     pub name: Arc<str>,
-    /// Who asks.
+    /// The calling client.
     pub client: ClientId,
-    /// What.
+    /// The operation.
     pub ask: Ask,
 }
 
-/// What is asked of a lock.
+/// An operation on a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Ask {
-    /// Give me the lock.
+    /// Acquires the lock.
     Acquire,
-    /// Take it back.
+    /// Releases the lock.
     Release,
-    /// Do something to what the lock protects, with this token.
+    /// Accesses the protected resource with this token.
     Use(i64),
 }
 
-/// What is answered.
+/// The result of a lock operation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Output {
-    /// The lock is yours; the token, if there are tokens.
+    /// The lock was granted, optionally with a fencing token.
     Granted(Option<i64>),
-    /// Somebody else has it.
+    /// Another client holds the lock.
     Busy,
-    /// It is done.
+    /// The operation succeeded.
     Done,
     /// A greater token has been seen.
     Rejected,
 }
 
-/// What is remembered of one lock.
+/// The state of one lock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Held {
     holder: Option<ClientId>,
@@ -160,7 +160,7 @@ impl Model for Lock {
 }
 
 impl Spoken for Lock {
-    /// Understood without its client; [`Lock::asked_by`] adds it.
+    /// Parses the operation. [`Lock::asked_by`] fills in the client afterwards.
     fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String> {
         let granted = |value| match value {
             Value::Bool(false) => Ok(Output::Busy),

@@ -1,11 +1,11 @@
-//! The objects that the checker knows. Each is a sequential specification ([`Model`]) and knows how histories
-//! speak of it ([`Spoken`]).
+//! The built-in models. Each has a sequential specification ([`Model`]) and a representation in history files
+//! ([`Spoken`]).
 //!
-//! | model | operations as histories name them | falls into parts |
+//! | model | operation names | partitioned |
 //! | --- | --- | --- |
 //! | [`Register`] | `read`, `write`, `cas`, `append`, `delete` | - |
 //! | [`Kv`] | the same with a key; also called `get`, `put` | by key |
-//! | [`Set`] | `add`, `remove`, `contains`, `read` (all members) | by member, unless somebody reads all |
+//! | [`Set`] | `add`, `remove`, `contains`, `read` (all members) | by member, unless `read` is used |
 //! | [`Queue`] | `enqueue`, `dequeue` | - |
 //! | [`Lock`] | `acquire`, `release`, `use` (of what the lock protects, with a fencing token) | by name |
 //! | [`Txn`] | `txn`: reads, writes and appends of several keys at once | - |
@@ -31,36 +31,36 @@ use crate::history::{ClientId, Outcome};
 use crate::model::Model;
 use crate::value::Value;
 
-/// What was asked, as a history says it: `cas`, of key `x`, with `[1 2]`.
+/// A request as it appears in a history file, such as `cas` on key `x` with `[1 2]`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Said {
     /// The operation's name.
     pub f: Arc<str>,
-    /// The key, if it concerns one.
+    /// The key, if any.
     pub key: Option<Arc<str>>,
     /// Its argument.
     pub value: Value,
 }
 
-/// An input and what came of it.
+/// An input and its outcome.
 pub type Heard<M> = (<M as Model>::Input, Outcome<<M as Model>::Output>);
 
-/// A model whose operations have names in histories.
+/// A model whose operations can be read from and written to history files.
 pub trait Spoken: Model {
-    /// Understands an operation and its end.
+    /// Parses an operation and its outcome.
     ///
     /// # Errors
-    /// What is wrong with it, in words that complete "line 7: ...".
+    /// Returns a message that completes "line 7: ...".
     fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String>;
 
-    /// Adds who asked, if that makes a difference to the model.
+    /// Adds the calling client to the input, for models that need it.
     fn asked_by(&self, _client: ClientId, _input: &mut Self::Input) {}
 
-    /// Says an operation, and its result if there is one.
+    /// Serializes an operation and its result, if any.
     fn say(&self, input: &Self::Input, output: Option<&Self::Output>) -> (Said, Value);
 }
 
-/// An outcome with its output in a model's own words.
+/// Converts an outcome's value to the model's output type.
 fn heard<O>(
     outcome: Outcome<Value>,
     words: impl FnOnce(Value) -> Result<O, String>,

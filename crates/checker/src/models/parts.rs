@@ -1,5 +1,5 @@
-//! What models whose state is a map of parts have in common. A part in its initial state is not in the map, so that equal states are
-//! equal maps.
+//! Shared code for models whose state is a map of parts. Parts in their initial state are omitted, so that equal states
+//! are equal maps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::value::Value;
 /// Parts by their names.
 pub(super) type Parts<S> = BTreeMap<Arc<str>, S>;
 
-/// The step of one part, as one of the whole.
+/// Applies a step to one part of the map.
 pub(super) fn step<S: Clone + PartialEq>(
     parts: &Parts<S>,
     name: &Arc<str>,
@@ -32,13 +32,13 @@ pub(super) fn step<S: Clone + PartialEq>(
     }
 }
 
-/// A map of values in a few words.
+/// A short description of a map of values.
 pub(super) fn describe(values: &Parts<Value>) -> String {
     let entries: Vec<_> = values.iter().map(|(key, value)| format!("{key} = {value}")).collect();
     if entries.is_empty() { "empty".to_owned() } else { entries.join(", ") }
 }
 
-/// About how many bytes a map of values takes.
+/// The approximate size of a map of values, in bytes.
 pub(super) fn bytes(values: &Parts<Value>) -> usize {
     size_of::<Parts<Value>>() + values.iter().map(|(k, v)| k.len() + v.bytes() + 64).sum::<usize>()
 }

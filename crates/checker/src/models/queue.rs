@@ -1,4 +1,4 @@
-//! A queue, first in, first out.
+//! A FIFO queue model.
 
 use std::collections::VecDeque;
 
@@ -7,25 +7,25 @@ use crate::history::Outcome;
 use crate::model::{Model, Step};
 use crate::value::Value;
 
-/// A queue, empty at first.
+/// An initially empty queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Queue;
 
-/// What is asked of a queue.
+/// An operation on a queue.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
-    /// Put this at the end.
+    /// Appends a value.
     Enqueue(Value),
-    /// Take what is first.
+    /// Removes the first value.
     Dequeue,
 }
 
-/// What is answered.
+/// The result of a queue operation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Output {
-    /// It is in.
+    /// The value was enqueued.
     Done,
-    /// This was first; `None`: the queue was empty.
+    /// The dequeued value, or `None` if the queue was empty.
     Taken(Option<Value>),
 }
 

@@ -8,33 +8,33 @@ use crate::value::Value;
 /// One variable.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Register {
-    /// What is there before the first write, and after a delete.
+    /// The value before the first write and after a delete.
     pub initial: Value,
 }
 
-/// What is asked of a variable.
+/// An operation on a variable.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
-    /// What is there?
+    /// Reads the value.
     Read,
-    /// Put this there.
+    /// Writes a value.
     Write(Value),
-    /// Put the second there if the first is there.
+    /// Writes the second value if the current value equals the first.
     Cas(Value, Value),
-    /// Put this behind what is there (see [`Value::appended`]).
+    /// Appends to the current value (see [`Value::appended`]).
     Append(Value),
-    /// Put the initial value there.
+    /// Resets the variable to its initial value.
     Delete,
 }
 
-/// What is answered.
+/// The result of an operation on a variable.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Output {
-    /// This is there.
+    /// The value read.
     Value(Value),
-    /// It is done.
+    /// The operation succeeded.
     Done,
-    /// Whether the expected value was there, and so the new one is there.
+    /// Whether the compare-and-set succeeded.
     Swapped(bool),
 }
 
@@ -110,7 +110,7 @@ pub(super) fn access<'a>(input: &'a Input, output: Option<&'a Output>) -> Access
     }
 }
 
-/// `read` and `write` go by other names elsewhere; ` x` is the name of the variable, if it has one.
+/// Labels an operation, using the given verbs for `read` and `write`. `name` is empty or a variable name such as ` x`.
 pub(super) fn describe(
     (read, write, name): (&str, &str, &str),
     input: &Input,

@@ -1,4 +1,4 @@
-//! A set: add, remove, contains, and a look at all members.
+//! A set model with add, remove, contains and read-all operations.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -8,34 +8,34 @@ use crate::history::Outcome;
 use crate::model::{Model, Step};
 use crate::value::Value;
 
-/// A set, empty at first.
+/// An initially empty set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Set {
-    /// Whether nobody reads all members at once: then every member is a part of its own, and much more can be decided.
+    /// Whether to check each member separately, which scales much better. Requires that no operation reads all members.
     pub by_member: bool,
 }
 
-/// What is asked of a set.
+/// An operation on a set.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
-    /// Put it in.
+    /// Adds a member.
     Add(Value),
-    /// Take it out.
+    /// Removes a member.
     Remove(Value),
-    /// Is it in?
+    /// Tests for membership.
     Contains(Value),
-    /// What is in?
+    /// Reads all members.
     Read,
 }
 
-/// What is answered.
+/// The result of a set operation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Output {
-    /// It is done.
+    /// The operation succeeded.
     Done,
-    /// To add and remove: whether it changed the set. To contains: whether it is in.
+    /// For add and remove, whether the set changed. For contains, whether the value is a member.
     Told(bool),
-    /// These are in.
+    /// The set's members.
     Members(BTreeSet<Value>),
 }
 

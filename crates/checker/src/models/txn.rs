@@ -1,4 +1,4 @@
-//! Transactions on several keys of a map. As a model they are linearizable if they are strictly serializable.
+//! Multi-key transactions on a map. For this model, linearizability means strict serializability.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,22 +15,22 @@ pub struct Txn;
 /// A transaction: its operations, in order.
 pub type Input = Vec<Micro>;
 
-/// What its reads saw, in order.
+/// The results of a transaction's reads, in order.
 pub type Output = Vec<Value>;
 
 /// One operation of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Micro {
-    /// What is there?
+    /// Reads a key.
     Read(Arc<str>),
-    /// Put this there.
+    /// Writes a key.
     Write(Arc<str>, Value),
-    /// Put this at the end of the list that is there.
+    /// Appends to the list at a key.
     Append(Arc<str>, Value),
 }
 
 impl Micro {
-    /// The key it concerns.
+    /// The key that the operation accesses.
     pub fn key(&self) -> &Arc<str> {
         match self {
             Self::Read(key) | Self::Write(key, _) | Self::Append(key, _) => key,
@@ -38,7 +38,7 @@ impl Micro {
     }
 }
 
-/// A list with one more element. What was there is nothing or a list.
+/// Appends an element to a list, treating nil as an empty list.
 pub(crate) fn with_element(list: &Value, element: &Value) -> Value {
     let before = list.as_list().unwrap_or_default();
     before.iter().chain([element]).cloned().collect::<Vec<_>>().into()
@@ -131,7 +131,7 @@ impl Spoken for Txn {
     }
 }
 
-/// The operations, each with its third element.
+/// Parses a list of `[f key value]` triples into operations and their values.
 fn micros(value: &Value) -> Result<Vec<(Micro, Value)>, String> {
     let shape = || format!("a transaction is a list of [f key value], not {value}");
     let list = value.as_list().ok_or_else(shape)?;

@@ -8,7 +8,7 @@ const SCRIPT: &str = include_str!("page.js");
 
 pub(super) fn page(picture: &Picture) -> String {
     let data = serde_json::to_string(picture).expect("a picture is plain data");
-    // Within a script element, `<` could begin its end.
+    // An unescaped `<` could close the script element.
     let data = data.replace('<', "\\u003c");
     let title = picture.title.replace('&', "&amp;").replace('<', "&lt;");
     PAGE.replace("{{title}}", &title)
@@ -24,7 +24,7 @@ mod tests {
     use crate::picture::Picture;
     use crate::{ClientId, History, Limits, Nanos, check};
 
-    /// LIN-4: one page, no network, and what somebody wrote into a key is text in it.
+    /// LIN-4: the page is self-contained, and values from the history are escaped.
     #[test]
     fn values_cannot_break_out_of_the_page() {
         let mut history = History::new();

@@ -1,4 +1,4 @@
-//! A row for each client; for one whose operations overlap, as many as it needs.
+//! Assigns a row to each client, with extra rows for overlapping operations.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ pub(super) fn of<I, O>(
     history: &History<I, O>,
     chosen: &BTreeMap<OpId, ()>,
 ) -> (Vec<String>, BTreeMap<OpId, u32>) {
-    // For each client, until when each of its rows is taken.
+    // For each client, the time until which each of its rows is occupied.
     let mut rows: BTreeMap<ClientId, Vec<u64>> = BTreeMap::new();
     let mut place = BTreeMap::new();
     for id in chosen.keys() {

@@ -1,8 +1,8 @@
-//! A history as a picture (LIN-4): a row for each client, a bar for each operation, the points at which they took effect,
-//! the states in between, and for a bad one where it breaks and why.
+//! History visualization (LIN-4), with a row per client and a bar per operation. It shows linearization points,
+//! intermediate states, and the location and cause of any violation.
 //!
-//! [`Picture`] is plain data; [`Picture::to_html`] makes one self-contained page of it, [`text::timeline`] a few lines of text for a
-//! terminal. Not here: what is right and wrong.
+//! [`Picture`] is plain data. [`Picture::to_html`] renders a self-contained page, and [`text::timeline`] renders text
+//! for a terminal. This module does no checking itself.
 
 mod html;
 mod lanes;
@@ -20,7 +20,7 @@ use crate::model::Model;
 use crate::verdict::{Part, Verdict};
 use crate::words::{label, short};
 
-/// More bars than that help nobody, and make a browser slow.
+/// More bars would be unreadable and slow down the browser.
 const BARS_MAX: usize = 20_000;
 /// Longer texts are cut in the middle.
 const TEXT_MAX: usize = 160;
@@ -30,9 +30,9 @@ const TEXT_MAX: usize = 160;
 pub struct Picture {
     title: String,
     answer: String,
-    /// False: times only number the events.
+    /// False if the timestamps are only sequence numbers.
     timed: bool,
-    /// What was left out, if anything was.
+    /// The number of operations omitted.
     omitted: usize,
     lanes: Vec<String>,
     bars: Vec<Bar>,
@@ -49,7 +49,7 @@ struct Bar {
     label: String,
     part: u32,
     kind: Kind,
-    /// When it took effect, in the order that was found, and as the how-manieth.
+    /// The operation's linearization point and its position in the order.
     #[serde(skip_serializing_if = "Option::is_none")]
     point: Option<(f64, usize)>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +74,7 @@ enum Kind {
     Refused,
 }
 
-/// A part of the history, and what became of it.
+/// A part of the history and its verdict.
 #[derive(Clone, Debug, Serialize)]
 struct Shown {
     key: Option<String>,
@@ -82,12 +82,12 @@ struct Shown {
     operations: usize,
     initial: String,
     why: Option<String>,
-    /// Where it breaks.
+    /// The time of the violation.
     breaks_at: Option<u64>,
 }
 
 impl Picture {
-    /// The picture of a history and of what a check said about it.
+    /// Builds the picture of a history and its verdict.
     pub fn of<M: Model>(title: &str, model: &M, history: &HistoryOf<M>, verdict: &Verdict) -> Self {
         let chosen = chosen::<M>(history, verdict);
         let (lanes, lane_of) = lanes::of(history, &chosen);
@@ -114,13 +114,13 @@ impl Picture {
         }
     }
 
-    /// One self-contained page: no network, light and dark, to be printed, zoomed, and saved as SVG.
+    /// Renders a self-contained page with light and dark themes. It can be printed, zoomed and saved as SVG.
     pub fn to_html(&self) -> String {
         html::page(self)
     }
 }
 
-/// All operations, or, if there are too many, those that were called last before something broke.
+/// Selects the operations to draw. If there are too many, keeps those leading up to the violation.
 fn chosen<M: Model>(history: &HistoryOf<M>, verdict: &Verdict) -> BTreeMap<OpId, ()> {
     let ids: Vec<_> = history.ids().collect();
     let end = verdict
@@ -146,7 +146,7 @@ fn shown<M: Model>(model: &M, history: &HistoryOf<M>, part: &Part, begin: u64) -
     }
 }
 
-/// What was found about the operations of one part.
+/// The check's results for the operations of one part.
 struct Findings {
     placed: BTreeMap<OpId, (f64, usize, String)>,
     refused: BTreeMap<OpId, String>,
@@ -203,7 +203,7 @@ fn cut(text: &str) -> String {
     short(text, TEXT_MAX)
 }
 
-/// A history that shares nothing with a model: what lanes and points need.
+/// A model-independent view of a history, used for layout.
 trait AnyHistory {
     fn span(&self, id: OpId) -> (u64, Option<u64>);
 }

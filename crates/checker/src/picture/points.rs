@@ -1,4 +1,4 @@
-//! Where in time the operations of an order may be drawn: each within its bar, all in their order, not on top of each other.
+//! Positions linearization points so that they stay in order, lie within their bars and do not overlap.
 
 use super::AnyHistory;
 use crate::history::OpId;
@@ -23,7 +23,7 @@ pub(super) fn spread(history: &impl AnyHistory, order: &[OpId]) -> Vec<f64> {
     points
 }
 
-/// Not before the calls of those in front of it, not after the returns of those behind it.
+/// Each point must lie after the calls of its predecessors and before the returns of its successors.
 fn bounds(history: &impl AnyHistory, order: &[OpId], end: f64) -> (Vec<f64>, Vec<f64>) {
     let mut earliest = Vec::with_capacity(order.len());
     let mut bound = 0.0_f64;

@@ -1,4 +1,4 @@
-//! A few operations as text: what a terminal, a log or a golden test can show.
+//! Renders a few operations as text for a terminal, a log or a golden test.
 //!
 //! ```text
 //!   c1  ├ write 1 ┤
@@ -6,7 +6,7 @@
 //!   c3                          ├ read = 1 ┤
 //! ```
 //!
-//! Not to scale: left and right tell which came first, nothing else.
+//! The timeline shows only the order of events and is not to scale.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::history::{Moment, OpId};
 use crate::model::Model;
 use crate::words::{label, short};
 
-/// Lines with a row for each client.
+/// Renders a timeline with a row for each client.
 pub fn timeline<M: Model>(model: &M, history: &HistoryOf<M>, ids: &[OpId]) -> Vec<String> {
     let labels: BTreeMap<_, _> =
         ids.iter().map(|id| (*id, short(&label(model, history.operation(*id)), 40))).collect();
@@ -42,7 +42,7 @@ pub fn timeline<M: Model>(model: &M, history: &HistoryOf<M>, ids: &[OpId]) -> Ve
     named.collect()
 }
 
-/// The columns of the calls and returns: in the order of the events, as far apart as the labels need.
+/// Assigns columns to calls and returns in event order, leaving room for the labels.
 fn columns<I, O>(
     history: &crate::History<I, O>,
     labels: &BTreeMap<OpId, String>,

@@ -1,10 +1,10 @@
-//! What must come before what, and the circles in it.
+//! Precedence graphs and cycle detection.
 
 use std::collections::VecDeque;
 
 use crate::history::Moment;
 
-/// A directed graph whose edges say why. Nodes are numbers from 0.
+/// A directed graph whose edges are labelled with reasons. Nodes are numbered from 0.
 #[derive(Clone, Debug)]
 pub(super) struct Graph<R> {
     edges: Vec<Vec<(u32, R)>>,
@@ -15,19 +15,19 @@ impl<R: Copy> Graph<R> {
         Self { edges: vec![Vec::new(); nodes] }
     }
 
-    /// One more node.
+    /// Adds a node.
     pub(super) fn add(&mut self) -> u32 {
         self.edges.push(Vec::new());
         u32::try_from(self.edges.len() - 1).expect("a graph has fewer than 2^32 nodes")
     }
 
-    /// One comes before the other.
+    /// Adds an edge from `one` to `other`.
     pub(super) fn before(&mut self, one: u32, other: u32, why: R) {
         self.edges[one as usize].push((other, why));
     }
 
-    /// Edges for "one had ended before the other began", without one for each pair: every return leads to a node of its own, these
-    /// form a chain, and a call follows the last return before it.
+    /// Adds real-time order without an edge for every pair. Each return gets an auxiliary node, these nodes form a
+    /// chain, and each call follows the latest return before it.
     pub(super) fn real_time(&mut self, spans: &[(u32, Moment, Moment)], why: R) {
         let mut events: Vec<(Moment, bool, u32)> = Vec::new();
         for (node, call, ret) in spans {
@@ -54,14 +54,14 @@ impl<R: Copy> Graph<R> {
         }
     }
 
-    /// A shortest circle through some node that is on one, over the edges that count: its nodes, each with the reason why
-    /// it comes before the next.
+    /// Finds a node on a cycle and returns the shortest cycle through it, using only edges accepted by `counts`. Each
+    /// node is paired with the label of its outgoing edge.
     pub(super) fn circle(&self, counts: impl Fn(R) -> bool) -> Option<Vec<(u32, R)>> {
         let on_circle = self.order(&counts).err()?;
         self.path(on_circle, on_circle, &counts)
     }
 
-    /// A shortest path along edges that count, one edge at least.
+    /// Finds a shortest non-empty path along edges accepted by `counts`.
     pub(super) fn path(
         &self,
         from: u32,
@@ -85,7 +85,7 @@ impl<R: Copy> Graph<R> {
         None
     }
 
-    /// All nodes, each before those that it comes before; or a node that is on a circle.
+    /// Sorts the nodes topologically, or returns a node on a cycle.
     pub(super) fn order(&self, counts: &impl Fn(R) -> bool) -> Result<Vec<u32>, u32> {
         let mut waiting_for = vec![0_u32; self.edges.len()];
         let counted = |node: u32| self.edges[node as usize].iter().filter(|(_, why)| counts(*why));
@@ -109,7 +109,7 @@ impl<R: Copy> Graph<R> {
         }
     }
 
-    /// Every node that still waits waits for one that still waits; going back from one to the next ends in a circle.
+    /// Every unsorted node has an unsorted predecessor, so following predecessors must reach a cycle.
     fn backwards(&self, waiting_for: &[u32], counts: &impl Fn(R) -> bool) -> u32 {
         let waits = |node: usize| waiting_for[node] > 0;
         let mut before = vec![None; self.edges.len()];

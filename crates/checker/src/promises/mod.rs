@@ -1,17 +1,17 @@
-//! Promises weaker than linearizability (LIN-5), and serializability of transactions: by cycles in what must come before what.
+//! Checks guarantees weaker than linearizability (LIN-5), and serializability, by finding cycles in a precedence graph.
 //!
-//! | promise | who makes it |
+//! | promise | meaning |
 //! | --- | --- |
-//! | [`Promise::LinearizableWrites`] | ZooKeeper: writes are, reads may be old |
-//! | [`Promise::ReadYourWrites`] | a client sees what it wrote, or newer |
-//! | [`Promise::MonotonicReads`] | a client never sees older than it saw |
-//! | [`Promise::Fifo`] | ZooKeeper: a client's operations take effect in the order in which it asked |
-//! | [`Promise::SessionOrder`] | the two before the last, where a client has moved between servers; and across keys, where answers say where they stand (`positions`) |
+//! | [`Promise::LinearizableWrites`] | ZooKeeper: writes are linearizable, reads may be stale |
+//! | [`Promise::ReadYourWrites`] | a client sees its own write or a newer one |
+//! | [`Promise::MonotonicReads`] | a client's reads never go back in time |
+//! | [`Promise::Fifo`] | ZooKeeper: a client's operations take effect in request order |
+//! | [`Promise::SessionOrder`] | read-your-writes and monotonic reads across servers, and across keys (`positions`) |
 //! | [`Promise::Serializable`], [`Promise::StrictSerializable`] | databases (`transactions`) |
 //!
-//! Each promise says that some things come before others. If that goes round in a circle, it was broken, and the circle says how.
-//! One needs to know which write a read saw: values must be written once each, else the answer is unknown. A value that nobody wrote
-//! breaks `LinearizableWrites`.
+//! Each promise imposes ordering constraints, and a cycle among them proves and explains a violation. Written values
+//! must be unique so that each read identifies its write; otherwise the answer is unknown. Reading a value that was
+//! never written violates `LinearizableWrites`.
 
 mod graph;
 mod positions;
@@ -25,29 +25,30 @@ use std::fmt;
 
 use crate::history::OpId;
 
-/// A promise about what clients see.
+/// A consistency guarantee.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Promise {
-    /// Writes take effect in an order that respects real time; nothing is seen before it is written. Reads may be old.
+    /// Writes take effect in an order that respects real time, and no value is read before it is written. Reads may be
+    /// stale.
     LinearizableWrites,
     /// A client's read sees its own last acknowledged write, or a newer one.
     ReadYourWrites,
-    /// A client's read sees nothing older than its reads before.
+    /// A client never reads an older value than it has read before.
     MonotonicReads,
-    /// A client's operations on a key take effect in the order in which it asked, whether it waited for answers or not.
+    /// A client's operations on a key take effect in request order, even when pipelined.
     Fifo,
-    /// What a client wrote and saw at one server is not undone at another: reads after a move are monotonic and see its writes.
-    /// Where answers have a [`Position`](crate::Position), across all keys: a client is never told of an earlier one, and a read
-    /// shows the state there.
+    /// A client's reads stay monotonic and see its own writes after it switches servers. If responses carry a
+    /// [`Position`](crate::Position), this holds across keys: positions never decrease, and each read reflects the
+    /// state at its position.
     SessionOrder,
-    /// Transactions could have come one after the other.
+    /// The transactions are equivalent to some serial execution.
     Serializable,
-    /// Transactions could have come one after the other, in an order that respects real time.
+    /// The transactions are equivalent to a serial execution that respects real time.
     StrictSerializable,
 }
 
 impl Promise {
-    /// All of them, in the order in which help lists them.
+    /// All promises, in the order used by the help text.
     pub const ALL: [Self; 7] = [
         Self::LinearizableWrites,
         Self::ReadYourWrites,
@@ -58,7 +59,7 @@ impl Promise {
         Self::StrictSerializable,
     ];
 
-    /// What ZooKeeper promises where reads are not synced.
+    /// ZooKeeper's guarantees when reads do not use `sync`.
     pub const OF_ZOOKEEPER: [Self; 5] = [
         Self::LinearizableWrites,
         Self::Fifo,
@@ -80,7 +81,7 @@ impl Promise {
         }
     }
 
-    /// What it promises, in a few words for the command line's help.
+    /// A short description for the command-line help.
     pub fn summary(self) -> &'static str {
         match self {
             Self::LinearizableWrites => "Writes are linearizable, reads may be old",
@@ -95,7 +96,7 @@ impl Promise {
         }
     }
 
-    /// Whether it is about transactions ([`serializable`]), and not about single reads and writes ([`keeps`]).
+    /// Whether the promise applies to transactions ([`serializable`]) rather than single operations ([`keeps`]).
     pub fn is_of_transactions(self) -> bool {
         matches!(self, Self::Serializable | Self::StrictSerializable)
     }
@@ -107,26 +108,26 @@ impl fmt::Display for Promise {
     }
 }
 
-/// What became of a promise.
+/// The result of checking a promise.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Kept {
-    /// It was kept.
+    /// The promise holds.
     Yes,
-    /// It was broken, each time in this way.
+    /// The history contains these violations.
     No(Vec<Broken>),
-    /// It cannot be said, for this reason.
+    /// The check was inconclusive, for this reason.
     Unknown(String),
 }
 
-/// One way in which a promise was broken.
+/// A violation of a promise.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Broken {
-    /// What this kind of thing is called: `G1c`, `stale read`.
+    /// The anomaly's name, such as `G1c` or `stale read`.
     pub kind: &'static str,
-    /// The key, if it concerns one.
+    /// The affected key, if any.
     pub key: Option<String>,
     /// The operations involved.
     pub operations: Vec<OpId>,
-    /// What happened, in words.
+    /// A human-readable explanation.
     pub why: String,
 }

@@ -1,11 +1,10 @@
-//! The order that a system itself tells of (zxids, revisions), held against what clients saw, across all keys and servers.
+//! Checks the order that a system reports (zxids, revisions) against client observations, across all keys and servers.
 //!
-//! Where answers say where they stand ([`Position`]), three things must hold: a client never gets an answer that stands before one
-//! that it had; no two changes of a key stand at one place; and a read shows the last change of its key at or before its place. So what
-//! a client saw of one key at one server and of another key at the next fits together, which the order of each key alone does
-//! not tell.
+//! Responses that carry a [`Position`] must satisfy three rules. A client's positions never decrease. No two changes to
+//! a key share a position. A read returns the last change to its key at or before its position. These rules catch
+//! inconsistencies across keys and servers that per-key checks miss.
 //!
-//! Answers without a position say nothing here.
+//! Responses without a position are ignored.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,7 +16,7 @@ use crate::model::{Access, Model};
 use crate::value::Value;
 use crate::words::tell;
 
-/// Where the told order contradicts what clients saw, one way for each key and client at most.
+/// Finds contradictions between the reported order and client observations, at most one per key and per client.
 pub(super) fn broken<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Broken> {
     let told = Told { model, history };
     let positioned = |id: &OpId| told.position(*id).is_some();
@@ -42,7 +41,7 @@ struct Told<'h, M: Model> {
 }
 
 impl<'h, M: Model> Told<'h, M> {
-    /// Two answers of one client, the later of which stands earlier.
+    /// Finds two responses to one client whose positions go backwards.
     fn goes_back(&self, ids: &[OpId]) -> Option<Broken> {
         let mut underway: BinaryHeap<Reverse<(_, OpId)>> = BinaryHeap::new();
         let mut newest: Option<(Position, OpId)> = None;
@@ -71,11 +70,11 @@ impl<'h, M: Model> Told<'h, M> {
         None
     }
 
-    /// A read of this key that shows something else than the last change at or before its place, or two changes at one place.
+    /// Finds a read that does not match the key's state at its position, or two changes with the same position.
     fn shows_another_state(&self, ids: &[OpId]) -> Option<Broken> {
         let initial = self.model.initial_value()?;
         let mut changes: BTreeMap<Position, (OpId, &Value)> = BTreeMap::new();
-        // Of writes without an answer nobody knows where they stand.
+        // Unanswered writes have no known position.
         let mut unplaced = BTreeSet::new();
         for id in ids {
             let (Access::Writes(value) | Access::Swaps(_, value)) = self.access(*id) else {
@@ -119,7 +118,7 @@ impl<'h, M: Model> Told<'h, M> {
         Broken { kind: "another state than it says", key: None, operations, why }
     }
 
-    /// Where an answer stands; none if there was no answer.
+    /// The position of an operation's response, or `None` if it was not answered.
     fn position(&self, id: OpId) -> Option<Position> {
         let operation = self.operation(id);
         operation.position.filter(|_| operation.outcome.output().is_some())

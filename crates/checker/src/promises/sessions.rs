@@ -1,8 +1,8 @@
-//! The promises of a coordination service to one client (LIN-5), key by key.
+//! Checks a coordination service's session guarantees (LIN-5), one key at a time.
 //!
-//! The nodes are the values that a key had, which is to say the writes. Real time orders writes; a promise orders them as a
-//! client saw them. For instance monotonic reads: a client that saw *a* and later *b* says that *a* was written before *b*; if
-//! *b* was done before *a* began, that is a circle.
+//! The graph has a node for each value written to the key. Edges come from real time and from the order in which a
+//! client observed the writes. For example, under monotonic reads, seeing *a* and then *b* implies that *a* was written
+//! first. If *b* completed before *a* began, the graph has a cycle.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::model::{Access, Model};
 use crate::value::Value;
 use crate::words::tell;
 
-/// Whether a promise was kept to every client. Works for models whose operations are accesses to variables
-/// ([`Model::access`]); transactions have [`serializable`](super::serializable).
+/// Checks that a promise holds for every client. The model must implement [`Model::access`]; for transactions, use
+/// [`serializable`](super::serializable).
 pub fn keeps<M: Model>(model: &M, history: &HistoryOf<M>, promise: Promise) -> Kept {
     let mut broken = Vec::new();
     let mut unknown = None;
@@ -38,17 +38,17 @@ pub fn keeps<M: Model>(model: &M, history: &HistoryOf<M>, promise: Promise) -> K
 /// Why one write comes before another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Why {
-    /// It was there first.
+    /// The first is the initial value.
     Initial,
-    /// It was answered before the other began.
+    /// The first returned before the second was called.
     RealTime,
-    /// The other is a compare-and-set that found it.
+    /// The second is a compare-and-set that observed the first.
     Swap,
-    /// One client did or saw the first, and then the other: these operations.
+    /// One client wrote or read the values in this order, in the given operations.
     Client(OpId, OpId),
 }
 
-/// What one key went through.
+/// The history of one key.
 struct Key<'h, M: Model> {
     model: &'h M,
     history: &'h HistoryOf<M>,
@@ -56,11 +56,11 @@ struct Key<'h, M: Model> {
     writers: Vec<Option<OpId>>,
     events: Vec<Event>,
     swaps: Vec<(u32, u32)>,
-    /// Operations that saw a value which nobody wrote.
+    /// Operations that saw a value that was never written.
     phantoms: Vec<OpId>,
 }
 
-/// An operation of a client: which value it saw, which it wrote.
+/// An operation with the values it read and wrote.
 #[derive(Clone, Copy)]
 struct Event {
     id: OpId,
@@ -103,7 +103,7 @@ impl<'h, M: Model> Key<'h, M> {
                 }
                 Access::Swaps(_, to) => (None, number(to)),
                 Access::Nothing => continue,
-                // What a value was not is nothing that these promises need.
+                // A failed comparison is irrelevant to these promises.
                 Access::Other if key.observes(*id) => continue,
                 Access::Other | Access::Appends(_) => {
                     return Err(format!(
@@ -147,7 +147,7 @@ impl<'h, M: Model> Key<'h, M> {
                 .or_else(|| self.seen_before_written())
                 .or_else(|| self.circle(&graph, promise));
         }
-        // If the writes contradict each other nothing can be said about what is older.
+        // If the writes themselves cannot be ordered, staleness is undefined.
         if graph.order(&|_| true).is_err() {
             return None;
         }
@@ -192,7 +192,7 @@ impl<'h, M: Model> Key<'h, M> {
         })
     }
 
-    /// What the promise adds: this value before that one, because of these two operations of a client.
+    /// The edges that the promise adds. Each has two values and the two client operations that order them.
     fn client_order(&self, promise: Promise) -> Vec<(u32, u32, OpId, OpId)> {
         let mut clients: BTreeMap<ClientId, Vec<Event>> = BTreeMap::new();
         for event in &self.events {
@@ -230,7 +230,7 @@ impl<'h, M: Model> Key<'h, M> {
 
     fn words(&self, circle: &[(u32, Why)]) -> String {
         let mut sentences: Vec<String> = Vec::new();
-        // A run of steps in real time is one fact about two writes.
+        // Collapse consecutive real-time edges into a single edge between two writes.
         let real: Vec<_> =
             circle.iter().filter(|(node, _)| (*node as usize) < self.writers.len()).collect();
         for (i, (node, why)) in real.iter().enumerate() {
@@ -265,7 +265,7 @@ impl<'h, M: Model> Key<'h, M> {
     }
 }
 
-/// What a client knows by now: the value, and by which operation.
+/// The last values that a client read and wrote, with the corresponding operations.
 #[derive(Default)]
 struct Known {
     saw: Option<(u32, OpId)>,
@@ -273,7 +273,7 @@ struct Known {
 }
 
 impl Known {
-    /// What must not be older than what this event saw, or wrote.
+    /// The values that must not be newer than the one this event read or wrote.
     fn matter_for<M: Model>(
         &self,
         key: &Key<'_, M>,

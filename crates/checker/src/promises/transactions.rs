@@ -1,17 +1,19 @@
-//! Serializability of transactions, by circles in what they depend on (Adya 1999; Elle, Kingsbury & Alvaro 2020).
+//! Checks serializability by finding cycles in the dependency graph (Adya 1999; Elle, Kingsbury & Alvaro 2020).
 //!
-//! Transactions append unique elements to lists, or write unique values. What they read tells who came before whom:
+//! Transactions append unique elements to lists or write unique values. Their reads reveal when a transaction A must
+//! precede a transaction B:
 //!
 //! | edge | meaning |
 //! | --- | --- |
-//! | `ww` | the other wrote the next version of a key |
-//! | `wr` | the other read what the one wrote |
-//! | `rw` | the other wrote the version after the one that the one read |
-//! | real time | the one was answered before the other began |
+//! | `ww` | B wrote the version after the one that A wrote |
+//! | `wr` | B read a version that A wrote |
+//! | `rw` | B wrote the version after the one that A read |
+//! | real time | A returned before B was called |
 //!
-//! A circle is an anomaly, named by its edges: `G0` (`ww` only), `G1c` (and `wr`), `G-single` (one `rw`), `G2` (more). Without a circle the
-//! transactions are run in the order of the graph: if all see what they saw, that is the proof. If not (where
-//! nobody read what was written last, the graph knows no order), the complete search decides.
+//! A cycle is an anomaly, classified by its edges: `G0` (only `ww`), `G1c` (`ww` and `wr`), `G-single` (one `rw`) or
+//! `G2` (several). If there is no cycle, the transactions are replayed in topological order, and matching reads prove
+//! serializability. The replay can fail because the graph does not order unread writes; the complete search then
+//! decides.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use crate::value::Value;
 use crate::verdict::Answer;
 use crate::words::tell;
 
-/// Whether the transactions of a history are serializable, or strictly so.
+/// Checks whether a history is serializable or strictly serializable.
 pub fn serializable(history: &HistoryOf<Txn>, promise: Promise, limits: &Limits<'_>) -> Kept {
     let strict = promise == Promise::StrictSerializable;
     match Dependencies::of(history) {
@@ -47,7 +49,7 @@ pub fn serializable(history: &HistoryOf<Txn>, promise: Promise, limits: &Limits<
     }
 }
 
-/// Decides by search; without real time all transactions overlap.
+/// Decides by search. For non-strict serializability, all transactions are treated as concurrent.
 fn by_search(history: &HistoryOf<Txn>, strict: bool, limits: &Limits<'_>, why: String) -> Kept {
     let untimed;
     let history = if strict {
@@ -88,7 +90,7 @@ fn all_at_once(history: &HistoryOf<Txn>) -> HistoryOf<Txn> {
     untimed
 }
 
-/// Why there is no graph.
+/// Why the dependency graph could not be built.
 enum Trouble {
     Broken(Broken),
     Ambiguous(String),
@@ -106,20 +108,20 @@ type Version = (Arc<str>, Value);
 
 struct Dependencies<'h> {
     history: &'h HistoryOf<Txn>,
-    /// The transactions that happened, as nodes.
+    /// The committed transactions, which form the nodes.
     nodes: Vec<OpId>,
     writers: BTreeMap<Version, u32>,
-    /// The order of the elements of each list, as far as anybody saw it.
+    /// The observed order of each list's elements.
     lists: BTreeMap<Arc<str>, Vec<Value>>,
     graph: Graph<Why>,
 }
 
-/// What a transaction did to a key, seen from outside.
+/// A transaction's externally visible reads and writes of one key.
 #[derive(Default, Clone)]
 struct Footprint {
-    /// What it read before it wrote.
+    /// The value read before the first write.
     read: Option<Value>,
-    /// What it wrote, in order; whether by appends.
+    /// The values written, in order.
     written: Vec<Value>,
     appends: bool,
 }
@@ -153,7 +155,7 @@ impl<'h> Dependencies<'h> {
         Ok(found)
     }
 
-    /// Each version of a key must be written once, and a key either be appended to or written.
+    /// Checks that written values are unique per key and that no key mixes appends with writes.
     fn unambiguous(&self) -> Result<(), Trouble> {
         let mut versions = std::collections::BTreeSet::new();
         let mut appended: BTreeMap<&str, bool> = BTreeMap::new();
@@ -173,7 +175,8 @@ impl<'h> Dependencies<'h> {
         Ok(())
     }
 
-    /// Transactions that happened: those that were answered, and those of unknown outcome of which something was seen.
+    /// Collects the committed transactions: those that returned, and those with an unknown outcome whose writes were
+    /// observed.
     fn gather_writers(&mut self) -> Result<(), Trouble> {
         let seen = self.seen_values();
         for id in self.history.ids() {
@@ -223,7 +226,7 @@ impl<'h> Dependencies<'h> {
         seen
     }
 
-    /// What each transaction did, key by key. A transaction that does not see its own writes is broken by itself.
+    /// Computes each transaction's footprint per key. Fails if a transaction does not see its own writes.
     fn footprints(&self) -> Result<Vec<BTreeMap<Arc<str>, Footprint>>, Trouble> {
         self.nodes.iter().map(|id| self.footprint(*id)).collect()
     }
@@ -255,7 +258,7 @@ impl<'h> Dependencies<'h> {
         Ok(keys)
     }
 
-    /// The longest list that anybody saw of each key; all others must be beginnings of it.
+    /// Finds the longest observed list for each key. All other observed lists must be prefixes of it.
     fn order_lists(&mut self, footprints: &[BTreeMap<Arc<str>, Footprint>]) -> Result<(), Trouble> {
         let mut longest: BTreeMap<Arc<str>, (u32, Vec<Value>)> = BTreeMap::new();
         for (node, footprint) in (0..).zip(footprints) {
@@ -305,7 +308,7 @@ impl<'h> Dependencies<'h> {
         all: &[BTreeMap<Arc<str>, Footprint>],
     ) -> Result<(), Trouble> {
         let version = |value: &Value| (key.clone(), value.clone());
-        // Written and never seen: after everything that was.
+        // An unobserved append comes after all observed ones.
         let list = self.lists.get(key).cloned().unwrap_or_default();
         let unseen = footprint.appends && !footprint.written.iter().any(|v| list.contains(v));
         if let Some(last) = list.last().filter(|_| unseen)
@@ -317,7 +320,7 @@ impl<'h> Dependencies<'h> {
         match read {
             Value::List(seen) => self.link_list(node, key, seen, &list, all),
             Value::Nil => {
-                // It saw nothing: it comes before the first append, or before every write.
+                // An empty read precedes the first append, or every write.
                 let first =
                     list.first().and_then(|first| self.writers.get(&version(first)).copied());
                 let writers: Vec<_> = match first {
@@ -356,7 +359,7 @@ impl<'h> Dependencies<'h> {
             let writer = self.writer(node, key, next)?;
             self.before(node, writer, Why::Rw);
         } else {
-            // It saw everything that anybody saw: what nobody saw came later.
+            // A read of the longest observed list precedes all unobserved appends.
             let unseen = (0..).zip(all).filter(|(_, footprint)| {
                 footprint
                     .get(key)
@@ -368,7 +371,7 @@ impl<'h> Dependencies<'h> {
         Ok(())
     }
 
-    /// A key that is written, not appended to: only a transaction that reads and then writes tells which version follows.
+    /// Adds the edges for a key with plain writes. Only read-modify-write transactions reveal its version order.
     fn link_value(
         &mut self,
         node: u32,
@@ -399,7 +402,7 @@ impl<'h> Dependencies<'h> {
         })
     }
 
-    /// Nobody may see what a transaction wrote and then wrote over, or appended to.
+    /// Rejects reads of a transaction's intermediate values.
     fn unless_intermediate(
         &self,
         writer: u32,
@@ -424,7 +427,7 @@ impl<'h> Dependencies<'h> {
         }
     }
 
-    /// The plainest circle there is.
+    /// Finds the simplest kind of cycle in the graph.
     fn anomaly(&self, strict: bool) -> Option<Broken> {
         let plain = [
             ("G0 (write cycle)", self.graph.circle(|why| why == Why::Ww)),
@@ -444,7 +447,7 @@ impl<'h> Dependencies<'h> {
     }
 
     fn tell_circle(&self, kind: &'static str, circle: &[(u32, Why)]) -> Broken {
-        // Nodes beyond the transactions only carry real time from one to the next.
+        // Skip the auxiliary nodes that represent real time.
         let real: Vec<_> =
             circle.iter().filter(|(node, _)| (*node as usize) < self.nodes.len()).collect();
         let operations: Vec<_> = real.iter().map(|(node, _)| self.nodes[*node as usize]).collect();
@@ -466,7 +469,7 @@ impl<'h> Dependencies<'h> {
         )
     }
 
-    /// Whether the transactions, run in the order of the graph, see what they saw.
+    /// Whether replaying the transactions in topological order reproduces their reads.
     fn order_explains(&self, strict: bool) -> bool {
         let Ok(order) = self.graph.order(&|why| strict || why != Why::RealTime) else {
             return false;
@@ -491,7 +494,7 @@ impl<'h> Dependencies<'h> {
 }
 
 impl Footprint {
-    /// Takes in a read; says whether it fits what the transaction did and saw before.
+    /// Records a read and returns whether it is consistent with the transaction's earlier operations.
     fn sees(&mut self, seen: &Value) -> bool {
         if self.appends {
             let list = seen.as_list().unwrap_or_default();

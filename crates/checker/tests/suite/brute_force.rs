@@ -1,4 +1,4 @@
-//! LIN-2: never a wrong answer. Beside the checker stands one that tries every order, with no cleverness at all.
+//! LIN-2: the checker agrees with a brute-force search over all orders.
 
 use quorate_checker::models::{Kv, Lock, Queue, Register, Set, Txn};
 use quorate_checker::{Answer, HistoryOf, Limits, Model, Operation, Outcome, Step, check};
@@ -6,11 +6,10 @@ use quorate_checker::{Answer, HistoryOf, Limits, Model, Operation, Outcome, Step
 use crate::generate::{Dice, Invented, history};
 use crate::models::{GrowingText, UniqueRegister};
 
-/// Random histories of each model.
+/// The number of random histories per model.
 const HISTORIES: u64 = 100_000;
 
-/// Whether some order of the operations works: every one that may come next is tried, and those without an answer may
-/// be left out.
+/// Whether a valid order exists. Tries every eligible operation at each step; unanswered operations are optional.
 fn has_order<M: Model>(
     model: &M,
     state: &M::State,
@@ -59,7 +58,7 @@ fn agree<M: Invented>(name: &str, model: &M) {
             assert!(core.len() <= operations as usize);
         }
     }
-    // The generator makes both kinds, else the comparison says little.
+    // The comparison is meaningful only if the generator produces both valid and invalid histories.
     assert!(yes > HISTORIES / 20 && yes < HISTORIES / 20 * 19, "{name}: {yes} are linearizable");
 }
 

@@ -1,4 +1,4 @@
-//! The two engines against each other where brute force is too slow, and on histories that are long.
+//! Compares the two engines on histories too large for brute force, and tests long histories.
 
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::models::{Kv, Register};
@@ -9,7 +9,7 @@ use quorate_checker::{
 use crate::generate::{Dice, history, well_behaved};
 use crate::models::{GrowingText, UniqueRegister};
 
-/// The same object, of which the checker is told no more than it must be.
+/// Wraps a model and hides its optimization hints.
 struct Plain<M>(M);
 
 impl<M: Model> Model for Plain<M> {
@@ -47,14 +47,15 @@ fn engines_agree<M: crate::generate::Invented>(model: M, again: M) {
     assert!(chained > 1500, "only {chained} were decided by chains");
 }
 
-/// LIN-2: chains and the search, which is told nothing of reads and values, come to the same answers.
+/// LIN-2: the chain engine agrees with a search that has no hints about reads or values.
 #[test]
 fn chains_and_search_agree() {
     engines_agree(UniqueRegister, UniqueRegister);
     engines_agree(GrowingText, GrowingText);
 }
 
-/// LIN-2: the search takes a number of steps that grows with the history, not faster. (Time and memory of a million operations are measured by `.ci/million`.)
+/// LIN-2: the number of search steps grows linearly with the history. `.ci/million` measures time and memory for a
+/// million operations.
 #[test]
 fn a_long_well_behaved_history_takes_few_steps() {
     let history = well_behaved(100_000, 20, 100, false);
@@ -80,7 +81,7 @@ fn limits_give_unknown() {
     assert!(check(&Kv::default(), &history, &Limits::default()).is_linearizable());
 }
 
-/// Against timeouts: 40 writes of which nobody knows, and reads of some of them.
+/// The search copes with 40 timed-out writes, some of which are read.
 #[test]
 fn many_timeouts_are_no_trouble() {
     let mut history: HistoryOf<Register> = History::new();

@@ -1,4 +1,4 @@
-//! LIN-3: the formats that people have, and what is said about files that make no sense.
+//! LIN-3: tests of the supported file formats and their error messages.
 
 use quorate_checker::formats::{self, Format, Guess, guess_model, json_lines};
 use quorate_checker::models::{Kv, Register};
@@ -44,7 +44,8 @@ fn one_history_in_every_format() {
     }
 }
 
-/// A timed-out write may have happened; a read without an answer says nothing; a failure with an error did not happen.
+/// A timed-out write may have taken effect. An unanswered read adds no constraint. An operation that failed with an
+/// error had no effect.
 #[test]
 fn what_timed_out_is_unknown() {
     let history = register(

@@ -1,5 +1,4 @@
-//! Random small histories: some come from an object that works, some from one that lies now and then, some are nonsense. And
-//! long ones of a map that works.
+//! Generates small random histories, ranging from correct to heavily corrupted, and long histories of a correct map.
 
 use std::collections::BTreeMap;
 
@@ -27,17 +26,17 @@ impl Dice {
     }
 }
 
-/// How operations of a model are invented.
+/// Generates random operations for a model.
 pub(crate) trait Invented: Model {
     fn input(&self, dice: &mut Dice, number: i64) -> Self::Input;
-    /// Outputs that may come of it: every one that the model could allow in some state.
+    /// All outputs that the model could allow for this input in some state.
     fn outputs(&self, dice: &mut Dice, input: &Self::Input) -> Vec<Self::Output>;
 }
 
 type Started<M> = (OpId, <M as Model>::Input, Option<<M as Model>::Output>);
 
-/// A random history of few operations. Each takes effect at some moment between its call and its return and tells what the model
-/// says, except that some lie.
+/// Generates a short random history. Each operation takes effect between its call and its return. Some results are
+/// deliberately wrong.
 pub(crate) fn history<M: Invented>(
     model: &M,
     dice: &mut Dice,
@@ -47,7 +46,7 @@ pub(crate) fn history<M: Invented>(
     let (lies, losses) = ([0, 10, 40][dice.below(3) as usize], [0, 10, 40][dice.below(3) as usize]);
     let mut history = History::new();
     let mut state = model.initial();
-    // Called and not yet ended: the operation, its input, its output once it took effect.
+    // The pending operations, with their inputs and, once they take effect, their outputs.
     let mut open: BTreeMap<u64, Started<M>> = BTreeMap::new();
     let (mut time, mut begun) = (0, 0);
     while begun < operations || !open.is_empty() {
@@ -68,7 +67,7 @@ pub(crate) fn history<M: Invented>(
                     .iter()
                     .position(|o| !matches!(model.step(&state, input, Some(o)), Step::Impossible));
                 let Some(right) = right else {
-                    // Nothing fits (a lock that nobody releases): it does not take effect.
+                    // No output is allowed (for example, the lock is never released), so the operation is refused.
                     let (id, ..) = open.remove(&client).expect("it is open");
                     history.refused(id, Nanos(time));
                     continue;
@@ -97,7 +96,7 @@ pub(crate) fn history<M: Invented>(
     history
 }
 
-/// A run of clients that take turns on keys of a map that works. Values are unique or few.
+/// Generates a history of a correct map. Values are either unique or drawn from a small set.
 pub(crate) fn well_behaved(
     operations: i64,
     clients: u64,

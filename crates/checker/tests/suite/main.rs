@@ -1,4 +1,4 @@
-//! The checker as a whole: public histories with known verdicts, a brute-force checker beside it, the textbook cases.
+//! Integration tests: public histories with known verdicts, comparison with brute force, and textbook cases.
 
 mod brute_force;
 mod engines;

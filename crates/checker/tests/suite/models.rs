@@ -1,4 +1,4 @@
-//! Operations to invent for each built-in model: few values, so that they clash; and one where every value is new.
+//! Operation generators for the built-in models. Most use few values to provoke conflicts; some use unique values.
 
 use std::collections::BTreeSet;
 
@@ -93,7 +93,7 @@ macro_rules! delegate {
     };
 }
 
-/// A register to which every value is written at most once: the polynomial way decides it.
+/// A register with unique written values, which the polynomial algorithm can check.
 pub(crate) struct UniqueRegister;
 delegate!(UniqueRegister, Register::default());
 
@@ -118,7 +118,7 @@ impl Invented for UniqueRegister {
     }
 }
 
-/// A text that grows, of letters that are each appended at most once.
+/// A string to which each letter is appended at most once.
 pub(crate) struct GrowingText;
 delegate!(GrowingText, Register { initial: "".into() });
 
@@ -132,7 +132,7 @@ impl Invented for GrowingText {
         }
     }
     fn outputs(&self, dice: &mut Dice, input: &register::Input) -> Vec<register::Output> {
-        // Every text of up to three of the letters, in random order so that lies differ.
+        // Random strings of up to three letters, so that the wrong results vary.
         let letters = ["a", "b", "c", "d", "e", "f"];
         let mut texts: Vec<Value> = vec!["".into()];
         for length in 1..4 {
@@ -236,7 +236,7 @@ impl Invented for Txn {
     }
 }
 
-/// Transactions that append elements, each once, and read.
+/// Transactions that read lists and append unique elements.
 pub(crate) struct Appends;
 
 impl Model for Appends {
@@ -268,7 +268,7 @@ impl Invented for Appends {
         };
         (0..1 + dice.below(2)).map(|which| micro(dice, which as i64)).collect()
     }
-    /// Reads of what could be there: lists of some of the elements.
+    /// Plausible read results: lists that contain some of the elements.
     fn outputs(&self, dice: &mut Dice, input: &txn::Input) -> Vec<txn::Output> {
         let list = |dice: &mut Dice| -> Value {
             let length = dice.below(3);

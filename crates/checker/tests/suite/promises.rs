@@ -1,4 +1,4 @@
-//! LIN-5: weaker promises, kept and broken.
+//! LIN-5: histories that satisfy or violate the weaker promises.
 
 use quorate_checker::formats;
 use quorate_checker::models::{Kv, Txn};
@@ -51,7 +51,7 @@ fn broken(operations: &[(u64, &str, &str, u64, u64, &str)]) -> Vec<&'static str>
     PROMISES.into_iter().filter(is_broken).map(Promise::name).collect()
 }
 
-/// LIN-5: each promise is broken by what it forbids, and by nothing else here.
+/// LIN-5: each anomaly violates exactly the promises that forbid it.
 #[test]
 fn each_promise_is_broken_by_what_it_forbids() {
     let two_writes = [(1, "write", "1", 0, 10, "a"), (1, "write", "2", 20, 30, "a")];
@@ -89,7 +89,7 @@ fn each_promise_is_broken_by_what_it_forbids() {
     }
 }
 
-/// LIN-5: what one client saw in one order and another in the other is no order of writes at all.
+/// LIN-5: two clients must not observe writes in opposite orders.
 #[test]
 fn writes_in_real_time_keep_their_order_for_everybody() {
     let history = [
@@ -105,7 +105,7 @@ fn writes_in_real_time_keep_their_order_for_everybody() {
     );
 }
 
-/// LIN-5: a value out of the air is no order of writes.
+/// LIN-5: reading a value that was never written violates linearizable writes.
 #[test]
 fn what_nobody_wrote_breaks_linearizable_writes() {
     let history = [(1, "write", "1", 0, 10, "a"), (2, "read", "7", 20, 30, "a")];
@@ -128,7 +128,8 @@ fn placed(operations: &[(u64, &str, &str, u64, u64, u64, u64)]) -> Vec<String> {
     }
 }
 
-/// LIN-5: session order across servers and keys, by zxids: no client goes back, and a server shows the state that it says.
+/// LIN-5: zxids establish session order across servers and keys. They never decrease for a client, and each read
+/// matches its zxid.
 #[test]
 fn positions_tell_of_all_keys_at_once() {
     let writes = [(1, "write", "x", 1, 0, 10, 5), (1, "write", "y", 2, 20, 30, 6)];
@@ -166,7 +167,7 @@ fn kind(kept: &Kept) -> &str {
     }
 }
 
-/// LIN-5: the anomalies of transactions, by their names.
+/// LIN-5: transaction anomalies are reported by name.
 #[test]
 fn transactions_have_named_anomalies() {
     let t = |client: u64, call: u64, ret: u64, asked: &str, answered: &str| {

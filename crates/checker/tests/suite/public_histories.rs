@@ -21,7 +21,7 @@ fn check_file(path: &Path) -> Verdict {
     }
 }
 
-/// LIN-7: those that are copied here; `.ci/run` checks the whole set.
+/// LIN-7: checks the histories included in the repository. `.ci/run` checks the full set.
 #[test]
 fn known_verdicts() {
     let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/histories"));

@@ -1,5 +1,6 @@
-//! LIN-6: the textbook cases, drawn. A script *is* a history: a row for each client, a bar for each operation, left before right.
-//! Below the line stand the verdict and what the checker says. `UPDATE_GOLDENFILES=1` writes what it says.
+//! LIN-6: textbook cases. Each script draws a history with a row per client and a bar per operation; time runs from
+//! left to right. The expected verdict and explanation follow the separator line. `UPDATE_GOLDENFILES=1` regenerates
+//! them.
 
 use std::path::{Path, PathBuf};
 
@@ -8,10 +9,10 @@ use quorate_checker::models::register::{Input, Output};
 use quorate_checker::picture::{Picture, text::timeline};
 use quorate_checker::{ClientId, History, HistoryOf, Limits, Model, Nanos, Value, Verdict, check};
 
-/// One column of a drawing.
+/// The duration of one column in a drawing.
 const COLUMN_NS: u64 = 100_000;
 
-/// A bar: who, from column, to column (`None`: nobody knows), what.
+/// A bar's client, start column, end column (`None` if unanswered) and label.
 type Bar = (u64, usize, Option<usize>, String);
 
 fn bars(line: &str) -> Vec<Bar> {
@@ -127,7 +128,7 @@ fn golden(path: &Path, expected: &str, found: &str) {
     assert_eq!(expected, found, "\n{}: UPDATE_GOLDENFILES=1 accepts this", path.display());
 }
 
-/// A script: what it shows, in a sentence; its drawing; and everything that stands in it.
+/// A script's title, drawing and full text.
 struct Script {
     path: PathBuf,
     title: String,
@@ -150,7 +151,7 @@ impl Script {
     }
 }
 
-/// LIN-6, and a few more of their kind.
+/// Checks the LIN-6 cases and a few similar ones.
 #[test]
 fn the_checker_says_what_the_scripts_say() {
     for script in scripts().into_iter().map(Script::read) {

@@ -1,15 +1,15 @@
-//! Which operations may come next, and which of them are worth trying.
+//! Selects and prunes the candidates for the next operation.
 
 use super::{Done, Draft, Open, Search, number};
 use crate::engine::states::StateId;
 use crate::history::Moment;
 use crate::model::Model;
 
-/// What may come next.
+/// The operations that can be linearized next.
 pub(super) struct Candidates {
     /// Indexes into `done`, with the state they lead to.
     pub(super) done: Vec<(u32, StateId)>,
-    /// Indexes into `done` of those that cannot come next in this state.
+    /// Indexes into `done` of operations that the current state does not allow.
     pub(super) blocked: Vec<u32>,
     /// Indexes into `open`, with the state they lead to, and how many were used.
     pub(super) open: Vec<(u32, StateId, usize)>,
@@ -17,7 +17,7 @@ pub(super) struct Candidates {
 }
 
 impl<M: Model> Search<'_, M> {
-    /// Operations that were called before the first return among those that have not taken effect.
+    /// Finds the operations called before the earliest return of any operation not yet linearized.
     pub(super) fn candidates(&mut self, draft: &Draft) -> Candidates {
         let (mut done, mut blocked) = (Vec::new(), Vec::new());
         let mut deadline = Moment::NEVER;
@@ -37,7 +37,7 @@ impl<M: Model> Search<'_, M> {
         Candidates { done, blocked, open, deadline }
     }
 
-    /// Of equal operations the one that must end first stands for all.
+    /// Among equal operations, keeps only the one that returns first.
     fn add_unless_equal(&self, done: &mut Vec<(u32, StateId)>, i: u32, state: StateId) {
         let Done { class, ret, .. } = self.done[i as usize];
         match done.iter_mut().find(|(other, _)| self.done[*other as usize].class == class) {
@@ -58,7 +58,7 @@ impl<M: Model> Search<'_, M> {
         found
     }
 
-    /// The other state to which an operation without an answer leads, if it has been called by now.
+    /// The state that an unanswered operation leads to, if it has been called and changes the state.
     fn after_open(
         &mut self,
         state: StateId,
@@ -72,8 +72,7 @@ impl<M: Model> Search<'_, M> {
         called.then(|| self.after(state, class)).flatten().filter(|after| *after != state)
     }
 
-    /// Those without an answer after which something can come that could not have come, or would have led
-    /// elsewhere, without them.
+    /// Selects the unanswered operations that enable a following operation or change its effect.
     pub(super) fn helpful(
         &mut self,
         draft: &Draft,

@@ -1,4 +1,4 @@
-//! Configurations: made, compared with those that are known, kept; and the paths on which they were found.
+//! Creating, deduplicating and storing configurations and the paths that lead to them.
 
 use std::hash::{Hash, Hasher};
 
@@ -29,7 +29,7 @@ impl<M: Model> Search<'_, M> {
         self.states.after(state, class)
     }
 
-    /// A configuration to go on from.
+    /// Returns a working copy of a configuration.
     pub(super) fn draft(&self, id: u32) -> Draft {
         let configuration = self.configurations[id as usize];
         Draft {
@@ -58,7 +58,7 @@ impl<M: Model> Search<'_, M> {
         next
     }
 
-    /// The configuration after one that did not.
+    /// The configuration after an operation that never returned.
     pub(super) fn with_open(
         &mut self,
         draft: &Draft,
@@ -73,7 +73,7 @@ impl<M: Model> Search<'_, M> {
         next
     }
 
-    /// Takes in what only observes, and keeps the configuration unless one as good is known.
+    /// Linearizes the eligible observers, then stores the configuration unless a known one dominates it.
     pub(super) fn enter(&mut self, mut draft: Draft) -> Option<u32> {
         let deadline = self.absorb(&mut draft);
         let hash = draft.key_hash();
@@ -98,8 +98,7 @@ impl<M: Model> Search<'_, M> {
         Some(id)
     }
 
-    /// Lets everything take effect that may come next and only observes. Gives the first return among
-    /// what is left, with its operation.
+    /// Linearizes every observer that can come next. Returns the earliest remaining return and its operation.
     fn absorb(&mut self, draft: &mut Draft) -> Option<(Moment, Place)> {
         let holes = std::mem::take(&mut draft.holes);
         let mut left: Vec<u32> = Vec::with_capacity(holes.len());
@@ -127,7 +126,8 @@ impl<M: Model> Search<'_, M> {
         deadline
     }
 
-    /// Whether one of these configurations has the same answered operations and state, and used no more of the others.
+    /// Whether a known configuration has the same state and answered operations, and uses a subset of the unanswered
+    /// ones.
     fn is_dominated(&self, draft: &Draft, mut id: u32) -> bool {
         while id != NONE {
             let known = &self.configurations[id as usize];
@@ -186,7 +186,7 @@ impl Draft {
     }
 }
 
-/// Whether a sorted list has no more of anything than another.
+/// Whether one sorted multiset is a subset of another.
 fn is_subset(few: &[u32], many: &[u32]) -> bool {
     let mut many = many.iter();
     few.iter().all(|one| many.any(|other| other == one))

@@ -1,25 +1,24 @@
-//! The search that decides every model (Wing & Gong 1993, with Lowe's memory of configurations, 2017).
+//! A complete search that works for any model (Wing & Gong 1993, with memoization from Lowe 2017).
 //!
-//! A *configuration* is the set of operations that have taken effect and the state they led to. From each one the search
-//! goes on with every operation that may come next: one that was called before the first return among those that
-//! have not taken effect. It ends when all operations that returned have. What keeps it small, each without losing an
-//! answer:
+//! A *configuration* is a set of linearized operations and the resulting state. The search extends it with each
+//! eligible operation: one called before the earliest return of those not yet linearized. It succeeds once all
+//! completed operations are linearized. These rules prune the search without changing the answer:
 //!
-//! - **An observer that may come next comes next.** It changes nothing, wherever it comes, so moving it to the front of
-//!   any order that works leaves an order that works. Reads never branch.
-//! - **Equal operations in the order of their ends.** Of two with the same input and output that may come
-//!   next, the one that must end first goes first; of two without an answer, the one that was called first.
-//! - **Operations without an answer only where they help.** In an order with as few of them as possible each is followed by
-//!   an operation that could not have come, or would have led elsewhere, without it. The search goes in layers: all
-//!   configurations that need *n* of them, then those that need *n + 1*.
-//! - **Dominance.** A configuration is dropped if one with the same answered operations and state is known that used
-//!   fewer of those without an answer (Lowe's memory, sharpened). Against *k* timeouts this is the difference between
-//!   2^k and a few.
+//! - **Eligible observers go first.** An observer never changes the state, so moving it to the front keeps a valid
+//!   order valid. Reads therefore never cause branching.
+//! - **Equal operations are ordered by return.** If two eligible operations have the same input and output, the one
+//!   that returns first goes first. Unanswered operations are ordered by call.
+//! - **Unanswered operations are used only where they help.** In an order with as few of them as possible, each one
+//!   enables the next operation or changes its effect. The search explores all configurations that need *n* of them
+//!   before those that need *n + 1*.
+//! - **Dominated configurations are dropped.** One configuration dominates another if it has the same state and
+//!   answered operations but uses fewer unanswered ones. With *k* timeouts, this refinement of Lowe's memoization
+//!   reduces 2^k configurations to a few.
 //!
-//! Sets are small because they are kept as a *frontier* (the operations after it have not taken effect) and *holes*
-//! (those before it that have not): there are never more holes than clients.
+//! Sets are stored compactly as a *frontier*, after which nothing is linearized, and *holes*, the operations before it
+//! that are not linearized. There are never more holes than clients.
 //!
-//! Nothing is decided by a hash alone: equal hashes are compared.
+//! Hash matches are always confirmed by a full comparison.
 
 mod candidates;
 mod configurations;
@@ -34,7 +33,7 @@ use crate::history::Moment;
 use crate::limits::Limits;
 use crate::model::Model;
 
-/// An operation that returned, by its place in the order of their calls.
+/// A completed operation. These are indexed in call order.
 #[derive(Clone, Copy, Debug)]
 struct Done {
     call: Moment,
@@ -43,40 +42,40 @@ struct Done {
     place: Place,
 }
 
-/// The operations of one class that did not return, by their calls.
+/// The unanswered operations of one class, in call order.
 #[derive(Debug)]
 struct Open {
     class: ClassId,
     instances: Vec<(Moment, Place)>,
 }
 
-/// A configuration. Its lists lie in [`Search::lists`].
+/// A configuration. Its lists are stored in [`Search::lists`].
 #[derive(Clone, Copy, Debug)]
 struct Configuration {
     frontier: u32,
     state: StateId,
-    /// Where its holes and, after them, its used open classes lie.
+    /// The offset of its holes, which are followed by the open classes it used.
     lists: u32,
     holes: u32,
     used: u32,
-    /// How it came about: the last element of a path.
+    /// The last step of the path that led here.
     path: u32,
-    /// The configuration of the same hash that was found before.
+    /// The previous configuration with the same hash.
     earlier: u32,
 }
 
-/// A configuration while it is made.
+/// A configuration under construction.
 #[derive(Clone, Debug)]
 struct Draft {
     frontier: u32,
     state: StateId,
     holes: Vec<u32>,
-    /// Which open classes were used, sorted, as often as they were used.
+    /// The open classes used, as a sorted multiset.
     used: Vec<u32>,
     path: u32,
 }
 
-/// One operation of a path, and what came before it.
+/// An operation on a path, with a link to the previous step.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     before: u32,
@@ -85,7 +84,7 @@ struct Step {
 
 const NONE: u32 = u32::MAX;
 
-/// A search, which can be interrupted and taken up again.
+/// A resumable search.
 pub(crate) struct Search<'h, M: Model> {
     done: Vec<Done>,
     open: Vec<Open>,
@@ -94,16 +93,16 @@ pub(crate) struct Search<'h, M: Model> {
     lists: Vec<u32>,
     seen: FxHashMap<u64, u32>,
     path: Vec<Step>,
-    /// Configurations of this layer to go on from, the most promising last.
+    /// The unexpanded configurations of this layer, with the most promising last.
     now: Vec<u32>,
-    /// Those that need one more operation without an answer.
+    /// The configurations of the next layer, which use one more unanswered operation.
     later: Vec<u32>,
     farthest: Farthest,
     goal: Option<u32>,
     steps: u64,
 }
 
-/// The path that got farthest: it passed all returns before this one.
+/// The path that got farthest, which linearizes every operation that returned before `deadline`.
 #[derive(Clone, Copy, Debug)]
 struct Farthest {
     deadline: Moment,
@@ -164,7 +163,7 @@ impl<'h, M: Model> Search<'h, M> {
         }
     }
 
-    /// Goes on for so many steps. `None`: not decided yet.
+    /// Runs for up to `budget` steps. Returns `None` if still undecided.
     pub(crate) fn run(&mut self, budget: u64, limits: &Limits<'_>) -> Option<Found> {
         let end = self.steps.saturating_add(budget);
         for round in 1_u64.. {
@@ -193,12 +192,12 @@ impl<'h, M: Model> Search<'h, M> {
         unreachable!("the loop has no other end")
     }
 
-    /// Transitions looked at so far.
+    /// The number of transitions examined so far.
     pub(crate) fn steps(&self) -> u64 {
         self.steps
     }
 
-    /// Bytes held, about.
+    /// The approximate memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.configurations.len() * (size_of::<Configuration>() + 24)
             + self.path.len() * size_of::<Step>()
@@ -206,7 +205,7 @@ impl<'h, M: Model> Search<'h, M> {
             + self.states.bytes()
     }
 
-    /// Enters every configuration that may follow.
+    /// Adds all successors of a configuration.
     fn expand(&mut self, id: u32) {
         let draft = self.draft(id);
         let mut candidates = self.candidates(&draft);
@@ -218,7 +217,7 @@ impl<'h, M: Model> Search<'h, M> {
                 None => self.path.truncate(mark),
             }
         }
-        // The one that must end first is tried first, so it is pushed last.
+        // Push the operation that returns first last, so that it is tried first.
         candidates.done.sort_unstable_by_key(|(i, _)| Reverse(self.done[*i as usize].ret));
         for (i, state) in candidates.done {
             let mark = self.path.len();
