@@ -1,4 +1,4 @@
-//! One question on its way, and what an answer to it means.
+//! In-flight requests, and how the Clerk interprets their responses.
 
 use quorate_contracts::{NodeId, Time};
 use quorate_etcd::server::{Request, Response};
@@ -6,37 +6,37 @@ use quorate_etcd::{ClientId, Code, Refusal, Sequence};
 
 use crate::{Answer, AskId};
 
-/// A question on its way.
+/// An in-flight request.
 #[derive(Debug)]
 pub(crate) struct Flight {
-    /// Who asked; nobody did if the Clerk opens its id.
+    /// The caller's request id, or `None` for the Clerk's own request to open a client id.
     pub(crate) ask: Option<AskId>,
     pub(crate) request: Request,
-    /// The write's number, under the id of that time.
+    /// The write's sequence number and the client id it was issued under.
     pub(crate) number: Option<(ClientId, Sequence)>,
-    /// Until when an answer is wanted.
+    /// The caller's deadline.
     pub(crate) until: Time,
     pub(crate) to: NodeId,
-    /// When it is sent again.
+    /// The time of the next retry.
     pub(crate) retry_at: Time,
     pub(crate) attempts: u32,
 }
 
-/// What an answer means for the Clerk.
+/// The Clerk's next action after a response.
 pub(crate) enum Verdict {
-    /// Tell the caller.
+    /// Report the result to the caller.
     Tell(Answer),
     /// The client id is open.
     Opened,
     /// The client id cannot be opened.
     NotOpened(Refusal),
-    /// This server does not know: ask another one.
+    /// This server cannot answer, so try another.
     TryAnother,
-    /// Its number was refused for good, and the write is worth another one.
+    /// The sequence number was permanently rejected. Retry the write with a new one.
     Anew,
-    /// The client id is not open: the write may have been done before if it was sent more than once.
+    /// The client id is not open. If the write was sent more than once, an earlier attempt may have been applied.
     ClientGone {
-        /// Whether it may have been done.
+        /// Whether the write may have been applied.
         done: bool,
     },
 }
@@ -56,12 +56,13 @@ impl Flight {
         self.attempts += 1;
     }
 
-    /// The same question, as if it had never been sent. Only for a number under which it was not done and never will be.
+    /// Resets the request to its unsent state. This is safe only if its old sequence number was not applied and never
+    /// will be.
     pub(crate) fn anew(self) -> Self {
         Self { number: None, attempts: 0, ..self }
     }
 
-    /// When something must be done about it.
+    /// The time of the next retry or the deadline, whichever is first.
     pub(crate) fn due(&self) -> Time {
         self.until.min(self.retry_at)
     }
@@ -74,15 +75,16 @@ impl Flight {
                 Verdict::ClientGone { done: self.attempts > 1 }
             }
             Err(Refusal::Acknowledged) => Verdict::Tell(Answer::Unknown),
-            // Users or roles changed on its way. The store said so when it came out of the log, and says the same of this number for ever.
+            // Users or roles changed while the write was in flight. The store recorded the rejection and will always
+            // return it for this sequence number.
             Err(Refusal::AuthOldRevision) if self.number.is_some() => Verdict::Anew,
-            // A server says that before it looks whether the write was done.
+            // Servers authenticate before they check for duplicates, so an earlier attempt may have been applied.
             Err(Refusal::InvalidAuthToken | Refusal::AuthFailed | Refusal::NoPasswordUser)
                 if self.number.is_some() && self.attempts > 1 =>
             {
                 Verdict::Tell(Answer::Unknown)
             }
-            // This was the only try, and it came into no log.
+            // This was the only attempt, and it never reached a log.
             Err(Refusal::NoRoom) if self.number.is_some() && self.attempts == 1 => {
                 Verdict::Tell(Answer::Refused(Refusal::NoSpace))
             }

@@ -1,16 +1,16 @@
-//! The Clerk (KV-3): what a client of the key/value service sends, to whom, and when it sends it again.
+//! The Clerk (KV-3): request routing and retries for clients of the key/value service.
 //!
-//! A caller of [`Clerk`] never has to wonder whether a write happened, as long as it waits: the Clerk opens a client id
-//! through the log, numbers every write, and repeats a write under its number, at one server after another, until one
-//! answers. The store does a number once ([`quorate_etcd::store`]). What remains unknown is what was still unanswered when
-//! the caller's patience ended, and what was under way when the client id expired.
+//! A caller of [`Clerk`] learns the outcome of a write if it waits long enough. The Clerk opens a client id through the
+//! log and gives every write a sequence number. It retries the write with that number on one server after another until
+//! one answers, and the store applies each number only once ([`quorate_etcd::store`]). The outcome is unknown only if
+//! the caller's timeout or the client id expires while the write is in flight.
 //!
 //! ```text
 //! Ask ──▶ Clerk ──Call──▶ server, another one after silence, a lost connection or "unavailable"
 //! Told ◀── Done | Refused (nothing happened) | Unknown (it may have happened)
 //! ```
 //!
-//! Not here: connections, gRPC, watches.
+//! Connections, gRPC and watches are handled by the driver.
 
 mod flight;
 
@@ -25,71 +25,72 @@ use quorate_etcd::{ClientId, Refusal, Sequence, store};
 
 use flight::{Flight, Verdict};
 
-/// One question of the Clerk's caller, numbered by it, never twice.
+/// Identifies a request. The caller assigns ids and must not reuse them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct AskId(pub u64);
 
-/// One attempt of the Clerk to get an answer.
+/// Identifies one attempt at a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Attempt(pub u64);
 
-/// What the caller wants.
+/// A request from the caller.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Ask {
-    /// Its question.
+    /// The request's id.
     pub id: AskId,
-    /// What is to be done.
+    /// The operation to perform.
     pub request: Request,
-    /// How long it will wait.
+    /// The timeout for the request, including retries.
     pub patience: Duration,
 }
 
-/// What the caller is told, once for each question.
+/// The reply to the caller. Each request gets exactly one.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Told {
-    /// Its question.
+    /// The request's id.
     pub id: AskId,
-    /// What came of it.
+    /// The outcome.
     pub answer: Answer,
 }
 
-/// What came of a question.
+/// The outcome of a request.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Answer {
-    /// It was done, once.
+    /// The request was executed exactly once.
     Done(Box<Response>),
-    /// It was not done and never will be.
+    /// The request was not executed and never will be.
     Refused(Refusal),
-    /// It may have been done, or may still be, at most once.
+    /// The request may have been executed or may still be, but at most once.
     Unknown,
 }
 
-/// Between a Clerk and a server.
+/// A message between a Clerk and a server.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ClerkMessage {
-    /// To a server.
+    /// A request to a server.
     Call {
-        /// Comes back with the answer.
+        /// Echoed in the response.
         attempt: Attempt,
-        /// Which write it is; reads have none.
+        /// Identifies a write for deduplication. Reads have no tag.
         tag: Option<Tag>,
-        /// What is to be done.
+        /// The operation to perform.
         request: Box<Request>,
     },
-    /// From a server.
+    /// A response from a server.
     Answer {
         /// The attempt.
         attempt: Attempt,
-        /// What the server says.
+        /// The result of the attempt.
         result: Result<Box<Response>, Refusal>,
     },
 }
 
-/// An attempt that is not answered for this long is given up for another one.
+/// The timeout for a single attempt.
 pub const SILENCE: Duration = Duration::from_millis(1_500);
-/// After "unavailable" the next server is asked this much later.
+/// The delay before trying the next server after an "unavailable" error.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Writes under way at once: half of what the store allows, since the first of them may be the one that lags.
+/// The maximum number of in-flight writes. This is half the store's window, because the oldest write may be the
+/// slowest.
 const WRITES_MAX: u64 = store::WINDOW / 2;
 
 type Outputs = Vec<Output<Clerk>>;
@@ -105,14 +106,14 @@ pub struct Clerk {
     open: bool,
     next_sequence: Sequence,
     next_attempt: Attempt,
-    /// Writes that were not sent yet.
+    /// Writes waiting to be sent.
     waiting: VecDeque<Flight>,
     flights: BTreeMap<Attempt, Flight>,
 }
 
 impl Clerk {
-    /// A Clerk that knows these members. `client` is random bytes of a good source: who knows them can speak for this
-    /// client.
+    /// Creates a Clerk for these members. `client` must come from a secure random source, because anyone who knows it
+    /// can impersonate this client.
     ///
     /// # Panics
     /// If there are no members.
@@ -130,12 +131,12 @@ impl Clerk {
         }
     }
 
-    /// The id under which writes are numbered now.
+    /// The current client id.
     pub fn client(&self) -> ClientId {
         self.client
     }
 
-    /// Questions that were not answered yet.
+    /// The number of unanswered requests.
     pub fn open_questions(&self) -> usize {
         self.waiting.len() + self.flights.values().filter(|flight| flight.ask.is_some()).count()
     }
@@ -149,7 +150,7 @@ impl Clerk {
         }
     }
 
-    /// Sends the writes that wait, as far as the window allows; first of all the id must be open.
+    /// Opens the client id if necessary, then sends as many queued writes as the window allows.
     fn pump(&mut self, now: Time, out: &mut Outputs) {
         if self.waiting.is_empty() {
             return;
@@ -169,7 +170,7 @@ impl Clerk {
         }
     }
 
-    /// The first write of this id whose answer is not known.
+    /// The lowest sequence number of this client id that has no response yet.
     fn unacknowledged(&self) -> Sequence {
         let numbers = self.flights.values().filter_map(|flight| flight.number);
         let own =
@@ -195,7 +196,7 @@ impl Clerk {
         out.push(Output::Send { when: When::Now, to, message });
     }
 
-    /// Another member is asked next, if this one is the one that is asked now.
+    /// Switches to the next member if `member` is the preferred one.
     fn turn_from(&mut self, member: NodeId) {
         if self.members[self.preferred] == member {
             self.preferred = (self.preferred + 1) % self.members.len();
@@ -210,7 +211,7 @@ impl Clerk {
         result: Result<Box<Response>, Refusal>,
         out: &mut Outputs,
     ) {
-        // An answer to an attempt that was given up says nothing that the next one will not say.
+        // Ignore responses to abandoned attempts; the retry will get the same information.
         let Some(flight) = self.flights.remove(&attempt) else { return };
         match flight.verdict(result) {
             Verdict::Tell(answer) => {
@@ -218,7 +219,7 @@ impl Clerk {
                 self.tell(flight, answer, out);
             }
             Verdict::Opened => self.open = true,
-            // The next write will try again; these were not sent.
+            // The queued writes were never sent. The next write will try to open the id again.
             Verdict::NotOpened(refusal) => {
                 for flight in std::mem::take(&mut self.waiting) {
                     self.tell(flight, Answer::Refused(refusal), out);
@@ -232,7 +233,7 @@ impl Clerk {
             Verdict::ClientGone { done } => {
                 self.begin_again(&flight);
                 if flight.ask.is_some() && !done {
-                    // It was sent once and refused: it is a new write for a new id.
+                    // The only attempt was rejected, so the write can safely be retried under a new id.
                     self.waiting.push_back(flight.anew());
                 } else {
                     self.tell(flight, Answer::Unknown, out);
@@ -247,7 +248,7 @@ impl Clerk {
         }
     }
 
-    /// The client id is not open any more: another one is drawn, from the secret that this one is.
+    /// Replaces an expired client id with a new one, derived from the old secret id.
     fn begin_again(&mut self, flight: &Flight) {
         let is_current = flight.number.is_none_or(|(client, _)| client == self.client);
         if is_current {
@@ -273,7 +274,7 @@ impl Clerk {
         }
     }
 
-    /// Gives up what nobody waits for any more, and sends again what was not answered.
+    /// Fails requests that are past their deadline and retries unanswered ones.
     fn wake(&mut self, now: Time, out: &mut Outputs) {
         let waiting = std::mem::take(&mut self.waiting);
         let (late, patient) = waiting.into_iter().partition(|flight| flight.until <= now);

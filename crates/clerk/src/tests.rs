@@ -1,4 +1,4 @@
-//! The story of a Clerk, message by message.
+//! Message-level tests of the Clerk.
 
 use super::*;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -8,7 +8,7 @@ const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 struct Desk {
     clerk: Clerk,
     now: Time,
-    /// Calls that were sent: to whom, in which attempt, under which number.
+    /// The destination, attempt and tag of each call sent.
     sent: Vec<(NodeId, Attempt, Option<Tag>)>,
     told: Vec<Told>,
 }
@@ -67,7 +67,7 @@ fn done() -> Result<Response, Refusal> {
     Ok(Response::Done(pb::ResponseHeader::default()))
 }
 
-/// A desk whose client id is open.
+/// Returns a fixture with an open client id.
 fn open() -> Desk {
     let mut desk = Desk::new();
     desk.ask(1, put());
@@ -89,7 +89,8 @@ fn an_id_is_opened_before_the_first_write() {
     assert_eq!(desk.last_tag(), (1, 1));
 }
 
-/// KV-3: a write is repeated under its number, at another member, after silence, a lost connection, or "unavailable".
+/// KV-3: after a timeout, a lost connection or "unavailable", a write is retried on another member with the same
+/// sequence number.
 #[test]
 fn a_write_is_repeated_until_it_is_answered() {
     let mut desk = open();
@@ -107,7 +108,7 @@ fn a_write_is_repeated_until_it_is_answered() {
     assert!(matches!(desk.told[..], [Told { answer: Answer::Done(_), .. }]));
 }
 
-/// KV-3: the member that answered is asked first from then on.
+/// KV-3: the Clerk prefers the member that answered last.
 #[test]
 fn the_member_that_answers_is_remembered() {
     let mut desk = open();
@@ -118,7 +119,7 @@ fn the_member_that_answers_is_remembered() {
     assert_eq!(desk.to(), [1, 2, 2]);
 }
 
-/// KV-4: the store is told which answers are known.
+/// KV-4: the Clerk acknowledges the responses it has received.
 #[test]
 fn answers_that_are_known_are_acknowledged() {
     let mut desk = open();
@@ -133,8 +134,8 @@ fn answers_that_are_known_are_acknowledged() {
     assert_eq!(desk.last_tag(), (5, 4));
 }
 
-/// KV-4: when the id has expired, a write that was sent once was not done, and is done under a new id; one that was
-/// repeated may have been done.
+/// KV-4: when the id expires, a write that was sent only once is retried under a new id. A write that was already
+/// retried has an unknown outcome.
 #[test]
 fn an_expired_id_makes_repeated_writes_unknown() {
     let mut desk = open();
@@ -152,7 +153,7 @@ fn an_expired_id_makes_repeated_writes_unknown() {
     assert_eq!(desk.told.len(), 2);
 }
 
-/// KV-9: a refusal is told as it is.
+/// KV-9: a rejection is passed to the caller unchanged.
 #[test]
 fn a_refusal_is_final() {
     let mut desk = open();
@@ -161,8 +162,8 @@ fn a_refusal_is_final() {
     assert_eq!(desk.told, [Told { id: AskId(2), answer: Answer::Refused(Refusal::LeaseNotFound) }]);
 }
 
-/// KV-4: a number under which the store has refused a write because users had changed is answered so for ever: the write is done under
-/// another one.
+/// KV-4: if a write is rejected because users changed, its sequence number keeps that result. The Clerk retries with a
+/// new number.
 #[test]
 fn a_write_that_users_changed_under_is_made_again_under_a_new_number() {
     let mut desk = open();
@@ -174,7 +175,7 @@ fn a_write_that_users_changed_under_is_made_again_under_a_new_number() {
     assert!(matches!(desk.told[..], [Told { answer: Answer::Done(_), .. }]));
 }
 
-/// KV-4: a server that does not let a client in says nothing of what another one has done for it.
+/// KV-4: an authentication failure on a retry does not prove that the earlier attempt failed.
 #[test]
 fn a_repeated_write_that_is_turned_away_at_the_door_is_unknown() {
     for (repeated, answer) in
@@ -190,8 +191,8 @@ fn a_repeated_write_that_is_turned_away_at_the_door_is_unknown() {
     }
 }
 
-/// KV-4: on full disks a write that was sent once was not done. One that was repeated may have been: it is asked for until a server
-/// knows, or patience ends.
+/// KV-4: when disks are full, a first attempt fails definitively. A retried write may already have been applied, so the
+/// Clerk keeps trying until it learns the outcome or times out.
 #[test]
 fn a_repeated_write_that_meets_full_disks_is_not_refused() {
     let mut desk = open();
@@ -215,7 +216,8 @@ fn a_repeated_write_that_meets_full_disks_is_not_refused() {
     }
 }
 
-/// KV-3: a server that knows no numbered calls, such as etcd's own, ends a write at once: it is asked once, and nothing was done.
+/// KV-3: if the server does not support numbered calls (etcd does not), writes fail after one attempt and have no
+/// effect.
 #[test]
 fn a_server_that_opens_no_ids_is_not_asked_for_ever() {
     let mut desk = Desk::new();
@@ -228,7 +230,7 @@ fn a_server_that_opens_no_ids_is_not_asked_for_ever() {
     assert_eq!(desk.clerk.open_questions(), 0);
 }
 
-/// KV-3: patience ends: what was sent is unknown, what was not was not done.
+/// KV-3: on timeout, sent writes have an unknown outcome and unsent writes fail definitively.
 #[test]
 fn patience_ends() {
     let mut desk = open();
