@@ -1,4 +1,4 @@
-//! Compiles the protocol files in `proto/` with a compiler written in Rust: nobody needs `protoc`.
+//! Compiles the protocol files in `proto/` with a pure Rust compiler, so `protoc` is not required.
 
 use std::error::Error;
 use std::path::Path;

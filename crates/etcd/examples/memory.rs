@@ -1,4 +1,5 @@
-//! What a million keys cost, in resident bytes each: `cargo run --release -p quorate-etcd --example memory [KEYS]`.
+//! Measures resident memory per key, for a million keys by default:
+//! `cargo run --release -p quorate-etcd --example memory [KEYS]`.
 
 use std::time::Instant;
 

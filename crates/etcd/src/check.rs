@@ -1,5 +1,5 @@
-//! What is wrong with a request, found before anything is proposed (KV-9). The order of the checks is etcd's, since the
-//! first complaint is the one that clients see.
+//! Validates requests before they are proposed (KV-9). The checks run in the same order as in etcd, because clients see
+//! only the first error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +9,12 @@ use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::messages::etcdserverpb::request_op::Request;
 use crate::{KeyRange, RangeEnd, Refusal};
 
-/// Operations, or comparisons, of one transaction.
+/// The maximum number of operations or comparisons in a transaction.
 pub const TXN_OPS_MAX: usize = 128;
 
 type Checked = Result<(), Refusal>;
 
-/// A range has a key and an order that exists.
+/// Checks that a range request has a key and valid sort options.
 pub fn range(request: &pb::RangeRequest) -> Checked {
     if request.key.is_empty() {
         return Err(Refusal::EmptyKey);
@@ -24,7 +24,7 @@ pub fn range(request: &pb::RangeRequest) -> Checked {
     if known { Ok(()) } else { Err(Refusal::InvalidSortOption) }
 }
 
-/// A put has a key, and no value or lease that it says to ignore.
+/// Checks that a put has a key and does not both supply and ignore a value or lease.
 pub fn put(request: &pb::PutRequest) -> Checked {
     if request.key.is_empty() {
         Err(Refusal::EmptyKey)
@@ -37,12 +37,12 @@ pub fn put(request: &pb::PutRequest) -> Checked {
     }
 }
 
-/// A delete has a key.
+/// Checks that a delete has a key.
 pub fn delete_range(request: &pb::DeleteRangeRequest) -> Checked {
     if request.key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
 }
 
-/// A permission is for a key, or for a range that holds something.
+/// Checks that a permission covers a key or a non-empty range.
 pub fn grant(request: &pb::AuthRoleGrantPermissionRequest) -> Checked {
     let Some(permission) = &request.perm else { return Err(Refusal::PermissionNotGiven) };
     let range = KeyRange::of(&permission.key, &permission.range_end);
@@ -50,7 +50,7 @@ pub fn grant(request: &pb::AuthRoleGrantPermissionRequest) -> Checked {
     if range.start.is_empty() || is_empty { Err(Refusal::InvalidAuthManagement) } else { Ok(()) }
 }
 
-/// Whether an alarm may be raised or lowered by a request. One that raises none only asks, as with etcd.
+/// Whether a request can raise or clear an alarm. As in etcd, activating `NONE` counts as a read.
 pub fn changes_alarms(request: &pb::AlarmRequest) -> bool {
     match request.action() {
         AlarmAction::Get => false,
@@ -59,7 +59,7 @@ pub fn changes_alarms(request: &pb::AlarmRequest) -> bool {
     }
 }
 
-/// A transaction is not too large, each of its operations is right, and no key would be written twice.
+/// Checks a transaction's size and operations, and that it writes no key twice.
 pub fn txn(request: &pb::TxnRequest) -> Checked {
     txn_shape(request, TXN_OPS_MAX)?;
     written(&request.success)?;
@@ -75,7 +75,7 @@ fn txn_shape(request: &pb::TxnRequest, ops_max: usize) -> Checked {
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(Refusal::EmptyKey);
     }
-    // What is nested counts against what is left.
+    // Nested operations count against the remaining limit.
     request.success.iter().chain(&request.failure).try_for_each(|op| self::op(op, ops_max - ops))
 }
 
@@ -89,7 +89,7 @@ fn op(op: &pb::RequestOp, ops_max: usize) -> Checked {
     }
 }
 
-/// What one list of operations writes.
+/// The write set of a list of operations.
 #[derive(Default)]
 struct Written<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -103,12 +103,12 @@ impl<'a> Written<'a> {
     }
 }
 
-/// What is deleted. Nested transactions have room for a hundred thousand puts and as many deletes, so a key is looked up, not compared
-/// with each.
+/// The deleted keys and ranges, indexed for lookup. Nested transactions can hold a hundred thousand puts and as many
+/// deletes, so pairwise comparison would be too slow.
 #[derive(Default)]
 struct Deletes<'a> {
     keys: BTreeSet<&'a [u8]>,
-    /// Where they end, by where they begin; those that meet are one.
+    /// Maps each range's start to its end. Overlapping and adjacent ranges are merged.
     ranges: BTreeMap<&'a [u8], RangeEnd<'a>>,
 }
 
@@ -139,7 +139,7 @@ impl<'a> Deletes<'a> {
         }
     }
 
-    /// The first range that begins in another one, or right behind it.
+    /// The first range that starts inside the given range or at its end.
     fn first_met(&self, start: &'a [u8], end: RangeEnd<'a>) -> Option<(&'a [u8], RangeEnd<'a>)> {
         let (next, its_end) = self.ranges.range::<&[u8], _>(start..).next()?;
         reaches(end, next).then_some((*next, *its_end))
@@ -151,7 +151,7 @@ impl<'a> Deletes<'a> {
     }
 }
 
-/// Whether nothing is between a range that ends so and a key behind its start.
+/// Whether a range with this end contains or touches `key`, which must not precede its start.
 fn reaches(end: RangeEnd<'_>, key: &[u8]) -> bool {
     match end {
         RangeEnd::Single => false,
@@ -160,8 +160,8 @@ fn reaches(end: RangeEnd<'_>, key: &[u8]) -> bool {
     }
 }
 
-/// No key may be put twice, or put and deleted, by one list of operations and what is nested in it. The two branches of
-/// one nested transaction may put the same key, since only one of them is taken.
+/// Computes the write set, including nested transactions. Fails if a key is put twice, or both put and deleted. The two
+/// branches of a nested transaction may put the same key, since only one runs.
 fn written(ops: &[pb::RequestOp]) -> Result<Written<'_>, Refusal> {
     let mut all = Written::default();
     for op in ops {
@@ -190,7 +190,7 @@ fn written(ops: &[pb::RequestOp]) -> Result<Written<'_>, Refusal> {
 mod tests {
     use super::*;
 
-    /// KV-9: ranges that meet are kept as one, and hold the keys that they held apart.
+    /// KV-9: merging ranges does not change which keys they cover.
     #[test]
     fn deletes_hold_what_each_of_them_holds() {
         let all =
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(deletes.ranges.len(), 3, "{:?}", deletes.ranges);
     }
 
-    /// Forty operations in each of forty transactions in each of forty; `make` gives the last ones.
+    /// Builds nested transactions with forty operations per level. `make` generates the innermost operations.
     fn many(make: &mut dyn FnMut() -> Request, levels: usize) -> Request {
         if levels == 0 {
             return make();
@@ -218,8 +218,7 @@ mod tests {
         Request::RequestTxn(pb::TxnRequest { success, ..Default::default() })
     }
 
-    /// KV-9: a transaction that a request has room for is checked at once: compared with each other, its keys would keep the
-    /// server busy for long.
+    /// KV-9: even the largest transaction is validated quickly. Comparing its keys pairwise would stall the server.
     #[test]
     fn many_puts_and_deletes_are_checked_at_once() {
         let mut number = 0_u32;

@@ -1,11 +1,11 @@
-//! What goes through the log: requests that change the store, and what leaders say about time.
+//! Log commands: requests that change the store, and the leader's expiry decisions.
 //!
 //! ```text
 //! version 1 | tag: 0, or 1 client 16 sequence 8 first unacknowledged 8 | caller: 0, or 1 name, auth revision 8
 //! kind 1 | body: the API's own message in protobuf, or our few numbers
 //! ```
 //!
-//! Time reaches the store only as a leader's word that something has expired. Passwords come hashed.
+//! The store has no clock; leaders propose expirations as commands. Passwords are hashed before they are logged.
 
 use bytes::Bytes;
 use prost::Message;
@@ -19,15 +19,15 @@ const VERSION: u8 = 1;
 /// One entry of the log.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Command {
-    /// Makes the command take effect once, however often it is in the log.
+    /// Deduplicates the command if it appears in the log more than once.
     pub tag: Option<Tag>,
-    /// Who asks, where the server demands to know.
+    /// The calling user, if authentication is enabled.
     pub caller: Option<Caller>,
-    /// What is to be done.
+    /// The operation to perform.
     pub body: Body,
 }
 
-/// Which call of which client a command is (KV-3).
+/// Identifies a command by client and sequence number (KV-3).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tag {
     /// The client.
@@ -38,62 +38,62 @@ pub struct Tag {
     pub unacknowledged: Sequence,
 }
 
-/// A user, as a server knew it when it made the proposal.
+/// The caller's identity at the time of the proposal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     /// The user's name.
     pub user: String,
-    /// The revision of the users and roles when the user's token was given out.
+    /// The auth revision at which the user's token was issued.
     pub auth_revision: u64,
 }
 
-/// What is to be done.
+/// The operation that a command performs.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Body {
     /// Set a key.
     Put(pb::PutRequest),
     /// Delete a range of keys.
     DeleteRange(pb::DeleteRangeRequest),
-    /// Compare, then do.
+    /// Run a transaction.
     Txn(pb::TxnRequest),
-    /// Forget old revisions.
+    /// Discard old revisions.
     Compact(pb::CompactionRequest),
-    /// Make a lease; its id was chosen before.
+    /// Grant a lease whose id has already been chosen.
     LeaseGrant(pb::LeaseGrantRequest),
-    /// End a lease, and its keys.
+    /// Revoke a lease and delete its keys.
     LeaseRevoke(pb::LeaseRevokeRequest),
-    /// Raise or lower an alarm.
+    /// Raise or clear an alarm.
     Alarm(pb::AlarmRequest),
     /// Change users and roles.
     Auth(AuthChange),
-    /// A client's id is new (KV-4).
+    /// Register a client id (KV-4).
     OpenClient(ClientId),
-    /// A user has authenticated and is known by this token from here on, on every server.
+    /// Register an authenticated user's token on every server.
     IssueToken {
         /// The user.
         user: String,
         /// The secret.
         token: String,
     },
-    /// A leader begins to keep the time of leases and clients.
+    /// Make this term's leader responsible for expiring leases and clients.
     Reign(Term),
-    /// A leader says that nobody kept a lease alive for its time.
+    /// Expire a lease that was not renewed within its TTL.
     ExpireLease {
         /// The lease.
         lease: LeaseId,
-        /// The leader's term: counts only while it is the one that keeps the time.
+        /// The leader's term. The command is ignored if another leader has taken over expiry.
         reign: Term,
     },
-    /// A leader says that a client was silent for long.
+    /// Expire an idle client.
     ExpireClient {
         /// The client.
         client: ClientId,
-        /// The entry of its last call: if it has made another one meanwhile, it lives.
+        /// The index of the client's last call. The command is ignored if the client has made another since.
         last_used: LogIndex,
         /// The leader's term.
         reign: Term,
     },
-    /// Go on dropping what compaction left behind.
+    /// Continue freeing compacted versions.
     CollectGarbage,
 }
 
@@ -114,16 +114,16 @@ pub enum AuthChange {
     RoleRevokePermission(pb::AuthRoleRevokePermissionRequest),
 }
 
-/// What a command came to.
+/// The result of a command.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Outcome {
-    /// The store's revision right after it; of a call that was done before, the revision right after it was done.
+    /// The store's revision after the command. For a duplicate, this is the revision after the original call.
     pub revision: Revision,
-    /// The reply, its header left out; or why nothing was done.
+    /// The reply without its header, or the reason for rejection.
     pub result: Result<Reply, Refusal>,
 }
 
-/// The reply to a command that was done.
+/// The reply to a successful command.
 #[derive(Clone, PartialEq, Debug)]
 #[expect(missing_docs, reason = "each is the API's reply of that name")]
 pub enum Reply {
@@ -132,20 +132,21 @@ pub enum Reply {
     Txn(pb::TxnResponse),
     LeaseGrant(pb::LeaseGrantResponse),
     Alarm(pb::AlarmResponse),
-    /// Replies that are nothing but a header.
+    /// A reply that contains only a header.
     Done,
-    /// What is left of the reply to a call that was done before: how it came out, without what it read, which was too large to keep.
+    /// The summary returned for a duplicate call whose reply was too large to cache. It omits the data that the call
+    /// read.
     DoneBefore(Box<Reply>),
 }
 
-/// What happened, for those who watch.
+/// A state change reported to the service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// There are new versions, up to the store's revision.
     Written,
-    /// Revisions below cannot be read any more.
+    /// Revisions below this one have been compacted.
     Compacted(Revision),
-    /// A lease was made.
+    /// A lease was granted.
     LeaseGranted(LeaseId),
     /// A lease has ended.
     LeaseEnded(LeaseId),
@@ -153,18 +154,18 @@ pub enum Event {
     ClientUsed(ClientId),
     /// A client has expired.
     ClientEnded(ClientId),
-    /// A leader keeps the time from here on.
+    /// This term's leader has taken over expiry.
     Reign(Term),
-    /// A user is known by a token.
+    /// A token was issued to a user.
     TokenIssued {
         /// The secret.
         token: String,
-        /// Who has it.
+        /// The token's owner.
         user: String,
     },
-    /// The tokens of a user, or of all, are good for nothing any more.
+    /// Tokens have been revoked.
     TokensVoid {
-        /// The user; all if there is none.
+        /// The affected user, or `None` for all users.
         of: Option<String>,
     },
 }
@@ -222,7 +223,7 @@ mod kind {
 }
 
 impl Command {
-    /// A command of the server's own: untagged, by no user.
+    /// Creates an internal command, which has no tag or caller.
     pub fn of_server(body: Body) -> Self {
         Self { tag: None, caller: None, body }
     }
@@ -328,7 +329,7 @@ impl Body {
     }
 }
 
-/// Results as bytes, as they are kept for clients that ask again.
+/// Encoding of results for the duplicate table.
 impl Outcome {
     pub(crate) fn encode_result(&self) -> Bytes {
         let mut out = WireWriter::default();
@@ -340,7 +341,7 @@ impl Outcome {
             Ok(Reply::Txn(reply)) => (4, reply.encode_to_vec()),
             Ok(Reply::LeaseGrant(reply)) => (5, reply.encode_to_vec()),
             Ok(Reply::Alarm(reply)) => (6, reply.encode_to_vec()),
-            // Only an answer from the table is one, and that is not put there again.
+            // This variant comes only from the duplicate table and is never stored in it again.
             Ok(Reply::DoneBefore(_)) => (0, vec![Refusal::DoneBefore as u8]),
         };
         out.u8(kind);

@@ -1,10 +1,10 @@
-//! How gRPC puts messages into the bytes of a stream, for servers and clients alike: frames, a status, our metadata.
+//! gRPC framing, status codes and Quorate's metadata, shared by servers and clients.
 //!
 //! ```text
 //! compressed: u8, always 0 here | length: u32 BE | message
 //! ```
 //!
-//! Not here: HTTP/2 and sockets.
+//! HTTP/2 and sockets are handled elsewhere.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,29 +16,31 @@ use prost::Message;
 use crate::command::Tag;
 use crate::{ClientId, Code, Refusal, Sequence};
 
-/// Bytes before each message.
+/// The size of the prefix before each message.
 const PREFIX_BYTES: usize = 5;
 
 /// Metadata key of a client's id: 32 hexadecimal digits (KV-3).
 pub const CLIENT_ID_KEY: &str = "quorate-client-id";
-/// Metadata key of a call's number: `N/U`, where U is the first call whose answer the client does not have; `N` is `N/N` (KV-4).
+/// The metadata key for a call's sequence number. The value is `N/U`, where U is the client's first unanswered call;
+/// `N` is short for `N/N` (KV-4).
 pub const SEQUENCE_KEY: &str = "quorate-sequence";
-/// Metadata key of an answer: the call was done before, its reply was too large to keep, and this is left of it ([`Left`]).
+/// The metadata key that marks the response to a duplicate call whose reply was too large to cache. The value indicates
+/// what was kept ([`Left`]).
 pub const DONE_BEFORE_KEY: &str = "quorate-done-before";
-/// The method that opens the client id of its metadata.
+/// The method that opens the client id given in its metadata.
 pub const OPEN_CLIENT: &str = "/quorate.Clients/Open";
 
-/// What is left of a reply that was too large to keep, as the value of [`DONE_BEFORE_KEY`] says it.
+/// How much of an oversized reply was kept, as reported in [`DONE_BEFORE_KEY`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Left {
-    /// How the call came out, without what it read.
+    /// The call's outcome, without the data it read.
     Outcome,
-    /// Only when it was done.
+    /// Only the call's revision.
     Header,
 }
 
 impl Left {
-    /// In words.
+    /// The metadata value.
     pub fn text(self) -> &'static str {
         match self {
             Self::Outcome => "outcome",
@@ -46,28 +48,28 @@ impl Left {
         }
     }
 
-    /// What such words mean. What is not known here promises nothing.
+    /// Parses a metadata value. Unknown values map to the weakest variant.
     pub fn parse(text: &[u8]) -> Self {
         if text == Self::Outcome.text().as_bytes() { Self::Outcome } else { Self::Header }
     }
 }
 
-/// What became of a call that has no answer.
+/// A gRPC error status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// gRPC's number.
+    /// The status code.
     pub code: Code,
-    /// In words.
+    /// The error message.
     pub message: Cow<'static, str>,
 }
 
 impl Status {
-    /// A status.
+    /// Creates a status.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }
     }
 
-    /// The refusal that a server meant, if it is one of etcd's.
+    /// The etcd error that matches this status, if any.
     pub fn refusal(&self) -> Option<Refusal> {
         Refusal::ALL.iter().copied().find(|refusal| refusal.text() == self.message)
     }
@@ -87,14 +89,14 @@ impl fmt::Display for Status {
 
 impl std::error::Error for Status {}
 
-/// One message as a frame.
+/// Wraps a message in a frame.
 pub fn frame(message: &[u8]) -> Bytes {
     let mut framed = begin_frame(message.len());
     framed.extend_from_slice(message);
     framed.into()
 }
 
-/// The frame of a message of so many bytes, up to where they begin.
+/// Starts a frame by writing the prefix for a message of the given size.
 pub(crate) fn begin_frame(message_bytes: usize) -> Vec<u8> {
     let mut framed = Vec::with_capacity(PREFIX_BYTES + message_bytes);
     framed.push(0);
@@ -102,7 +104,7 @@ pub(crate) fn begin_frame(message_bytes: usize) -> Vec<u8> {
     framed
 }
 
-/// The message of a stream that is one whole, uncompressed frame; `None` for any other.
+/// Returns the message if the stream consists of exactly one complete, uncompressed frame.
 pub fn only_message(stream: &Bytes) -> Option<Bytes> {
     let [compressed, length @ ..] = *stream.first_chunk::<PREFIX_BYTES>()?;
     let whole = stream.len() - PREFIX_BYTES == u32::from_be_bytes(length) as usize;
@@ -117,7 +119,7 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     })
 }
 
-/// Cuts a stream of bytes into messages. What is not complete yet stays, up to the limit of one message.
+/// Splits a byte stream into messages, buffering an incomplete message up to the size limit.
 #[derive(Debug)]
 pub struct Unframer {
     buffer: BytesMut,
@@ -125,22 +127,22 @@ pub struct Unframer {
 }
 
 impl Unframer {
-    /// Messages may have so many bytes.
+    /// Creates an unframer with the given message size limit.
     pub fn new(message_bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), message_bytes_max }
     }
 
-    /// More bytes of the stream.
+    /// Appends bytes from the stream.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Whether nothing of a message is waiting for its rest.
+    /// Whether the buffer is empty.
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 
-    /// The next message, once it is complete. It is refused by its length alone, before its bytes are here.
+    /// Returns the next complete message. An oversized message is rejected as soon as its prefix arrives.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let [compressed, length @ ..] = *prefix;
@@ -161,7 +163,7 @@ impl Unframer {
     }
 }
 
-/// A status message as a header carries it: what is not printable ASCII, and the per cent sign, in hexadecimal.
+/// Percent-encodes a status message, escaping `%` and all bytes that are not printable ASCII.
 pub fn escape(text: &str) -> String {
     text.bytes().fold(String::with_capacity(text.len()), |mut escaped, byte| {
         if (b' '..=b'~').contains(&byte) && byte != b'%' {
@@ -173,7 +175,7 @@ pub fn escape(text: &str) -> String {
     })
 }
 
-/// What was escaped. What is no escape stays as it is.
+/// Percent-decodes a status message, leaving invalid escapes unchanged.
 pub fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -193,21 +195,21 @@ pub fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Reads a client id as metadata has it.
+/// Parses a client id from metadata.
 pub fn parse_client_id(text: &str) -> Result<ClientId, Refusal> {
     let is_plain = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let id = u128::from_str_radix(text, 16).ok().filter(|_| is_plain);
     id.map(ClientId).ok_or(Refusal::BadTag)
 }
 
-/// Reads a client id and a call's number as metadata has them; none without both.
+/// Parses a client id and sequence number from metadata. Returns `None` if both are absent.
 pub fn parse_tag(client: Option<&str>, sequence: Option<&str>) -> Result<Option<Tag>, Refusal> {
     let (client, sequence) = match (client, sequence) {
         (None, None) => return Ok(None),
         (Some(client), Some(sequence)) => (parse_client_id(client)?, sequence),
         _ => return Err(Refusal::BadTag),
     };
-    // Who makes one call at a time has the answers to all before.
+    // A client that makes one call at a time has received all earlier replies.
     let (own, unacknowledged) = sequence.split_once('/').unwrap_or((sequence, sequence));
     let number = |text: &str| {
         text.parse().ok().filter(|number| *number > 0).map(Sequence).ok_or(Refusal::BadTag)
@@ -215,7 +217,7 @@ pub fn parse_tag(client: Option<&str>, sequence: Option<&str>) -> Result<Option<
     Ok(Some(Tag { client, sequence: number(own)?, unacknowledged: number(unacknowledged)? }))
 }
 
-/// A call's number as metadata has it.
+/// Formats a sequence number for metadata.
 pub fn sequence_text(tag: &Tag) -> String {
     format!("{}/{}", tag.sequence.0, tag.unacknowledged.0)
 }
@@ -224,7 +226,7 @@ pub fn sequence_text(tag: &Tag) -> String {
 mod tests {
     use super::*;
 
-    /// A stream may be cut anywhere.
+    /// Messages are decoded correctly wherever the stream is split.
     #[test]
     fn messages_come_out_as_they_went_in_wherever_the_stream_is_cut() {
         let stream: Vec<u8> = [&b"one"[..], b"", b"three"].map(frame).concat();
@@ -255,7 +257,7 @@ mod tests {
         }
     }
 
-    /// KV-9: a message that says that it is too large is refused before it has come.
+    /// KV-9: an oversized message is rejected before its body arrives.
     #[test]
     fn a_message_beyond_the_limit_is_refused_by_its_prefix() {
         let mut unframer = Unframer::new(2_097_152);
@@ -273,7 +275,7 @@ mod tests {
         assert_eq!(unescape("5 %zz %"), "5 %zz %");
     }
 
-    /// KV-3: metadata names a client and a call, and nothing half of that is taken.
+    /// KV-3: a tag needs both a complete client id and a sequence number.
     #[test]
     fn a_tag_needs_a_whole_client_id_and_a_number() {
         let id = "000102030405060708090a0b0c0d0e0f";

@@ -1,20 +1,20 @@
-//! Who and what in the key/value store: newtypes, and the range of keys a request means.
+//! Id types and key ranges for the key/value store.
 
 use std::fmt;
 
-/// Counts the changes of the store: an empty one is at 1, and each transaction that writes adds one (KV-1).
+/// The store's change counter. It starts at 1, and each writing transaction increments it (KV-1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Revision(pub i64);
 
-/// A lease: keys attached to it go when it ends. 0 is no lease.
+/// Identifies a lease, whose keys are deleted when it ends. 0 means no lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaseId(pub i64);
 
-/// A client whose calls are done exactly once (KV-3): random and unguessable, drawn by the client.
+/// Identifies a client for exactly-once calls (KV-3). The client generates it randomly, and it must be unguessable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u128);
 
-/// Numbers the calls of one client, from 1.
+/// The sequence number of a client's call, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Sequence(pub u64);
 
@@ -50,9 +50,9 @@ macro_rules! plain {
 }
 plain!(Revision "{}" LeaseId "{:x}" ClientId "{:032x}" Sequence "#{}");
 
-/// The keys from `start`, inclusive, to `end`, exclusive; to the last key of all if `end` is `None`.
+/// The keys from `start` (inclusive) to `end` (exclusive). The end can be unbounded.
 ///
-/// In the API, no `range_end` means the one key, and `\0` means no end.
+/// In the API, an empty `range_end` selects a single key, and `\0` means unbounded.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct KeyRange<'a> {
     /// The first key.
@@ -64,11 +64,11 @@ pub struct KeyRange<'a> {
 /// Where a range of keys ends.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RangeEnd<'a> {
-    /// The range is the key `start` alone.
+    /// The range contains only `start`.
     Single,
     /// Before this key.
     Before(&'a [u8]),
-    /// Behind the last key.
+    /// The range has no upper bound.
     Unbounded,
 }
 
@@ -76,7 +76,7 @@ impl<'a> KeyRange<'a> {
     /// All keys.
     pub const ALL: KeyRange<'static> = KeyRange { start: &[], end: RangeEnd::Unbounded };
 
-    /// The range that a request's `key` and `range_end` mean.
+    /// Builds a range from a request's `key` and `range_end`.
     pub fn of(key: &'a [u8], range_end: &'a [u8]) -> Self {
         let end = match range_end {
             [] => RangeEnd::Single,
@@ -86,7 +86,7 @@ impl<'a> KeyRange<'a> {
         Self { start: key, end }
     }
 
-    /// Whether a key is in it.
+    /// Whether the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         match self.end {
             RangeEnd::Single => key == self.start,
@@ -94,7 +94,7 @@ impl<'a> KeyRange<'a> {
         }
     }
 
-    /// Whether it ends before a key that is not before its start.
+    /// Whether the range ends before `key`, which must not precede its start.
     pub fn ends_before(&self, key: &[u8]) -> bool {
         match self.end {
             RangeEnd::Single => key > self.start,
@@ -103,12 +103,12 @@ impl<'a> KeyRange<'a> {
         }
     }
 
-    /// Whether some key may be in both. Neither is empty.
+    /// Whether two non-empty ranges overlap.
     pub fn meets(&self, other: &KeyRange<'_>) -> bool {
         !self.ends_before(other.start) && !other.ends_before(self.start)
     }
 
-    /// Whether every key of `other` is in it.
+    /// Whether this range contains all of `other`.
     pub fn covers(&self, other: &KeyRange<'_>) -> bool {
         match (self.end, other.end) {
             (_, RangeEnd::Single) => self.contains(other.start),
@@ -121,7 +121,7 @@ impl<'a> KeyRange<'a> {
     }
 }
 
-/// The `range_end` that makes a range of all keys beginning with `prefix`: `\0` if there is no such key.
+/// The `range_end` that selects all keys starting with `prefix`, or `\0` if the prefix has no upper bound.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -137,7 +137,7 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// KV-1: what `key` and `range_end` mean, as etcd's API has it.
+    /// KV-1: `key` and `range_end` have the same meaning as in etcd.
     #[test]
     fn a_range_end_means_one_key_all_keys_or_an_end() {
         let table = [

@@ -1,22 +1,22 @@
-//! Cuts JSON that comes in pieces into its values, as a client of the gateway writes one after the other.
+//! Splits a stream of concatenated JSON values, as sent by gateway clients.
 //!
 //! ```text
 //! {"create_request":{"key":"YQ=="}} {"progress_request":{}}
 //! ```
 //!
-//! Not here: what a value says, and whether it is well-formed.
+//! The values are not parsed or validated.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::Refusal;
 
-/// The values of a stream. Each byte is looked at once; what is not complete yet stays, up to the limit of one value.
+/// A single-pass splitter that buffers an incomplete value up to the size limit.
 #[derive(Debug)]
 pub struct Values {
     buffer: BytesMut,
-    /// How far the value at the buffer's beginning has been read.
+    /// The number of bytes scanned in the current value.
     read: usize,
-    /// Brackets that are open there.
+    /// The current nesting depth.
     depth: usize,
     place: Place,
     value_bytes_max: usize,
@@ -27,19 +27,19 @@ enum Place {
     /// Before a value, or between two parts of an object or an array.
     Between,
     Text,
-    /// Behind a backslash.
+    /// After a backslash.
     Escape,
     /// In a number or a word.
     Word,
 }
 
 impl Values {
-    /// Values may have so many bytes.
+    /// Creates a splitter with the given value size limit.
     pub fn new(value_bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), read: 0, depth: 0, place: Place::Between, value_bytes_max }
     }
 
-    /// More bytes of the stream.
+    /// Appends bytes from the stream.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -65,13 +65,13 @@ impl Values {
         Ok(None)
     }
 
-    /// What is left once no more comes, if it is more than blanks: a word, or a value without its end.
+    /// Returns any non-blank remainder at the end of the stream: a bare literal or an unterminated value.
     pub fn rest(&mut self) -> Option<Bytes> {
         self.read = self.buffer.len();
         Some(self.cut()).filter(|rest| !rest.trim_ascii().is_empty())
     }
 
-    /// Reads a byte of the value; whether it is the last one.
+    /// Scans one byte and returns whether it ends the value.
     fn ends_with(&mut self, byte: u8) -> bool {
         self.place = match (self.place, byte) {
             (Place::Text, b'\\') => Place::Escape,
@@ -112,7 +112,7 @@ fn ends_word(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    /// The values of a text that comes in pieces of so many bytes, and what is left.
+    /// Feeds `text` in chunks of the given size, and returns the values and the remainder.
     fn values(text: &str, piece_bytes: usize) -> (Vec<String>, Option<String>) {
         let (mut values, mut found) = (Values::new(100), Vec::new());
         let string = |bytes: Bytes| String::from_utf8_lossy(&bytes).into_owned();
@@ -125,7 +125,7 @@ mod tests {
         (found, values.rest().map(string))
     }
 
-    /// KV-8: a value is complete with its last bracket, wherever the pieces of the stream end.
+    /// KV-8: a value ends at its closing bracket, regardless of chunk boundaries.
     #[test]
     fn values_are_cut_at_their_ends() {
         let cases: [(&str, &[&str], Option<&str>); 8] = [
@@ -150,7 +150,7 @@ mod tests {
         }
     }
 
-    /// KV-7: a value without an end takes bounded memory.
+    /// KV-7: an unterminated value uses bounded memory.
     #[test]
     fn a_value_has_a_limit() {
         let mut values = Values::new(10);

@@ -1,19 +1,19 @@
 //! etcd v3: its messages, and the key/value store behind them (spec: KV-1 to KV-10).
 //!
-//! | module | what one finds there |
+//! | module | contents |
 //! | --- | --- |
 //! | [`messages`] | the API's messages, compiled from our `proto/` files |
 //! | [`store`] | the multi-version store as a replicated state machine: keys, leases, users, exactly-once |
-//! | [`command`] | what goes through the log |
-//! | [`server`] | what one server does for its clients: calls, reads, watches, the leader's clock |
-//! | [`check`] | what is wrong with a request, before anything is proposed |
-//! | [`db`] | etcd's database file, written and read |
-//! | [`grpc`] | messages in the bytes of a gRPC stream, for servers and clients |
-//! | [`json`] | a stream of JSON, cut into its values |
+//! | [`command`] | log commands |
+//! | [`server`] | the client-facing service: calls, reads, watches, expiry |
+//! | [`check`] | request validation |
+//! | [`db`] | import and export of etcd's database file |
+//! | [`grpc`] | gRPC framing for servers and clients |
+//! | [`json`] | splits a JSON stream into values |
 //! | [`methods`] | calls by their gRPC names |
-//! | [`Refusal`] | every error, with etcd's code and words |
+//! | [`Refusal`] | all errors, with etcd's codes and messages |
 //!
-//! Not here: HTTP, sockets, password hashing, Raft.
+//! HTTP, sockets, password hashing and Raft are implemented in other crates.
 
 pub mod check;
 pub mod command;

@@ -1,8 +1,8 @@
 //! The messages of etcd's API, compiled from `proto/`.
 //!
-//! Field names and numbers are the API's, and so is what they mean: the `.proto` files say what is not obvious.
+//! Field names, numbers and meanings match etcd's API. The `.proto` files document the less obvious ones.
 
-/// Descriptions of all messages and methods, as protobuf describes itself.
+/// The protobuf descriptors of all messages and methods.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
 /// Keys, versions, events.
@@ -19,7 +19,7 @@ pub mod authpb {
     include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
 }
 
-/// Leases as they are kept.
+/// The storage format of leases.
 #[expect(missing_docs, reason = "compiled from proto/lease.proto")]
 #[allow(clippy::all)]
 pub mod leasepb {
@@ -33,21 +33,21 @@ pub mod etcdserverpb {
     include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
 }
 
-/// Locks kept by the server.
+/// Server-side locks.
 #[expect(missing_docs, reason = "compiled from proto/v3lock.proto")]
 #[allow(clippy::all)]
 pub mod v3lockpb {
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
 }
 
-/// Elections kept by the server.
+/// Server-side elections.
 #[expect(missing_docs, reason = "compiled from proto/v3election.proto")]
 #[allow(clippy::all)]
 pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// The health check of load balancers.
+/// The gRPC health check, used by load balancers.
 #[expect(missing_docs, reason = "compiled from proto/health.proto")]
 #[allow(clippy::all)]
 pub mod health {

@@ -1,4 +1,4 @@
-//! Calls with one reply by their gRPC names: requests and replies as messages, for servers and clients alike.
+//! Maps unary gRPC methods to request and response types, for servers and clients.
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,17 +11,17 @@ use crate::server::{Request, Response};
 
 macro_rules! calls {
     ($($method:literal $($request:ident)::+ => $response:ident;)*) => {
-        /// The method that a request is.
+        /// The gRPC method name of a request.
         pub fn method(request: &Request) -> &'static str {
             match request {
                 $(calls!(@pattern _message $($request)::+) => $method,)*
                 Request::OpenClient(_) => OPEN_CLIENT,
-                // What only a driver asks of its own service is no method.
+                // Internal requests from the driver have no method name.
                 Request::RangePiece { .. } | Request::RangeBytes(..) | Request::Admin | Request::Known => "",
             }
         }
 
-        /// A request as a message.
+        /// Encodes a request.
         pub fn encode_request(request: &Request) -> Vec<u8> {
             match request {
                 $(calls!(@pattern message $($request)::+) => message.encode_to_vec(),)*
@@ -29,7 +29,7 @@ macro_rules! calls {
             }
         }
 
-        /// The request that a method and its message mean; `None` if the method is none of these.
+        /// Decodes a request. Returns `None` if the method is unknown.
         pub fn decode_request(method: &str, message: Bytes) -> Option<Result<Request, Status>> {
             match method {
                 $($method => Some(decode(message).map(|message| calls!(@pattern message $($request)::+))),)*
@@ -37,7 +37,7 @@ macro_rules! calls {
             }
         }
 
-        /// The reply to a method.
+        /// Decodes the reply to a method.
         pub fn decode_response(method: &str, message: Bytes) -> Result<Response, Status> {
             match method {
                 $($method => calls!(@response message $response),)*
@@ -47,7 +47,7 @@ macro_rules! calls {
     };
     (@pattern $message:ident Auth::$change:ident) => { Request::AuthChange(AuthChange::$change($message)) };
     (@pattern $message:ident $request:ident) => { Request::$request($message) };
-    // Replies that are nothing but a header are all encoded alike.
+    // All header-only replies have the same encoding.
     (@response $message:ident Done) => {
         decode($message).map(|pb::CompactionResponse { header }| Response::Done(header.unwrap_or_default()))
     };
@@ -86,7 +86,7 @@ calls! {
     "/etcdserverpb.Auth/RoleRevokePermission" Auth::RoleRevokePermission => Done;
 }
 
-/// A reply as a message in a frame of gRPC.
+/// Encodes a reply as a gRPC frame.
 pub fn frame_response(response: &Response) -> Bytes {
     let message = match response {
         Response::Range(reply) | Response::RangePiece(reply, _) => return frame_range(reply),
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
     use crate::grpc::only_message;
 
-    /// KV-8: what a client encodes, a server reads, and back.
+    /// KV-8: requests and replies survive a round trip between client and server.
     #[test]
     fn requests_and_replies_come_back_as_they_went() {
         let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };

@@ -1,5 +1,5 @@
-//! The reply to a range, packed by hand: most calls are reads of a key. It is measured once and written once, into the frame that leaves.
-//! Code that is generated measures each message inside another again, and its bytes are then copied behind the frame's head.
+//! A specialized encoder for range replies, since most calls are single-key reads. It sizes the reply once and writes
+//! it directly into the frame. The generated code would size nested messages repeatedly and need an extra copy.
 
 use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
@@ -8,7 +8,7 @@ use crate::grpc::begin_frame;
 use crate::messages::etcdserverpb::{RangeResponse, ResponseHeader};
 use crate::messages::mvccpb::KeyValue;
 
-/// A reply as a frame of gRPC.
+/// Encodes a reply as a gRPC frame.
 pub(crate) fn frame_range(reply: &RangeResponse) -> Bytes {
     let RangeResponse { header, kvs, more, count } = reply;
     let header = header.as_ref().map(|header| (header_bytes(header), header));
@@ -48,17 +48,17 @@ fn kv_bytes(kv: &KeyValue) -> usize {
     numbers + text_bytes(&kv.key) + text_bytes(&kv.value)
 }
 
-/// Bytes of a field that is a number: what is zero is left out.
+/// The encoded size of an integer field. Zero is omitted.
 pub(crate) fn number_bytes(value: u64) -> usize {
     if value == 0 { 0 } else { 1 + encoded_len_varint(value) }
 }
 
-/// Bytes of a field that is bytes: what is empty is left out.
+/// The encoded size of a bytes field. An empty value is omitted.
 pub(crate) fn text_bytes(text: &[u8]) -> usize {
     if text.is_empty() { 0 } else { message_bytes(text.len()) }
 }
 
-/// Bytes of a field that is a message of so many bytes.
+/// The encoded size of an embedded message with the given length.
 pub(crate) fn message_bytes(bytes: usize) -> usize {
     1 + encoded_len_varint(bytes as u64) + bytes
 }
@@ -77,13 +77,13 @@ fn text(out: &mut Vec<u8>, field: u8, text: &[u8]) {
     }
 }
 
-/// The head of a field that has a length.
+/// Writes the tag and length of a length-delimited field.
 fn begin(out: &mut Vec<u8>, field: u8, bytes: usize) {
     out.push(field << 3 | 2);
     put_varint(out, bytes as u64);
 }
 
-/// A number in as few bytes as it needs, seven bits in each.
+/// Writes a varint, with seven bits per byte.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -100,13 +100,13 @@ mod tests {
     use super::*;
     use crate::grpc::frame;
 
-    /// Numbers as they are: mostly small, sometimes none or of full length.
+    /// Generates a mix of zero, small and full-width numbers.
     fn any_number() -> impl Strategy<Value = i64> {
         prop_oneof![0i64..300, any::<i64>()]
     }
 
     proptest! {
-        /// KV-8: the bytes are those that the generated code would write.
+        /// KV-8: the output is identical to that of the generated code.
         #[test]
         fn a_reply_is_packed_as_protobuf_says(
             header in prop::option::of([any_number(), any_number(), any_number(), any_number()]),

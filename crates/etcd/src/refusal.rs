@@ -1,7 +1,7 @@
-//! Every error a client can get, with etcd's code and etcd's words: clients compare the words.
+//! All client-visible errors. Codes and messages match etcd's, because clients compare the text.
 //!
-//! Golden: `tests/errors.rs`. The numbers are kept in snapshots (a remembered reply may be a refusal), so they never
-//! change their meaning.
+//! `tests/store/errors.rs` has the golden test. The discriminants must never change, because snapshots store them in
+//! cached replies.
 
 use std::fmt;
 
@@ -9,31 +9,31 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Code {
-    /// The caller ended it.
+    /// The caller cancelled the call.
     Canceled = 1,
-    /// Nothing better fits.
+    /// No other code applies.
     Unknown = 2,
     /// The request can never succeed.
     InvalidArgument = 3,
-    /// The caller's time is over: it may or may not have happened.
+    /// The deadline passed. The call may or may not have taken effect.
     DeadlineExceeded = 4,
-    /// What was named is not there.
+    /// The requested entity does not exist.
     NotFound = 5,
-    /// It was done before.
+    /// The call has already been executed.
     AlreadyExists = 6,
-    /// The caller may not.
+    /// The caller lacks permission.
     PermissionDenied = 7,
     /// A limit was reached.
     ResourceExhausted = 8,
-    /// The state does not allow it.
+    /// The current state does not allow the operation.
     FailedPrecondition = 9,
-    /// Beyond what exists.
+    /// An argument is outside the valid range.
     OutOfRange = 11,
-    /// Not offered.
+    /// The operation is not supported.
     Unimplemented = 12,
-    /// What should never happen.
+    /// An internal error occurred.
     Internal = 13,
-    /// Try again later: it may or may not have happened.
+    /// Try again later. The call may or may not have taken effect.
     Unavailable = 14,
     /// Data is damaged.
     DataLoss = 15,
@@ -60,7 +60,7 @@ impl Code {
         Self::Unauthenticated,
     ];
 
-    /// The code with this number; `Unknown` if there is none such here.
+    /// Converts a number to a code. Unrecognized numbers map to `Unknown`.
     pub fn from_number(number: u8) -> Self {
         Self::ALL.into_iter().find(|code| *code as u8 == number).unwrap_or(Self::Unknown)
     }
@@ -68,7 +68,7 @@ impl Code {
 
 macro_rules! refusals {
     ($($number:literal $name:ident $code:ident $text:literal;)*) => {
-        /// Why something was not done. Displays as etcd words it.
+        /// Why a request failed. Displays as etcd's error message.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[repr(u8)]
         pub enum Refusal {
@@ -76,7 +76,7 @@ macro_rules! refusals {
         }
 
         impl Refusal {
-            /// All of them.
+            /// All variants.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// Its gRPC status code.
@@ -84,7 +84,7 @@ macro_rules! refusals {
                 match self { $(Self::$name => Code::$code,)* }
             }
 
-            /// Its words.
+            /// Its error message.
             pub fn text(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
@@ -98,7 +98,7 @@ macro_rules! refusals {
 }
 
 refusals! {
-    // For 17 and 24 etcd's list names other codes; its servers send the words without them, which is `Unknown`.
+    // etcd's error list has other codes for 17 and 24, but its servers send only the message, which yields `Unknown`.
     1 EmptyKey InvalidArgument "etcdserver: key is not provided";
     2 KeyNotFound InvalidArgument "etcdserver: key not found";
     3 ValueProvided InvalidArgument "etcdserver: value is provided";
@@ -156,7 +156,8 @@ refusals! {
     55 InvalidDowngradeTarget InvalidArgument "etcdserver: invalid downgrade target version";
     56 NoInflightDowngrade FailedPrecondition "etcdserver: no inflight downgrade job";
     57 NoPasswordUser Unknown "auth: authentication failed, password was given for no password user";
-    // Ours, about exactly-once (KV-4): nothing was done, except for `DoneBefore`; `NoRoom` says so of this try alone.
+    // Quorate's exactly-once errors (KV-4). All except `DoneBefore` mean that the call had no effect; `NoRoom`
+    // guarantees this only for the current attempt.
     100 ClientUnknown FailedPrecondition "quorate: client id is not open or has expired";
     101 ClientExpired FailedPrecondition "quorate: client id has expired and cannot be opened again";
     102 TooManyClients ResourceExhausted "quorate: too many client ids are open";
@@ -164,7 +165,7 @@ refusals! {
     104 Acknowledged FailedPrecondition "quorate: sequence was acknowledged before";
     105 DoneBefore AlreadyExists "quorate: done before, and the reply was too large to keep";
     106 BadTag InvalidArgument "quorate: malformed client id or sequence";
-    // What the Clerk makes of a server that does not know client ids.
+    // The Clerk reports this if the server does not support client ids.
     107 CallsNotCounted Unimplemented "the server does not count its clients' calls, as Quorate's do, so that a write could take effect twice";
     108 NoRoom Unavailable "quorate: the disks are full; whether an earlier try was done is not known";
 }

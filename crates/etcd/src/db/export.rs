@@ -1,4 +1,5 @@
-//! A snapshot of ours becomes a database of etcd's: of one revision, in one pass over the snapshot and one over what was sorted.
+//! Converts a Quorate snapshot to an etcd database at the same revision. This takes one pass over the snapshot and one
+//! over the sorted versions.
 
 use std::io::{Read, Seek, SeekFrom, Write};
 
@@ -14,28 +15,28 @@ use crate::messages::mvccpb::KeyValue;
 use crate::store::{Position, Store, Version, VersionReader, decode_version};
 use crate::{LeaseId, Revision};
 
-/// What a snapshot does not say itself.
+/// Metadata that is not part of the snapshot's content.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub applied: EntryId,
-    /// The members: their ids, and how etcd keeps each, in JSON.
+    /// Each member's id and its JSON record in etcd's format.
     pub members: Vec<(u64, Vec<u8>)>,
 }
 
-/// What was written.
+/// A summary of an export.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Exported {
     /// Its revision.
     pub revision: Revision,
-    /// Versions of keys.
+    /// The number of key versions.
     pub versions: u64,
-    /// Bytes of the file.
+    /// The file size in bytes.
     pub bytes: u64,
 }
 
-/// Writes the database that holds what a snapshot holds. `scratch` and `out` are empty at first; the memory it takes does not grow
-/// with the snapshot, but for what is not a key: leases, users, roles.
+/// Exports a snapshot as a database. `scratch` and `out` must be empty. Memory use grows with the number of leases,
+/// users and roles, but not with the number of keys.
 pub fn export(
     mut snapshot: impl Read,
     origin: &Origin,
@@ -73,7 +74,7 @@ pub fn export(
 type Entry = (Vec<u8>, Vec<u8>);
 type Entries = Vec<Entry>;
 
-/// The file, tree by tree.
+/// Writes the file one bucket at a time.
 struct Writer<W> {
     pages: Pages<W>,
     /// The trees' names and roots.
@@ -172,8 +173,8 @@ fn members(origin: &Origin) -> Entries {
     sorted(origin.members.iter().map(entry).collect())
 }
 
-/// Applied index, voters and so on. It says that a compaction is due, so that etcd drops what we may not have dropped yet when
-/// it opens the file.
+/// Builds the `meta` bucket (applied index, voters and so on). It schedules a compaction, so that etcd frees any
+/// leftover versions when it opens the file.
 fn meta(store: &Store, origin: &Origin) -> Entries {
     let EntryId { index, term } = origin.applied;
     let voters: Vec<String> = origin.members.iter().map(|(id, _)| id.to_string()).collect();

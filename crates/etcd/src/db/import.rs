@@ -1,6 +1,6 @@
-//! A database of etcd's becomes a store: every version that it keeps, at its revision; leases, users and roles, alarms.
+//! Imports an etcd database into a store, including all retained revisions, leases, users, roles and alarms.
 //!
-//! What stays behind: members, and what its Raft had done; both are of the cluster that it comes from.
+//! Membership and Raft state belong to the source cluster and are not imported.
 
 use std::io::{Read, Seek};
 
@@ -38,7 +38,7 @@ pub fn import<R: Read + Seek>(database: &mut Database<R>) -> Result<Store, DbErr
     if found { Ok(builder.finish()) } else { Err(odd("a database without keys: etcd's API v2?")) }
 }
 
-/// The last entry of etcd's log that a database has.
+/// The index of the last log entry applied to the database.
 pub fn applied<R: Read + Seek>(database: &mut Database<R>) -> Result<u64, DbError> {
     let mut applied = 0;
     database.visit(bucket::META, &mut |key, value| {

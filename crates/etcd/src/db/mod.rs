@@ -1,25 +1,26 @@
-//! etcd's database file, the one that `etcdctl snapshot save` fetches and `snapshot restore` begins a member with.
+//! etcd's database file format, as used by `etcdctl snapshot save` and `snapshot restore`.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `pages` | the file's pages and the trees in them, written from the first to the last |
-//! | `read` | the same, read |
-//! | `sorting` | brings versions into the order of their revisions, in little memory |
-//! | `export` | a snapshot of ours becomes such a file |
-//! | `import` | such a file becomes a store |
-//! | `wal` | etcd's log: entries that a member's own file lacks |
-//! | `replay` | those entries, carried out on the store |
+//! | `pages` | writes pages and trees sequentially |
+//! | `read` | reads pages and trees |
+//! | `sorting` | sorts versions by revision in bounded memory |
+//! | `export` | converts a snapshot to a database |
+//! | `import` | converts a database to a store |
+//! | `wal` | reads the entries in etcd's log that the database lacks |
+//! | `replay` | applies those entries to the store |
 //!
 //! ```text
-//! page 0, 1   which root is in force: the newer one of the two that is whole
-//! page 2      which pages are free: none
-//! page 3...   the trees' leaves and branches, each after what is below it; last the root, which names the other trees
+//! page 0, 1   meta pages: the newer valid one points to the current root
+//! page 2      the freelist, which is empty
+//! page 3...   leaves and branches, children before parents; last comes the root, which lists the buckets
 //! ```
 //!
-//! A tree is a bucket: `key` has all versions by revision, `meta`, `lease`, `alarm`, `auth`, `authUsers`, `authRoles`, `members` the rest.
-//! The format of the pages is bbolt's, version 2; numbers are little-endian, as it writes them on every machine we run on.
+//! Each tree is a bucket. `key` holds all versions by revision; `meta`, `lease`, `alarm`, `auth`, `authUsers`,
+//! `authRoles` and `members` hold the rest. Pages use bbolt's format version 2. Numbers are little-endian, as bbolt
+//! writes them on all supported machines.
 //!
-//! Not here: files; a database that is changed in place.
+//! This module does not open files or update a database in place.
 
 mod export;
 mod import;
@@ -37,7 +38,7 @@ pub use read::Database;
 pub use replay::{HashPassword, LoggedPassword, Replayed};
 pub use wal::{Wal, WalError, wal_files};
 
-/// The trees of the file.
+/// Bucket names.
 mod bucket {
     pub(super) const ALARM: &[u8] = b"alarm";
     pub(super) const AUTH: &[u8] = b"auth";
@@ -51,7 +52,7 @@ mod bucket {
     pub(super) const META: &[u8] = b"meta";
 }
 
-/// Names in the trees `meta` and `auth`.
+/// Keys in the `meta` and `auth` buckets.
 mod name {
     pub(super) const APPLIED: &[u8] = b"consistent_index";
     pub(super) const COMPACTING: &[u8] = b"scheduledCompactRev";
@@ -62,7 +63,7 @@ mod name {
     pub(super) const VOTERS: &[u8] = b"confState";
 }
 
-/// Bytes of a revision as the name of a version: `main 8 | _ | sub 8`, big-endian, and a `t` behind a tombstone's.
+/// The size of a revision key: `main 8 | _ | sub 8`, big-endian. A tombstone's key has an additional `t` suffix.
 const REVISION_BYTES: usize = 17;
 
 fn revision_name(at: crate::store::Position) -> [u8; REVISION_BYTES] {
@@ -72,7 +73,7 @@ fn revision_name(at: crate::store::Position) -> [u8; REVISION_BYTES] {
     name
 }
 
-/// A file is no database of etcd's, or not a whole one.
+/// The file is not an etcd database, or is damaged.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum DbError {

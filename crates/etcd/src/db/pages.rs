@@ -1,34 +1,34 @@
-//! Pages, written one after the other, and trees built from sorted entries as they come.
+//! Writes pages sequentially and bulk-loads trees from sorted entries.
 //!
 //! ```text
-//! page    id 8 | kind 2 | entries 2 | further pages 4 | ...
-//! leaf    (flags 4 | where its key begins, from here on 4 | bytes of the key 4 | of the value 4) ... | keys and values
-//! branch  (where its key begins, from here on 4 | bytes of the key 4 | page 8) ... | keys: each the first one below
-//! first   magic 4 | version 2 4 | bytes of a page 4 | 0 4 | root 8 | 0 8 | free 8 | pages 8 | transaction 8 | FNV-1a of that 8
+//! page    id 8 | kind 2 | entries 2 | overflow pages 4 | ...
+//! leaf    (flags 4 | relative key offset 4 | key length 4 | value length 4) ... | keys and values
+//! branch  (relative key offset 4 | key length 4 | page 8) ... | the first key of each child
+//! meta    magic 4 | version 2 4 | page size 4 | 0 4 | root 8 | 0 8 | free 8 | pages 8 | transaction 8 | FNV-1a of that 8
 //! ```
 //!
-//! A page that would be too full is written, and its first key goes up one level; so of each tree one page a level is in memory.
-//! What does not fit into a page by itself takes further pages behind it.
+//! When a page fills up, it is written and its first key is added to the level above. Only one page per level is held
+//! in memory. Oversized entries use overflow pages.
 
 use std::io::{self, Write};
 
-/// Bytes of a page.
+/// The page size in bytes.
 pub(super) const PAGE: usize = 4096;
 pub(super) const PAGE_HEAD: usize = 16;
 pub(super) const ENTRY_HEAD: usize = 16;
 pub(super) const MAGIC: u32 = 0xED0C_DAED;
 pub(super) const VERSION: u32 = 2;
-/// The first pages take this of theirs, the checksum included.
+/// The size of a meta page's content, including the checksum.
 pub(super) const META_BYTES: usize = 64;
 
 pub(super) const BRANCH: u16 = 0x01;
 pub(super) const LEAF: u16 = 0x02;
 const META: u16 = 0x04;
 const FREE: u16 = 0x10;
-/// A value that is a tree.
+/// Marks a value as a bucket.
 pub(super) const IS_BUCKET: u32 = 1;
 
-/// The page that tells which are free.
+/// The id of the freelist page.
 const FREE_PAGE: u64 = 2;
 
 /// A file being written.
@@ -37,15 +37,15 @@ pub(super) struct Pages<W> {
     next: u64,
 }
 
-/// What goes over the beginning of the file when all else is written.
+/// The meta pages, which are written last, at the start of the file.
 pub(super) struct FirstPages {
     pub(super) bytes: Vec<u8>,
-    /// Bytes of the file.
+    /// The file size in bytes.
     pub(super) file_bytes: u64,
 }
 
 impl<W: Write> Pages<W> {
-    /// Begins a file, with room for its first pages.
+    /// Starts a file, reserving space for the meta pages.
     pub(super) fn begin(mut out: W) -> io::Result<Self> {
         out.write_all(&[0; 2 * PAGE])?;
         let mut free = page_head(FREE_PAGE, FREE, 0, 0).to_vec();
@@ -54,7 +54,7 @@ impl<W: Write> Pages<W> {
         Ok(Self { out, next: FREE_PAGE + 1 })
     }
 
-    /// Writes a node and gives its page.
+    /// Writes a node and returns its page id.
     fn write(&mut self, node: &Node) -> io::Result<u64> {
         let id = self.next;
         let pages = node.bytes().div_ceil(PAGE);
@@ -68,7 +68,7 @@ impl<W: Write> Pages<W> {
         Ok(id)
     }
 
-    /// Ends the file, whose root is on this page.
+    /// Finishes the file with the given root page.
     pub(super) fn finish(mut self, root: u64) -> io::Result<FirstPages> {
         self.out.flush()?;
         let bytes = [first_page(0, root, self.next), first_page(1, root, self.next)].concat();
@@ -100,7 +100,7 @@ fn first_page(id: u64, root: u64, pages: u64) -> Vec<u8> {
     page
 }
 
-/// Fowler, Noll and Vo's hash of 64 bits, by which the first pages are known to be whole.
+/// The 64-bit FNV-1a hash, used as the checksum of meta pages.
 pub(super) fn fnv_1a(bytes: &[u8]) -> u64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
@@ -118,7 +118,7 @@ struct Entry {
     flags: u32,
     key_bytes: u32,
     value_bytes: u32,
-    /// The page below, in a branch.
+    /// The child page of a branch entry.
     below: u64,
 }
 
@@ -131,7 +131,8 @@ impl Node {
         PAGE_HEAD + self.entries.len() * ENTRY_HEAD + self.data.len()
     }
 
-    /// Whether it has to be written before so much is added. A branch has two pages below at least: it must not go on for ever.
+    /// Whether the node must be written before this entry is added. A branch takes at least two children, which bounds
+    /// the tree's depth.
     fn is_full_for(&self, key: &[u8], value: &[u8]) -> bool {
         let least = if self.kind == LEAF { 1 } else { 2 };
         self.entries.len() >= least && self.bytes() + ENTRY_HEAD + key.len() + value.len() > PAGE
@@ -167,7 +168,7 @@ impl Node {
     }
 }
 
-/// A tree being built from entries whose keys ascend. `levels[0]` are the leaves.
+/// A tree being built from entries in ascending key order. `levels[0]` is the leaf level.
 pub(super) struct Tree {
     levels: Vec<Node>,
 }
@@ -177,7 +178,7 @@ impl Tree {
         Self { levels: vec![Node::new(LEAF)] }
     }
 
-    /// Adds an entry behind all others.
+    /// Appends an entry.
     pub(super) fn add<W: Write>(
         &mut self,
         pages: &mut Pages<W>,
@@ -187,7 +188,7 @@ impl Tree {
         self.add_at(0, pages, key, |node| node.add(0, key, value, 0), value)
     }
 
-    /// Adds a tree, whose root is on this page, as an entry.
+    /// Appends a bucket with the given root page.
     pub(super) fn add_tree<W: Write>(
         &mut self,
         pages: &mut Pages<W>,
@@ -213,7 +214,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Writes a level's page, which goes up.
+    /// Writes a level's current page and adds it to its parent.
     fn write_up<W: Write>(&mut self, level: usize, pages: &mut Pages<W>) -> io::Result<()> {
         let kind = self.levels[level].kind;
         let node = std::mem::replace(&mut self.levels[level], Node::new(kind));
@@ -224,7 +225,7 @@ impl Tree {
         self.add_at(level + 1, pages, &key, |node| node.add(0, &key, &[], page), &[])
     }
 
-    /// Writes what is left; gives the root's page.
+    /// Writes the remaining nodes and returns the root's page id.
     pub(super) fn finish<W: Write>(mut self, pages: &mut Pages<W>) -> io::Result<u64> {
         let mut level = 0;
         while level + 1 < self.levels.len() {
@@ -266,8 +267,8 @@ mod tests {
         (0..count).map(|n| (key(n), vec![n as u8; n % (value_bytes + 1)])).collect()
     }
 
-    /// KV-8: what was written is what is read, in its order: no entry, one, a few pages of them, so many that branches have branches, keys
-    /// and values larger than a page.
+    /// KV-8: trees survive a round trip in order. The cases range from empty to multi-level, and include keys and
+    /// values larger than a page.
     #[test]
     fn a_tree_comes_back_as_it_went() {
         for (count, key_bytes, value_bytes) in [
@@ -291,7 +292,7 @@ mod tests {
         }
     }
 
-    /// The smallest file, byte by byte: bbolt's own tools read it (`interop/etcd_snapshot.py`).
+    /// Pins the bytes of the smallest file. `interop/etcd_snapshot.py` checks the format with bbolt's tools.
     #[test]
     fn the_bytes_are_these() {
         let file = file(&[(b"k".to_vec(), b"vv".to_vec())]).into_inner();
@@ -309,7 +310,7 @@ mod tests {
         assert_eq!(fnv_1a(b"a"), 0xaf63_dc4c_8601_ec8c, "as its authors publish it");
     }
 
-    /// Damage is told, wherever it is, and memory does not follow a wrong length.
+    /// Corruption at any offset must not cause a panic or an oversized allocation.
     #[test]
     fn damage_is_an_error_and_not_a_panic() {
         let entries = entries(300, 8, 100);
@@ -318,7 +319,7 @@ mod tests {
             let mut bytes = whole.clone();
             bytes[at] ^= 0xff;
             if let Ok(mut database) = Database::open(Cursor::new(bytes)) {
-                let _ = database.visit(b"bucket", &mut |_, _| Ok(())); // whichever it is: it ends
+                let _ = database.visit(b"bucket", &mut |_, _| Ok(())); // any result is fine, as long as it returns
             }
         }
         for bytes in [0, 50, 100, PAGE, 2 * PAGE, 4 * PAGE] {

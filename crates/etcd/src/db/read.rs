@@ -1,4 +1,4 @@
-//! Reads the pages that `pages` writes, and bbolt itself.
+//! Reads files written by `pages` or by bbolt.
 
 use std::io::{Read, Seek, SeekFrom};
 
@@ -7,28 +7,28 @@ use super::pages::{
     BRANCH, ENTRY_HEAD, IS_BUCKET, LEAF, MAGIC, META_BYTES, PAGE, PAGE_HEAD, VERSION, fnv_1a,
 };
 
-/// No tree is deeper: a branch has two pages below at least.
+/// The maximum tree depth, given that a branch has at least two children.
 const DEPTH_MAX: usize = 64;
-/// No page is larger, with those behind it: etcd takes no request of that size.
+/// The maximum node size, including overflow pages. etcd accepts no request this large.
 const NODE_BYTES_MAX: u64 = 1 << 30;
 
-/// A database, of which whole trees are read.
+/// A database reader that scans whole buckets.
 pub struct Database<R> {
     file: R,
     page_bytes: u64,
     root: u64,
     pages: u64,
-    /// How many pages a tree may still have: a damaged one may go in circles.
+    /// The remaining page budget, which guards against cycles in a corrupt tree.
     left: u64,
 }
 
-/// Is given the key and the value of each entry.
+/// A callback that receives each entry's key and value.
 type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), DbError> + 'a;
 
-/// Is given the flags too.
+/// A callback that also receives the flags.
 type VisitAll<'a> = dyn FnMut(u32, &[u8], &[u8]) -> Result<(), DbError> + 'a;
 
-/// The first page with its fields.
+/// The fields of a meta page.
 struct First {
     page_bytes: u32,
     root: u64,
@@ -36,7 +36,7 @@ struct First {
     transaction: u64,
 }
 
-/// A page and those behind it that belong to it.
+/// A page and its overflow pages.
 struct Node {
     id: u64,
     kind: u16,
@@ -44,7 +44,7 @@ struct Node {
     bytes: Vec<u8>,
 }
 
-/// An entry: flags and the page below, key, value.
+/// A leaf or branch entry.
 struct Entry<'a> {
     flags: u32,
     below: u64,
@@ -53,11 +53,11 @@ struct Entry<'a> {
 }
 
 impl<R: Read + Seek> Database<R> {
-    /// Finds which root is in force.
+    /// Opens a database and finds its current root.
     pub fn open(mut file: R) -> Result<Self, DbError> {
         let mut head = Vec::new();
         file.rewind()?;
-        // The second of the first pages is where the first one says that a page ends; pages of other sizes exist.
+        // The offset of the second meta page depends on the page size, which varies.
         file.by_ref().take(1 << 17).read_to_end(&mut head)?;
         let sizes = [PAGE, 1 << 13, 1 << 14, 1 << 15, 1 << 16];
         let at = |offset: usize| head.get(offset + PAGE_HEAD..).and_then(First::read);
@@ -72,7 +72,7 @@ impl<R: Read + Seek> Database<R> {
         })
     }
 
-    /// Visits the entries of a tree in their order; whether there is such a tree.
+    /// Visits a bucket's entries in order. Returns false if the bucket does not exist.
     pub fn visit(&mut self, name: &[u8], visit: &mut Visit<'_>) -> Result<bool, DbError> {
         let mut found = None;
         let mut find = |flags: u32, key: &[u8], value: &[u8]| {
@@ -88,7 +88,7 @@ impl<R: Read + Seek> Database<R> {
         let root = value.first_chunk().map(|root| u64::from_le_bytes(*root)).ok_or(damaged)?;
         let mut each = |_: u32, key: &[u8], value: &[u8]| visit(key, value);
         if root == 0 {
-            // A small tree is kept where its name is.
+            // Small buckets are stored inline.
             let node = Node::read(self.root, value.get(16..).unwrap_or_default().to_vec())?;
             node.entries().try_for_each(|entry| {
                 let Entry { flags, key, value, .. } = entry?;
@@ -132,7 +132,7 @@ impl<R: Read + Seek> Database<R> {
         }
         let mut node = head.to_vec();
         let rest = bytes - PAGE_HEAD as u64;
-        // Taken as it comes: a wrong length costs no more memory than there are bytes.
+        // Read incrementally, so that a corrupt length cannot allocate more than the file contains.
         if self.file.by_ref().take(rest).read_to_end(&mut node)? < rest as usize {
             return Err(damaged("it ends early"));
         }

@@ -1,4 +1,4 @@
-//! Entries of etcd's log, carried out on a store as etcd would carry them out when it starts again.
+//! Applies entries from etcd's log to a store, as etcd would on restart.
 
 use prost::Message;
 use quorate_contracts::{EntryId, LogIndex, StateMachine, Term, WireWriter};
@@ -8,7 +8,7 @@ use crate::command::{AuthChange, Body, Caller, Command};
 use crate::messages::etcdserverpb as pb;
 use crate::store::Store;
 
-/// Who asked, and as of which revision of users and roles.
+/// The calling user and auth revision.
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(string, tag = "2")]
@@ -17,7 +17,7 @@ struct Header {
     auth_revision: u64,
 }
 
-/// etcd's `InternalRaftRequest`, without what only reads, speaks of members, or keeps the time of leases.
+/// etcd's `InternalRaftRequest`, without reads, membership requests and lease checkpoints.
 #[derive(Clone, PartialEq, Message)]
 struct Request {
     #[prost(message, optional, tag = "100")]
@@ -60,7 +60,7 @@ struct Request {
     role_revoke_permission: Option<pb::AuthRoleRevokePermissionRequest>,
 }
 
-/// A request of the API v2, in which etcd up to 3.5 says what its members are called.
+/// A v2 API request, which etcd 3.5 and earlier use to publish member names.
 #[derive(Clone, PartialEq, Message)]
 struct OldRequest {
     #[prost(string, tag = "2")]
@@ -69,31 +69,32 @@ struct OldRequest {
     path: String,
 }
 
-/// Hashes a password: etcd up to 3.4 has it in its log as it was typed, later ones hash it before, and write that in base64.
+/// Converts a logged password to a hash. etcd 3.4 and earlier log plaintext, and later versions log a base64-encoded
+/// hash.
 pub type HashPassword<'a> = &'a dyn Fn(LoggedPassword<'_>) -> String;
 
 /// A password in etcd's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoggedPassword<'a> {
-    /// As it was typed.
+    /// The plaintext password.
     Plain(&'a str),
     /// Its hash, in base64.
     Hashed(&'a str),
 }
 
-/// What was taken over from a log.
+/// A summary of a log replay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replayed {
     /// Entries that the database did not have.
     pub entries: u64,
-    /// The last one; of several members, the one that has the latest term, and then the highest index, has everything.
+    /// The last entry. The member with the highest term, and then the highest index, has the complete log.
     pub last: EntryId,
-    /// How many of them the member did not know yet to be committed. They may have been acknowledged all the same.
+    /// The number of entries that the member did not know to be committed. They may still have been acknowledged.
     pub uncommitted: u64,
 }
 
 impl Wal {
-    /// Carries out what was read on what the database holds; `None` if it has everything.
+    /// Applies the log entries to the imported store. Returns `None` if the database was already up to date.
     pub fn replay(
         self,
         store: &mut Store,
@@ -105,7 +106,7 @@ impl Wal {
             let Some(command) = command else { continue };
             let mut bytes = WireWriter::default();
             command.encode(&mut bytes);
-            // What it refuses, etcd refused too.
+            // Ignore rejections, because etcd rejected the same commands.
             store.apply(LogIndex(entry.index), &bytes.finish(), &mut Vec::new());
         }
         let Some(last) = self.entries.last() else { return Ok(None) };
@@ -116,7 +117,7 @@ impl Wal {
     }
 }
 
-/// What an entry does to a store, if anything.
+/// Converts an entry to a store command, if it has an equivalent.
 fn command(entry: &WalEntry, hash: HashPassword<'_>) -> Result<Option<Command>, WalError> {
     let is_old = OldRequest::decode(&entry.data[..])
         .is_ok_and(|old| !old.method.is_empty() && old.path.starts_with('/'));
@@ -166,7 +167,7 @@ impl Request {
     }
 }
 
-/// A user may have no password.
+/// Replaces a logged password with its hash, unless the user has no password.
 fn hashed(password: &mut String, hashed: &mut String, hash: HashPassword<'_>) {
     let logged = match (password.is_empty(), hashed.is_empty()) {
         (_, false) => LoggedPassword::Hashed(hashed),
@@ -191,7 +192,7 @@ mod tests {
         }
     }
 
-    /// KV-8: writes, leases and users of the log take effect; what etcd refused, has none; what speaks of members is passed over.
+    /// KV-8: logged writes, leases and users are applied. Rejected requests and membership entries have no effect.
     #[test]
     fn what_only_the_log_has_is_carried_out() {
         let mut writer = Writer::default().next();

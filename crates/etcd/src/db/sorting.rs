@@ -1,5 +1,5 @@
-//! Brings versions into the order of their revisions, however many they are, in little memory: what fits is sorted and set aside as
-//! a run; at the end the runs are merged.
+//! An external merge sort that orders versions by revision. It spills sorted runs to scratch space and merges them at
+//! the end.
 //!
 //! ```text
 //! run   (revision 8 | sub 4 | bytes of the key 4 | bytes 4 | data) ...      data: a version as `store::versions` keeps it
@@ -12,13 +12,13 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use crate::Revision;
 use crate::store::Position;
 
-/// Bytes that are sorted in memory.
+/// The size of an in-memory run.
 pub(super) const RUN_BYTES: usize = 16 << 20;
-/// Bytes read ahead of each run, at least the next version.
+/// The read-ahead per run. At least one whole version is always read.
 const AHEAD_BYTES: u64 = 64 << 10;
 const HEAD_BYTES: usize = 20;
 
-/// A version as a snapshot has it.
+/// A version in snapshot encoding.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Item {
     pub(super) at: Position,
@@ -26,7 +26,7 @@ pub(super) struct Item {
     pub(super) data: Box<[u8]>,
 }
 
-/// Takes items in any order; runs are in `scratch`, which is empty at first.
+/// Accepts items in any order and spills runs to `scratch`, which must start empty.
 pub(super) struct Sorter<S> {
     scratch: S,
     run_bytes: usize,
@@ -64,7 +64,7 @@ impl<S: Read + Write + Seek> Sorter<S> {
         Ok(())
     }
 
-    /// Gives all items in order.
+    /// Visits all items in sorted order.
     pub(super) fn finish(
         mut self,
         visit: &mut dyn FnMut(Item) -> io::Result<()>,
@@ -101,11 +101,11 @@ impl Item {
 
 /// A run being read.
 struct Run {
-    /// What is not read ahead yet.
+    /// The offset of the next read.
     at: u64,
     end: u64,
     ahead: Vec<u8>,
-    /// What was given of `ahead`.
+    /// The number of bytes consumed from `ahead`.
     given: usize,
 }
 
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// However little is sorted in memory, the order is that of the revisions.
+    /// The output is sorted by revision regardless of the run size.
     #[test]
     fn runs_come_together_in_order() {
         for run_bytes in [1, 500, 20_000, 1 << 30] {

@@ -1,5 +1,5 @@
-//! etcd's write-ahead log, the files in `member/wal`: what its database may not have yet. etcd acknowledges a write once it is in this log, and writes
-//! the database a little later.
+//! Reads etcd's write-ahead log (`member/wal`). etcd acknowledges a write once it is logged and updates the database
+//! later, so the log can contain writes that the database lacks.
 //!
 //! ```text
 //! 0000000000000002-00000000000003e8.wal      number of the file, index of its first entry, both hexadecimal
@@ -9,7 +9,7 @@
 //! record     protobuf: type 1, CRC-32C 2, data 3; the checksum goes on from record to record and from file to file
 //! ```
 //!
-//! Entries may be written again under the same index, when another leader had others there: the later one counts. Not here: files.
+//! After a leader change, an index can appear more than once; the last entry wins. The caller does the file I/O.
 
 use bytes::Bytes;
 use prost::Message;
@@ -40,7 +40,7 @@ struct Record {
 /// An entry of etcd's Raft log.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct WalEntry {
-    /// 0: a request, or nothing. Others change the members.
+    /// 0 for a request or an empty entry. Other values are membership changes.
     #[prost(int32, tag = "1")]
     pub(super) kind: i32,
     #[prost(uint64, tag = "2")]
@@ -57,7 +57,7 @@ struct HardState {
     commit: u64,
 }
 
-/// Why a log cannot be taken over.
+/// Why a log cannot be imported.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum WalError {
@@ -71,7 +71,7 @@ pub enum WalError {
     Unknown { index: u64 },
 }
 
-/// The names of those files that may hold entries after `applied`, in their order; names of others are left out.
+/// Selects and sorts the files that may contain entries after `applied`.
 pub fn wal_files(
     names: impl IntoIterator<Item = String>,
     applied: u64,
@@ -108,12 +108,12 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Begins behind the last entry that a database has.
+    /// Creates a reader for the entries after `applied`.
     pub fn after(applied: u64) -> Self {
         Self { applied, entries: Vec::new(), commit: 0, checksum: None }
     }
 
-    /// Reads the next file. Only the last one may end in a record that was being written when the member died.
+    /// Reads the next file. Only the last file may end with a torn record.
     pub fn read(&mut self, bytes: &[u8], is_last: bool) -> Result<(), WalError> {
         let mut at = 0;
         while let Some(frame) = Frame::read(&bytes[at..]) {
@@ -180,14 +180,14 @@ impl Wal {
     }
 }
 
-/// The lengths before a record.
+/// A record's length and padding.
 struct Frame {
     bytes: usize,
     zeros: usize,
 }
 
 impl Frame {
-    /// `None` at the end of what was written.
+    /// Returns `None` at the end of the written data.
     fn read(rest: &[u8]) -> Option<Self> {
         let length = u64::from_le_bytes(*rest.first_chunk()?);
         let zeros = if length >> 63 == 1 { (length >> 56 & 7) as usize } else { 0 };
@@ -199,7 +199,7 @@ impl Frame {
     }
 }
 
-/// Whether a record was written in part: a sector of it has nothing but zeros.
+/// Whether a record is torn, as indicated by an all-zero sector.
 fn is_torn(begins: usize, record: &[u8]) -> bool {
     let (first, rest) = record.split_at(record.len().min(SECTOR_BYTES - begins % SECTOR_BYTES));
     let is_empty = |sector: &[u8]| !sector.is_empty() && sector.iter().all(|byte| *byte == 0);
@@ -257,7 +257,8 @@ pub(super) mod tests {
         wal.entries.iter().map(|entry| (entry.index, entry.term)).collect()
     }
 
-    /// KV-8: what the database has is left out, and of two entries with one index the later one counts, also across files.
+    /// KV-8: applied entries are skipped, and a later entry replaces an earlier one with the same index, even across
+    /// files.
     #[test]
     fn the_entries_after_the_database_are_found() {
         let mut first = Writer::default().next();

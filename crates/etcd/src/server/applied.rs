@@ -1,4 +1,4 @@
-//! Outcomes become replies.
+//! Converts command outcomes to replies.
 
 use quorate_contracts::{RequestId, Time};
 
@@ -41,7 +41,7 @@ impl Server {
         }
     }
 
-    /// Answers a call with what it came to.
+    /// Replies to a call with its outcome.
     pub(super) fn tell_outcome(
         &mut self,
         pending: &Pending,
@@ -57,7 +57,7 @@ impl Server {
         }
     }
 
-    /// Compactions whose clients wait until nothing is kept that nobody can read. That may take long, and they know it.
+    /// Answers physical compactions once all garbage has been collected. Their clients expect a long wait.
     pub(super) fn answer_compacted(&mut self, store: &Store, out: &mut Outputs) {
         if !store.mvcc().has_garbage() {
             for (call, response) in self.compacting.drain(..) {
@@ -66,7 +66,7 @@ impl Server {
         }
     }
 
-    /// The state is as new as a barrier: what waited for it is done.
+    /// Runs the work that was waiting for a completed barrier.
     pub(super) fn barrier_passed(
         &mut self,
         now: Time,
@@ -105,7 +105,7 @@ impl Server {
         }
     }
 
-    /// What every reply begins with.
+    /// Builds a response header.
     pub(super) fn header(&self, revision: Revision) -> pb::ResponseHeader {
         pb::ResponseHeader {
             cluster_id: self.config.cluster_id,

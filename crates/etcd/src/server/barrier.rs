@@ -1,7 +1,8 @@
-//! Reads that must be as new as the moment they were asked (KV-2, KV-5).
+//! Read barriers for linearizable reads (KV-2, KV-5).
 //!
-//! A read waits until the state here holds everything that was acknowledged anywhere before it was asked: Raft says when
-//! ([`ServiceOutput::ReadBarrier`](quorate_contracts::ServiceOutput)). All reads that come while one barrier is under way share the next.
+//! A read waits until the local state includes every write acknowledged before the read arrived
+//! ([`ServiceOutput::ReadBarrier`](quorate_contracts::ServiceOutput)). Reads that arrive while a barrier is in flight
+//! share the next one.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +12,31 @@ use super::call::{CallId, Request};
 use crate::LeaseId;
 use crate::command::Caller;
 
-/// Barriers that may be under way at once.
+/// The maximum number of in-flight barriers.
 const IN_FLIGHT_MAX: usize = 2;
 
 /// Work that waits for a barrier.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// A read of a client.
+    /// A client's read.
     Read { call: CallId, caller: Option<Caller>, request: Box<Request> },
-    /// What a server wants to know of a lease; for leaders only.
+    /// A lease query from a server. Only the leader handles these.
     Lease { from: NodeId, ticket: u64, lease: LeaseId, renew: bool },
 }
 
-/// Work, and when it is given up.
+/// Pending work and its deadline.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) until: Time,
     pub(super) work: Work,
 }
 
-/// Who waits for which barrier.
+/// Pending work, grouped by barrier.
 #[derive(Debug, Default)]
 pub(super) struct Barriers {
     next: Vec<Waiting>,
     in_flight: BTreeMap<RequestId, Vec<Waiting>>,
-    /// Its barrier was refused: another one is worth asking for only a little later.
+    /// Work whose barrier was refused. It is retried after a short delay.
     refused: Vec<Waiting>,
 }
 
@@ -44,33 +45,33 @@ impl Barriers {
         self.next.push(waiting);
     }
 
-    /// Whether a barrier should be sent on its way.
+    /// Whether to request a new barrier.
     pub(super) fn wants_one(&self) -> bool {
         !self.next.is_empty() && self.in_flight.len() < IN_FLIGHT_MAX
     }
 
-    /// A barrier was sent: all that wait for the next one wait for it.
+    /// Assigns the queued work to a newly requested barrier.
     pub(super) fn sent(&mut self, id: RequestId) {
         self.in_flight.insert(id, std::mem::take(&mut self.next));
     }
 
-    /// The state is as new as this barrier. What waited for it is given back.
+    /// Returns the work that was waiting for a completed barrier.
     pub(super) fn passed(&mut self, id: RequestId) -> Vec<Waiting> {
         self.in_flight.remove(&id).unwrap_or_default()
     }
 
-    /// No leader answered for a barrier.
+    /// Sets aside the work of a barrier that no leader confirmed.
     pub(super) fn refused(&mut self, id: RequestId) {
         let waiting = self.passed(id);
         self.refused.extend(waiting);
     }
 
-    /// Time has passed, or there is a leader: those whose barrier was refused wait for the next one.
+    /// Requeues refused work for the next barrier, after a delay or an election.
     pub(super) fn try_again(&mut self) {
         self.next.append(&mut self.refused);
     }
 
-    /// What has waited too long.
+    /// Removes and returns the work that has timed out.
     pub(super) fn overdue(&mut self, now: Time) -> Vec<Waiting> {
         let all = self.in_flight.values_mut().chain([&mut self.next, &mut self.refused]);
         all.flat_map(|waiting| waiting.extract_if(.., |waiting| waiting.until <= now)).collect()

@@ -1,4 +1,4 @@
-//! What clients ask of a server and what they are told, in the API's own messages.
+//! The service's requests and replies, expressed in the API's message types.
 
 use bytes::Bytes;
 use quorate_contracts::{NodeId, RequestId};
@@ -8,37 +8,37 @@ use crate::messages::etcdserverpb as pb;
 use crate::store::is_read_only;
 use crate::{ClientId, Refusal};
 
-/// One call of one client, numbered by the driver, never twice.
+/// Identifies a call. The driver assigns ids and never reuses them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CallId(pub u64);
 
-/// One stream of watches or of lease keep-alives, numbered by the driver, never twice.
+/// Identifies a watch or keep-alive stream. The driver assigns ids and never reuses them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
-/// What a client says about itself with each call, in gRPC's metadata.
+/// The client's credentials and options for a call, mostly from gRPC metadata.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Context {
-    /// What it got when it authenticated.
+    /// The client's auth token.
     pub token: Option<Token>,
-    /// The user that its TLS certificate names, which it is when it brings no token.
+    /// The user named in the client's TLS certificate, used if there is no token.
     pub certified: Option<String>,
     /// Makes the call take effect once.
     pub tag: Option<Tag>,
-    /// It would rather be refused than wait for a leader.
+    /// Whether the call should fail if the server has no leader.
     pub requires_leader: bool,
 }
 
-/// What a client is known by after it has authenticated.
+/// An auth token presented by a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Token {
-    /// A secret that the servers know, or do not.
+    /// An opaque token that the server must look up.
     Secret(String),
-    /// A signed word on who it is, which the driver has verified.
+    /// The identity from a signed token, which the driver has verified.
     Signed(Caller),
 }
 
-/// A call that has one reply.
+/// A unary request.
 #[derive(Clone, PartialEq, Debug)]
 #[expect(missing_docs, reason = "each is the API's request of that name")]
 pub enum Request {
@@ -61,29 +61,28 @@ pub enum Request {
     UserList(pb::AuthUserListRequest),
     RoleGet(pb::AuthRoleGetRequest),
     RoleList(pb::AuthRoleListRequest),
-    /// Ours: a client's id is new (KV-4).
+    /// Quorate extension: registers a client id (KV-4).
     OpenClient(ClientId),
-    /// Ours: a part of a range that is in the order of its keys.
+    /// Internal: reads one piece of a range in key order.
     RangePiece {
         /// The range, or what is left of it.
         range: pb::RangeRequest,
-        /// The part has so many bytes, or a little more.
+        /// The target size of the piece, which may be exceeded slightly.
         bytes_max: usize,
-        /// The first part tells how many keys there are.
+        /// Whether this is the first piece, which includes the total key count.
         is_first: bool,
     },
-    /// Ours: how many bytes such a range takes in a reply. Looks at so many keys at most.
+    /// Internal: measures the encoded size of a range in key order, examining at most the given number of keys.
     RangeBytes(pb::RangeRequest, u64),
-    /// Ours: does nothing, and is refused unless the caller may administer. The driver asks it before it does something on
-    /// behalf of an administrator.
+    /// Internal: succeeds only if the caller is an administrator. The driver uses it to authorize administrative
+    /// actions.
     Admin,
-    /// Ours: does nothing, and is refused if callers must say who they are and this one does not. Answered without a leader
-    /// too.
+    /// Internal: fails if authentication is enabled and the caller is anonymous. It does not need a leader.
     Known,
 }
 
 impl Request {
-    /// Whether it may change something.
+    /// Whether the request can change the store.
     pub fn is_write(&self) -> bool {
         match self {
             Self::Txn(txn) => !is_read_only(txn),
@@ -104,10 +103,9 @@ impl Request {
 #[expect(missing_docs, reason = "each is the API's reply of that name")]
 pub enum Response {
     Range(pb::RangeResponse),
-    /// Ours: a part of a range, and the key at which the next one begins.
+    /// Internal: a piece of a range, and the first key of the next piece.
     RangePiece(pb::RangeResponse, Option<Bytes>),
-    /// Ours: how many bytes the keys and values take in a reply, how many keys were looked at, and the key at which the rest
-    /// begins.
+    /// Internal: the encoded size of the keys and values, the number of keys examined, and the next key.
     RangeBytes(u64, u64, Option<Bytes>),
     Put(pb::PutResponse),
     DeleteRange(pb::DeleteRangeResponse),
@@ -124,86 +122,86 @@ pub enum Response {
     UserList(pb::AuthUserListResponse),
     RoleGet(pb::AuthRoleGetResponse),
     RoleList(pb::AuthRoleListResponse),
-    /// Ours: a numbered call was done before, and its reply was too large to keep (KV-4). This is left of it: how it came out, without
-    /// what it read; or [`Response::Done`], if only when is known.
+    /// Quorate extension: the reply to a duplicate call whose original reply was too large to cache (KV-4). It contains
+    /// the outcome without the data read, or [`Response::Done`] if only the revision is known.
     DoneBefore(Box<Response>),
-    /// Every reply that is nothing but a header: the caller knows which.
+    /// Any header-only reply. The request determines its type.
     Done(pb::ResponseHeader),
 }
 
-/// What a user who has authenticated will be known by.
+/// A token for a newly authenticated user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NewToken {
-    /// Random bytes of the system's source, which every server must learn.
+    /// Random bytes from the operating system, which must be replicated to every server.
     Secret([u8; 16]),
-    /// A signed token: whoever can verify it knows the user.
+    /// A signed, self-contained token.
     Signed(String),
 }
 
-/// What the driver tells of its clients.
+/// A client event reported by the driver.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ClientRequest {
     /// A call.
     Call {
         /// The call.
         call: CallId,
-        /// Who calls.
+        /// The caller's credentials and options.
         context: Context,
-        /// What is asked.
+        /// The request.
         request: Box<Request>,
     },
     /// A client opened a stream of watches.
     WatchOpened {
         /// The stream.
         stream: StreamId,
-        /// Who watches.
+        /// The caller's credentials and options.
         context: Context,
     },
     /// A message on a stream of watches.
     Watch {
         /// The stream.
         stream: StreamId,
-        /// What it says.
+        /// The message.
         request: pb::WatchRequest,
     },
-    /// So many bytes of watch responses have left for the client.
+    /// Watch responses have been sent to the client.
     WatchSent {
         /// The stream.
         stream: StreamId,
-        /// Bytes, counted as [`ClientReply::Watch`] says.
+        /// Their total size, as reported in [`ClientReply::Watch`].
         bytes: usize,
     },
     /// A message on a stream of keep-alives.
     KeepAlive {
         /// The stream.
         stream: StreamId,
-        /// Who asks.
+        /// The caller's credentials and options.
         context: Context,
         /// The lease.
         request: pb::LeaseKeepAliveRequest,
     },
-    /// A stream is gone.
+    /// A stream was closed.
     StreamClosed {
         /// The stream.
         stream: StreamId,
     },
-    /// A password was compared with its hash, as asked.
+    /// The driver has finished verifying a password.
     PasswordChecked {
         /// The call.
         call: CallId,
-        /// What the user is known by from here on, if the password is right.
+        /// The user's new token, if the password was correct.
         token: Result<NewToken, Refusal>,
     },
-    /// A password was hashed, as asked.
+    /// The driver has finished hashing a password.
     PasswordHashed {
         /// The call.
         call: CallId,
-        /// Its hash.
+        /// The password hash.
         hash: String,
     },
 }
 
-/// What the driver is to do.
+/// An action for the driver.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ClientReply {
     /// Answer a call.
@@ -217,37 +215,37 @@ pub enum ClientReply {
     Watch {
         /// The stream.
         stream: StreamId,
-        /// What it says.
+        /// The message.
         response: Box<pb::WatchResponse>,
-        /// Its size in bytes, to be given back with [`ClientRequest::WatchSent`].
+        /// The message's size in bytes, which the driver reports back in [`ClientRequest::WatchSent`].
         bytes: usize,
     },
     /// Send a message on a stream of keep-alives.
     KeepAlive {
         /// The stream.
         stream: StreamId,
-        /// What it says.
+        /// The message.
         response: pb::LeaseKeepAliveResponse,
     },
     /// End a stream.
     End {
         /// The stream.
         stream: StreamId,
-        /// Why.
+        /// The error to report.
         refusal: Refusal,
     },
-    /// Compare a password with a hash (slowly, on purpose): [`ClientRequest::PasswordChecked`].
+    /// Verify a password, which is deliberately slow, and respond with [`ClientRequest::PasswordChecked`].
     CheckPassword {
         /// The call.
         call: CallId,
-        /// What the caller says.
+        /// The password that the caller supplied.
         password: String,
-        /// What is known.
+        /// The stored hash.
         hash: String,
-        /// Who it is then: what a signed token says.
+        /// The identity to put in a signed token on success.
         caller: Caller,
     },
-    /// Hash a password: [`ClientRequest::PasswordHashed`].
+    /// Hash a password and respond with [`ClientRequest::PasswordHashed`].
     HashPassword {
         /// The call.
         call: CallId,
@@ -256,26 +254,26 @@ pub enum ClientReply {
     },
 }
 
-/// How a server behaves.
+/// Service settings.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// This server.
     pub node: NodeId,
-    /// The cluster, as headers tell it.
+    /// The cluster id reported in response headers.
     pub cluster_id: u64,
-    /// Bytes of a request, and of a piece of a fragmented watch response.
+    /// The maximum size of a request or watch response fragment, in bytes.
     pub request_bytes_max: usize,
-    /// Bytes the store may take before the space alarm is raised.
+    /// The store size at which the space alarm is raised, in bytes.
     pub quota_bytes: u64,
-    /// How often a quiet watch is told that it missed nothing, in milliseconds.
+    /// The interval between progress notifications on an idle watch, in milliseconds.
     pub progress_notify_ms: u64,
-    /// A client id is expired after this silence, in milliseconds.
+    /// The idle time after which a client id expires, in milliseconds.
     pub client_idle_ms: u64,
-    /// History older than this is compacted, in milliseconds; 0 keeps it until somebody asks for that.
+    /// How long history is retained, in milliseconds. 0 disables automatic compaction.
     pub history_ms: u64,
     /// How long a call may take, in milliseconds.
     pub call_timeout_ms: u64,
-    /// Where request ids begin; the upper 32 bits are random.
+    /// The first request id. Its upper 32 bits are random.
     pub first_request: RequestId,
 }
 

@@ -1,8 +1,8 @@
-//! Who calls, and what a caller must be before anything is proposed or read.
+//! Identifies callers and checks their access before a request is proposed or read.
 //!
-//! Which keys a caller may see or change is the store's to say, when a command is applied (`store::permits`). Here is what
-//! etcd asks of callers at its door, from 3.6 on: most calls on leases and on the cluster are for those who say who they are, and
-//! history is thrown away by administrators alone.
+//! The store checks key permissions when it applies a command (`store::permits`). This module implements the admission
+//! checks of etcd 3.6 and later: most lease and cluster calls require authentication, and compaction requires an
+//! administrator.
 
 use quorate_contracts::Time;
 
@@ -14,7 +14,7 @@ use crate::command::Caller;
 use crate::store::Store;
 
 impl Server {
-    /// Who calls, if callers must say so.
+    /// Identifies the caller if authentication is enabled.
     pub(super) fn caller(
         &mut self,
         now: Time,
@@ -24,7 +24,7 @@ impl Server {
         if !store.auth().is_enabled() {
             return Ok(None);
         }
-        // A certificate or a secret does not age with changes of users and roles, as a signed token does.
+        // Unlike signed tokens, certificates and opaque tokens are not tied to an auth revision.
         let as_of_now = |user| Caller { user, auth_revision: store.auth().revision() };
         match &context.token {
             None => Ok(context.certified.clone().map(as_of_now)),
@@ -38,7 +38,7 @@ impl Server {
 }
 
 impl Server {
-    /// Whose token or certificate it is, for people who look; it is used no longer for that.
+    /// The user named by a token or certificate, for display. This does not extend the token's lifetime.
     pub fn user_of(&self, context: &Context) -> Option<String> {
         match &context.token {
             None => context.certified.clone(),
@@ -48,16 +48,16 @@ impl Server {
     }
 }
 
-/// Not older than any change of users and roles, those included that come first in the log.
+/// An auth revision that is never stale, even if other changes precede the command in the log.
 pub(super) const ANY_AUTH_REVISION: u64 = u64::MAX;
 
-/// Who administers may do so with a signed token that is older than the last change of users and roles, or it could not
-/// make two changes with one; and while others make changes too.
+/// Exempts administrative calls from the auth revision check. Otherwise each change would invalidate the
+/// administrator's signed token, and concurrent changes would conflict.
 pub(super) fn administrator(caller: Option<Caller>) -> Option<Caller> {
     caller.map(|caller| Caller { auth_revision: ANY_AUTH_REVISION, ..caller })
 }
 
-/// Whether a caller may ask this at all.
+/// Checks that the caller may make this kind of request.
 pub(super) fn admit(
     caller: Option<Caller>,
     request: &Request,

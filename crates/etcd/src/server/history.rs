@@ -1,7 +1,7 @@
-//! History that nobody asks for any more (KV-1): with `history_ms` set, the leader compacts by itself what is older.
+//! Automatic compaction (KV-1). If `history_ms` is set, the leader compacts older history.
 //!
-//! A store does not know when its revisions were written, so the leader notes which one was the newest when. A new leader begins
-//! with nothing noted: then history is kept for up to twice as long.
+//! Revisions have no timestamps, so the leader samples the current revision periodically. A new leader starts without
+//! samples, so history can be retained for up to twice as long.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use crate::command::Body;
 use crate::messages::etcdserverpb::CompactionRequest;
 use crate::store::Store;
 
-/// So often within the time for which history is kept the newest revision is noted.
+/// The number of samples per retention period.
 const NOTES: u32 = 10;
 
-/// Which revision was the newest when, the oldest note first.
+/// Timestamped samples of the current revision, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     notes: VecDeque<(Time, Revision)>,
 }
 
 impl Past {
-    /// Notes the newest revision, if it is time to, and gives the one that was the newest so long ago.
+    /// Takes a sample if one is due, and returns the revision that was current `keep` ago.
     fn note(&mut self, now: Time, newest: Revision, keep: Duration) -> Option<Revision> {
         if self.notes.back().is_none_or(|(at, _)| *at + keep / NOTES <= now) {
             self.notes.push_back((now, newest));
@@ -34,7 +34,7 @@ impl Past {
 }
 
 impl Server {
-    /// Compacts what is older than history has to be. What was the newest revision then can still be read.
+    /// Compacts history older than the retention period. The revision that was current at the cutoff stays readable.
     pub(super) fn forget_history(&mut self, store: &Store, out: &mut Outputs) {
         let keep = Duration::from_millis(self.config.history_ms);
         if keep.is_zero() {
@@ -53,7 +53,7 @@ impl Server {
 mod tests {
     use super::*;
 
-    /// Seconds, and the revision that may be compacted then.
+    /// Checks which revision can be compacted at each point in time.
     #[test]
     fn what_was_the_newest_so_long_ago() {
         let (mut past, keep) = (Past::default(), Duration::from_secs(100));

@@ -1,8 +1,8 @@
-//! Clients that require a leader (Go's `WithRequireLeader`), while none is known.
+//! Handles clients that require a leader (Go's `WithRequireLeader`) while there is none.
 //!
-//! An election alone is no reason to refuse them: Go's client ends a watch for good when a new stream of it is refused. So streams
-//! stay open, new ones among them, and calls wait. Once no leader was known for [`PATIENCE`], this server is probably cut off: streams
-//! and calls are refused, so that their clients go to another server.
+//! Go's client permanently cancels a watch if its new stream is rejected. During a normal election, streams therefore
+//! stay open, new ones are accepted, and calls wait. After [`PATIENCE`] without a leader, this server is probably
+//! partitioned. It then rejects streams and calls so that clients fail over.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use super::{Outputs, Server};
 use crate::Refusal;
 use crate::store::Store;
 
-/// Three election timeouts of etcd.
+/// Three times etcd's election timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// How long no leader has been known, and the calls that wait for one.
+/// When the leader was lost, and the calls waiting for a new one.
 #[derive(Debug, Default)]
 pub(super) struct Leaderless {
     since: Option<Time>,
@@ -25,7 +25,7 @@ pub(super) struct Leaderless {
 }
 
 impl Server {
-    /// Whether those who require a leader are refused.
+    /// Whether to reject clients that require a leader.
     pub(super) fn is_cut_off(&self, now: Time) -> bool {
         self.leaderless.since.is_some_and(|since| now.since(since) >= PATIENCE)
     }
@@ -35,7 +35,7 @@ impl Server {
         self.leaderless.since = self.leader.is_none().then_some(since);
     }
 
-    /// Keeps a call until there is a leader. Nothing of it is done before.
+    /// Defers a call until there is a leader.
     pub(super) fn wait_for_leader(
         &mut self,
         now: Time,
@@ -50,7 +50,7 @@ impl Server {
         self.leaderless.calls.push((call, context.clone(), request));
     }
 
-    /// The leader is another one, or none is known: calls that waited for one go on.
+    /// Handles a leader change, resuming deferred calls if there is a new leader.
     pub(super) fn resume_calls(&mut self, now: Time, store: &Store, out: &mut Outputs) {
         self.note_leader(now);
         if self.leader.is_some() {
@@ -60,7 +60,7 @@ impl Server {
         }
     }
 
-    /// Refuses what requires a leader if there was none for too long.
+    /// Rejects calls and streams that require a leader once there has been none for too long.
     pub(super) fn end_leaderless(&mut self, now: Time, out: &mut Outputs) {
         self.note_leader(now);
         if !self.is_cut_off(now) {

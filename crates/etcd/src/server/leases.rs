@@ -1,7 +1,6 @@
-//! Keep-alive and time to live: only the leader knows how much time a lease has left, so it is asked.
+//! Keep-alive and TTL requests. They are forwarded to the leader, which alone tracks lease deadlines.
 //!
-//! It answers after a barrier: a leader that was deposed without knowing must not promise a client that its lease lives
-//! on.
+//! The leader answers after a read barrier, so that a deposed leader cannot confirm a renewal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +15,10 @@ use crate::messages::etcdserverpb as pb;
 use crate::store::Store;
 use crate::{LeaseId, Refusal};
 
-/// The leader is asked again after this silence.
+/// The retry interval for queries to the leader.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
-/// A client that wants to know something of a lease.
+/// A pending lease query.
 #[derive(Debug)]
 struct Asking {
     who: Who,
@@ -30,13 +29,13 @@ struct Asking {
 
 #[derive(Debug)]
 enum Who {
-    /// Keep it alive. The header is of before that.
+    /// A renewal. The header is captured beforehand.
     KeepAlive { stream: StreamId, header: pb::ResponseHeader, requires_leader: bool },
-    /// How long has it left?
+    /// A query for the remaining TTL.
     TimeToLive { call: CallId, keys: bool },
 }
 
-/// Clients that wait for the leader's word on a lease.
+/// Lease queries waiting for the leader's response.
 #[derive(Debug, Default)]
 pub(super) struct Asked {
     by_ticket: BTreeMap<u64, Asking>,
@@ -92,7 +91,7 @@ impl Server {
         }
     }
 
-    /// Asks again what was not answered, and gives up on what is overdue.
+    /// Retries unanswered queries and fails overdue ones.
     pub(super) fn ask_again(&mut self, now: Time, out: &mut Outputs) {
         let overdue = self.asked.by_ticket.extract_if(.., |_, asking| asking.until <= now);
         for (_, asking) in overdue {
@@ -117,7 +116,7 @@ impl Server {
             .for_each(|(ticket, lease, renew)| self.send_ask(ticket, lease, renew, out));
     }
 
-    /// There was no leader for long: who requires one asks another server, while its lease still has time.
+    /// Ends keep-alive streams that require a leader, so that their clients can fail over before their leases expire.
     pub(super) fn end_leaderless_keep_alives(&mut self, out: &mut Outputs) {
         self.asked.by_ticket.retain(|_, asking| match asking.who {
             Who::KeepAlive { stream, requires_leader: true, .. } => {
@@ -147,7 +146,7 @@ impl Server {
                 let work = Work::Lease { from, ticket, lease, renew };
                 self.barriers.wait(Waiting { until: self.patience(now), work });
             }
-            // It will be asked of the next leader.
+            // The sender will retry with the next leader.
             ServerMessage::Ask { .. } => {}
             ServerMessage::Answer { ticket, ttl, granted } => {
                 self.lease_answered(ticket, ttl, granted, store, out)
@@ -155,7 +154,7 @@ impl Server {
         }
     }
 
-    /// The leader knows that it leads: its word on a lease.
+    /// Answers a lease query after leadership has been confirmed.
     pub(super) fn answer_about_lease(
         &mut self,
         to: NodeId,

@@ -1,28 +1,28 @@
-//! What the services of two servers tell each other outside the log: who keeps the time of a lease.
+//! Lease messages between servers, which bypass the log.
 
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
 use crate::LeaseId;
 
-/// A message of one server's service to another's. Losing one costs nothing: it is asked again.
+/// A message between the services of two servers. Loss is harmless, because queries are retried.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ServerMessage {
-    /// To the leader: about a lease.
+    /// A lease query to the leader.
     Ask {
-        /// Finds the client that waits for the answer.
+        /// Identifies the waiting client.
         ticket: u64,
         /// The lease.
         lease: LeaseId,
-        /// It is to live on for its full time; else only the time that is left is asked for.
+        /// Whether to renew the lease or only report its remaining TTL.
         renew: bool,
     },
-    /// From the leader.
+    /// The leader's response.
     Answer {
-        /// What was asked with it.
+        /// The query's ticket.
         ticket: u64,
-        /// Seconds that are left; 0 or less: the lease is gone or about to go.
+        /// The remaining TTL in seconds. 0 or less means that the lease has expired or is about to.
         ttl: i64,
-        /// Seconds it was granted for; 0 if it is gone.
+        /// The granted TTL in seconds, or 0 if the lease does not exist.
         granted: i64,
     },
 }

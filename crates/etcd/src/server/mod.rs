@@ -1,20 +1,20 @@
-//! What one server does for the clients connected to it.
+//! The client-facing etcd service on one server.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `call` | what clients ask and are told |
-//! | `callers` | who calls, and what a caller must be |
-//! | `requests` | calls become proposals or reads |
-//! | `barrier` | reads wait until the state is as new as their question |
+//! | `call` | request and reply types |
+//! | `callers` | caller identity and admission checks |
+//! | `requests` | turns calls into proposals or reads |
+//! | `barrier` | read barriers for linearizable reads |
 //! | `reads` | answers from the local state |
-//! | `applied` | outcomes become replies |
-//! | `leaderless` | who requires a leader, while none is known |
-//! | `watch` | who watches what; ordered, whole, resumable |
-//! | `time`, `leases` | who has expired, as the leader says; keep-alive |
-//! | `history` | old revisions that go by themselves |
-//! | `passwords` | tokens, and passwords on their way to be hashed |
+//! | `applied` | turns outcomes into replies |
+//! | `leaderless` | clients that require a leader while there is none |
+//! | `watch` | ordered, atomic, resumable watches |
+//! | `time`, `leases` | expiry and keep-alives |
+//! | `history` | automatic compaction |
+//! | `passwords` | tokens and pending password checks |
 //!
-//! Not here: gRPC, sockets, members of the cluster, password hashing.
+//! The driver handles gRPC, sockets, cluster membership and password hashing.
 
 mod applied;
 mod barrier;
@@ -54,21 +54,21 @@ use requests::Pending;
 use time::Clock;
 use watch::Hub;
 
-/// How often a server looks at what is overdue.
+/// The interval between timeout checks.
 const TICK: Duration = Duration::from_millis(250);
 
 type Outputs = Vec<ServiceOutput<Server>>;
 
-/// The service of one server.
+/// One server's instance of the etcd service.
 #[derive(Debug)]
 pub struct Server {
     config: ServerConfig,
     /// Calls whose proposals are under way.
     pending: BTreeMap<RequestId, Pending>,
-    /// Those that were given up since the start.
+    /// The number of proposals that have failed since startup.
     proposals_failed: u64,
     barriers: Barriers,
-    /// Compactions that are done, and whose clients wait until the space is free.
+    /// Applied compactions whose clients are waiting for the space to be freed.
     compacting: Vec<(CallId, Response)>,
     asked: Asked,
     clock: Clock,
@@ -81,12 +81,12 @@ pub struct Server {
     random: Random,
     /// The lease id that was chosen last.
     chosen_lease: i64,
-    /// When to look at what is overdue.
+    /// The time of the next timeout check.
     tick_at: Time,
 }
 
 impl Server {
-    /// A server without clients. `seed` chooses the ids of leases.
+    /// Creates the service. `seed` is used to generate lease ids.
     pub fn new(config: ServerConfig, seed: u64) -> Self {
         Self {
             next_request: config.first_request,
@@ -108,23 +108,22 @@ impl Server {
         }
     }
 
-    /// How many proposals came into no log, or were not heard of in time, since the start.
+    /// The number of proposals that were rejected or timed out since startup.
     pub fn proposals_failed(&self) -> u64 {
         self.proposals_failed
     }
 
-    /// Bytes that the store may take before it takes nothing new.
+    /// The store's size quota in bytes.
     pub fn quota_bytes(&self) -> u64 {
         self.config.quota_bytes
     }
 
-    /// How many watches are set here.
+    /// The number of watches on this server.
     pub fn watches(&self) -> usize {
         self.hub.len()
     }
 
-    /// What is watched through this server: a key and how many watch it, or the first key of a range, its end, and how many
-    /// watch that.
+    /// The keys and ranges watched on this server, as (key, range end, number of watches).
     pub fn watched(&self) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
         self.hub.watched()
     }
@@ -133,7 +132,7 @@ impl Server {
         self.leader == Some(self.config.node)
     }
 
-    /// Until when a call may take that comes now.
+    /// The deadline for a call that arrives at `now`.
     fn patience(&self, now: Time) -> Time {
         now + Duration::from_millis(self.config.call_timeout_ms)
     }
@@ -175,7 +174,7 @@ impl Server {
         self.resume_calls(now, store, out);
     }
 
-    /// Asks for a barrier for what waits for one.
+    /// Requests a barrier if any work is waiting for one.
     fn send_barrier(&mut self, out: &mut Outputs) {
         if self.leader.is_some() && self.barriers.wants_one() {
             let id = self.next_request;
@@ -208,7 +207,7 @@ impl Service for Server {
                 }
                 self.help_laggards(now, store, out);
             }
-            // No command carries the time of day, and who the members are is told by the driver.
+            // Commands do not use wall-clock time, and the driver reports membership.
             ServiceInput::WallClock { .. } | ServiceInput::Members { .. } => {}
             ServiceInput::Requested(request) => self.requested(now, request, store, out),
             ServiceInput::Applied { id, outcome, events, .. } => {
@@ -218,7 +217,7 @@ impl Service for Server {
                 self.clock.stop();
                 self.propose_again(out);
                 self.tell_restored(store);
-                // Who lost its token meanwhile is not known.
+                // The snapshot may have skipped token revocations, so revoke all tokens.
                 self.passwords.void(None);
             }
             ServiceInput::ReadReady { id } => self.barrier_passed(now, id, store, out),

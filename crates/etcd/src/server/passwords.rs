@@ -1,7 +1,8 @@
-//! Who is who: tokens that were given out, and calls that wait for a password to be hashed or compared.
+//! Issued tokens, and calls waiting for a password to be hashed or verified.
 //!
-//! Hashing is slow on purpose, so the driver does it beside the core. A secret token is known to every server, through the
-//! log; after a restart it is forgotten, and the client authenticates again. Signed ones are the driver's: nothing is kept of them here.
+//! Hashing is deliberately slow, so the driver does it in the background. Opaque tokens reach every server through the
+//! log but do not survive a restart, after which clients authenticate again. Signed tokens are handled entirely by the
+//! driver.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,22 +17,22 @@ use crate::command::{AuthChange, Body, Caller, Command};
 use crate::store::Store;
 use crate::{Refusal, messages::etcdserverpb as pb};
 
-/// A token is good for this long after its last use.
+/// How long a token stays valid after its last use.
 const TOKEN_LIFE: Duration = Duration::from_secs(300);
 
-/// Tokens, and calls that wait for the driver's arithmetic.
+/// Tokens and pending password operations.
 #[derive(Debug, Default)]
 pub(super) struct Passwords {
-    /// Who has which, and until when.
+    /// Each token's user and expiry time.
     tokens: BTreeMap<String, (String, Time)>,
     hashing: BTreeMap<CallId, Hashing>,
-    /// Calls whose password is being compared.
+    /// Calls whose password is being verified.
     checking: BTreeMap<CallId, Authenticating>,
-    /// Calls whose token is on its way through the log.
+    /// Calls whose token is being replicated.
     issuing: BTreeMap<CallId, (Authenticating, String)>,
 }
 
-/// Somebody who says who it is.
+/// An authentication in progress.
 #[derive(Debug)]
 struct Authenticating {
     request: pb::AuthenticateRequest,
@@ -48,14 +49,14 @@ struct Hashing {
 }
 
 impl Passwords {
-    /// Who has a token.
+    /// Returns a token's user and extends the token's lifetime.
     pub(super) fn user(&mut self, now: Time, token: &str) -> Option<String> {
         let (user, until) = self.tokens.get_mut(token).filter(|(_, until)| *until > now)?;
         *until = now + TOKEN_LIFE;
         Some(user.clone())
     }
 
-    /// Like [`user`](Self::user), but does not count as a use of the token: for people who look.
+    /// Like [`user`](Self::user), but does not extend the token's lifetime. Used for display.
     pub(super) fn owner(&self, token: &str) -> Option<&str> {
         self.tokens.get(token).map(|(user, _)| &**user)
     }
@@ -74,18 +75,18 @@ impl Passwords {
         self.tokens.insert(token.to_string(), (user.to_string(), now + TOKEN_LIFE));
     }
 
-    /// The tokens of a user, or of all, are good for nothing any more.
+    /// Revokes one user's tokens, or all tokens.
     pub(super) fn void(&mut self, of: Option<&String>) {
         self.tokens.retain(|_, (user, _)| of.is_some_and(|of| of != user));
     }
 
-    /// The token of a call that authenticated, if it did.
+    /// Takes the token issued to a call, if any.
     pub(super) fn take_issued(&mut self, call: CallId) -> Option<String> {
         self.issuing.remove(&call).map(|(_, token)| token)
     }
 
-    /// If users or roles have changed since a call's password was compared, gives back its request, to be checked again: the
-    /// password may not be the right one any more.
+    /// Returns a call's request for rechecking if users or roles have changed since its password was verified. The
+    /// password may have changed too.
     pub(super) fn take_overtaken(
         &mut self,
         call: CallId,
@@ -96,8 +97,7 @@ impl Passwords {
         is_overtaken.then(|| self.issuing.remove(&call)).flatten().map(|(asked, _)| asked.request)
     }
 
-    /// Forgets tokens that were not used for long, and gives back the calls whose password took too long: nothing
-    /// happened.
+    /// Removes expired tokens and returns the calls whose password operation timed out. Those calls had no effect.
     pub(super) fn forget_overdue(&mut self, now: Time) -> Vec<CallId> {
         self.tokens.retain(|_, (_, until)| *until > now);
         let hashing = self.hashing.extract_if(.., |_, hashing| hashing.until <= now);
@@ -108,7 +108,7 @@ impl Passwords {
 }
 
 impl Server {
-    /// A user wants to authenticate, and the state here is as new as that wish.
+    /// Starts authenticating a user once the request's read barrier has completed.
     pub(super) fn authenticate(
         &mut self,
         now: Time,

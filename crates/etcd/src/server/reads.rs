@@ -1,4 +1,4 @@
-//! Answers from the state as it is here.
+//! Serves reads from the local state.
 
 use quorate_contracts::Time;
 
@@ -22,7 +22,7 @@ impl Server {
     ) {
         match request {
             Request::Authenticate(request) => self.authenticate(now, call, &request, store, out),
-            // From here on the state has all that was acknowledged before the question: the keys are read once the leader has said the time.
+            // The barrier has completed, so the keys can be read as soon as the leader reports the TTL.
             Request::LeaseTimeToLive(request) => {
                 match store.may_read_leased(caller, LeaseId(request.id)) {
                     Ok(()) => self.time_to_live(now, call, &request, out),
@@ -141,7 +141,7 @@ fn hash_kv(
     })
 }
 
-/// Never 0: JSON leaves zeros out, and clients look for a hash.
+/// Folds a hash into a non-zero `u32`. JSON omits zero values, and clients expect the field.
 fn short(hash: u64) -> u32 {
     ((hash >> 32) as u32 ^ hash as u32).max(1)
 }

@@ -1,11 +1,11 @@
-//! Calls become proposals or reads.
+//! Turns calls into proposals or reads.
 //!
-//! A proposal that was refused never was in a log: it is proposed again when there is a leader. One that was taken may be
-//! lost with its leader, or may not: it is proposed again only if its client numbers its calls (KV-4); without that
-//! the client is told in the end that the outcome is unknown, as etcd tells it.
+//! A refused proposal never reached a log, so it is retried when there is a leader. An accepted proposal may or may not
+//! survive a leader change, so it is retried only if the call is numbered (KV-4). Otherwise the call can time out with
+//! an unknown outcome, as in etcd.
 //!
-//! A numbered call may be its client's second try. That this one was refused says nothing of the first: the duplicate table knows
-//! it, or the client is told that the outcome is unknown.
+//! A numbered call may itself be a retry, so rejecting it says nothing about the earlier attempt. The server answers
+//! from the duplicate table if it can, and otherwise reports an unknown outcome.
 
 use prost::Message;
 use quorate_contracts::{Proposal, Refusal as NotTaken, RequestId, ServiceOutput, Time};
@@ -20,7 +20,7 @@ use crate::command::{AuthChange, Body, Command, Outcome};
 use crate::messages::etcdserverpb as pb;
 use crate::store::{Store, is_read_only, is_serializable, needs_space};
 
-/// Bytes that a put costs beside its key and value, as etcd counts them.
+/// The quota overhead of a put beyond its key and value, as in etcd.
 const PUT_COST: u64 = 256;
 
 /// A call whose proposal is under way.
@@ -29,18 +29,18 @@ pub(super) struct Pending {
     pub(super) call: CallId,
     until: Time,
     proposal: Proposal,
-    /// It may be proposed again whenever it may be lost.
+    /// Whether the call is numbered and therefore safe to propose again.
     tagged: bool,
-    /// It is not in any log.
+    /// Whether the proposal was refused and is in no log.
     refused: bool,
-    /// The leader changed while it was under way.
+    /// Whether the leader changed while the proposal was in flight.
     leader_failed: bool,
-    /// A compaction whose client wants to know when the space is free.
+    /// Whether this is a compaction that must wait until the space is freed.
     pub(super) physical: bool,
 }
 
 impl Pending {
-    /// What came of an earlier try of a numbered call, if it was done as far as is known here.
+    /// The outcome of an earlier attempt at a numbered call, if this server has applied one.
     fn done_before(&self, store: &Store) -> Option<Outcome> {
         if !self.tagged {
             return None;
@@ -105,7 +105,7 @@ impl Server {
                 None => Body::Auth(without_password(change)),
             },
             Request::OpenClient(client) => Body::OpenClient(client),
-            // Its keys are read here, so they wait for a barrier like all reads.
+            // A request for the lease's keys reads local state, so it needs a barrier like any other read.
             Request::LeaseTimeToLive(request) if !request.keys => {
                 self.time_to_live(now, call, &request, out);
                 return Ok(());
@@ -145,7 +145,7 @@ impl Server {
         Ok(())
     }
 
-    /// A request is not too large, and there is space for it; if there is none, the alarm is raised for all.
+    /// Checks the request size and the quota. Exceeding the quota raises a cluster-wide alarm.
     fn check_size(
         &mut self,
         body: &Body,
@@ -170,7 +170,8 @@ impl Server {
                 alarm: pb::AlarmType::Nospace.into(),
             };
             self.propose_as_root(Body::Alarm(alarm), store, out);
-            // A numbered call may have been done before there was no space: the log knows, and the alarm comes first there.
+            // A numbered call may have succeeded earlier, so send it through the log. The alarm will be applied before
+            // it.
             if !tagged {
                 return Err(Refusal::NoSpace);
             }
@@ -178,7 +179,8 @@ impl Server {
         Ok(())
     }
 
-    /// A lease without an id gets one that is free here; should it be taken meanwhile, the client is told so.
+    /// Assigns a locally unused id if the request has none. If another grant takes that id first, the client gets an
+    /// error.
     fn with_id(
         &mut self,
         mut request: pb::LeaseGrantRequest,
@@ -194,7 +196,7 @@ impl Server {
         request
     }
 
-    /// A proposal did not get into any log.
+    /// Handles a proposal that was refused before it reached a log.
     pub(super) fn refused(
         &mut self,
         id: RequestId,
@@ -210,7 +212,7 @@ impl Server {
             return;
         }
         let tagged = pending.tagged;
-        // A copy of a numbered call that was proposed twice may be in the log nevertheless.
+        // If a numbered call was proposed twice, the first copy may still be in the log.
         let certain = !(tagged && pending.leader_failed);
         match reason {
             NotTaken::NoLeader | NotTaken::Transferring | NotTaken::TooFewReplicas => {
@@ -219,7 +221,7 @@ impl Server {
             NotTaken::Busy | NotTaken::TooLarge | NotTaken::NoRoom if !certain => {
                 pending.refused = true;
             }
-            // An earlier try of its client may have been done, or may still be.
+            // An earlier attempt by the client may have taken effect, or may still do so.
             NotTaken::Busy if tagged => self.give_up(id, Refusal::Timeout, out),
             NotTaken::NoRoom if tagged => self.give_up(id, Refusal::NoRoom, out),
             NotTaken::Busy => self.give_up(id, Refusal::TooManyRequests, out),
@@ -235,7 +237,7 @@ impl Server {
         }
     }
 
-    /// There is a new leader, or none: what may be lost and may be proposed again is.
+    /// After a leader change, resubmits the proposals that are safe to retry.
     pub(super) fn propose_again(&mut self, out: &mut Outputs) {
         for pending in self.pending.values_mut() {
             if self.leader.is_some() && (pending.refused || pending.tagged) {
@@ -246,7 +248,7 @@ impl Server {
         }
     }
 
-    /// What never was in a log is proposed again while there is a leader.
+    /// Resubmits refused proposals if there is a leader.
     pub(super) fn propose_refused(&mut self, out: &mut Outputs) {
         for pending in self.pending.values_mut().filter(|pending| pending.refused) {
             pending.refused = self.leader.is_none();
@@ -256,7 +258,7 @@ impl Server {
         }
     }
 
-    /// Calls that waited too long: whether they were done is not known, unless they were in no log.
+    /// Fails calls that have timed out. Their outcome is unknown unless they never reached a log.
     pub(super) fn give_up_overdue(&mut self, now: Time, out: &mut Outputs) {
         let overdue: Vec<RequestId> = self
             .pending
@@ -281,7 +283,7 @@ pub(super) fn answer(call: CallId, result: Result<Response, Refusal>, out: &mut 
     out.push(ServiceOutput::Reply(ClientReply::Answer { call, result: result.map(Box::new) }));
 }
 
-/// Whether a read is answered from the state as it is here, which may be old, without waiting for a barrier.
+/// Whether a read is served from possibly stale local state, without a barrier.
 fn is_answered_locally(request: &Request) -> bool {
     match request {
         Request::Range(range) | Request::RangePiece { range, .. } => range.serializable,
@@ -304,7 +306,7 @@ fn check_request(request: &Request) -> Result<(), Refusal> {
     }
 }
 
-/// The password that must be hashed before a change goes into the log. Its hash is made here, whatever the client says it is.
+/// The password to hash before a change is proposed. Any hash supplied by the client is ignored.
 fn password_to_hash(change: &AuthChange) -> Option<String> {
     let no_password = |options: &Option<crate::messages::authpb::UserAddOptions>| {
         options.as_ref().is_some_and(|options| options.no_password)
@@ -316,7 +318,7 @@ fn password_to_hash(change: &AuthChange) -> Option<String> {
     }
 }
 
-/// A user who is to have no password has none, even if the request names one.
+/// Clears the password of a passwordless user, even if the request includes one.
 fn without_password(mut change: AuthChange) -> AuthChange {
     if let AuthChange::UserAdd(user) = &mut change {
         user.password.clear();

@@ -1,7 +1,7 @@
-//! The leader's clock: when which lease and which client expires (KV-1, KV-4).
+//! The leader's expiry timers for leases and clients (KV-1, KV-4).
 //!
-//! Only the leader keeps it, and only from the moment its [`Body::Reign`] is applied: then everything that is in the
-//! state gets its full time. What it says about time is a command, and counts only while it reigns.
+//! A leader starts the timers when its [`Body::Reign`] is applied, giving every lease and client a full timeout. It
+//! proposes expirations as commands, which are ignored once a later leader has taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,14 +15,15 @@ use crate::command::{Body, Caller, Command, Event};
 use crate::store::{ROOT, Store};
 use crate::{ClientId, LeaseId};
 
-/// However long a server slept, no more than this passes in one step: keep-alives that arrived meanwhile are heard first.
+/// The most that the clock advances in one step. After a pause, this lets queued keep-alives be processed before leases
+/// expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
-/// What has expired and is still there is proposed again after this time: the first proposal may have been lost.
+/// The retry interval for expiry proposals, which can be lost.
 const SAY_AGAIN: Duration = Duration::from_secs(1);
-/// A new leader gives leases this much more: clients must find it first.
+/// Extra time that a new leader adds to leases, so that clients can find it.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// When each of many things expires. Putting off a deadline changes `at` only; `due` is put right when the old deadline comes.
+/// A set of deadlines. Extending a deadline updates only `at`; `due` is corrected lazily when the old deadline fires.
 #[derive(Debug)]
 pub(super) struct Deadlines<K> {
     at: BTreeMap<K, Time>,
@@ -54,7 +55,7 @@ impl<K: Ord + Copy> Deadlines<K> {
         *self = Self::default();
     }
 
-    /// What is due; it is due again a little later, unless it was removed by then.
+    /// Returns the expired keys and schedules them to fire again unless they are removed.
     fn expired(&mut self, now: Time) -> Vec<K> {
         let mut expired = Vec::new();
         while let Some((due, key)) = self.due.first().copied().filter(|(due, _)| *due <= now) {
@@ -75,10 +76,10 @@ impl<K: Ord + Copy> Deadlines<K> {
 /// The clock of a leader.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    /// Time as it counts for leases.
+    /// The clock used for leases, which skips long pauses.
     steady: Time,
     last: Time,
-    /// The term in which this server reigns, if it does.
+    /// The term in which this server is responsible for expiry, if any.
     reign: Option<Term>,
     pub(super) leases: Deadlines<LeaseId>,
     clients: Deadlines<ClientId>,
@@ -91,7 +92,7 @@ impl Clock {
         self.last = now;
     }
 
-    /// There is another leader, or none.
+    /// Clears all timers after a leader change.
     pub(super) fn stop(&mut self) {
         self.reign = None;
         self.leases.clear();
@@ -99,7 +100,7 @@ impl Clock {
         self.past = Past::default();
     }
 
-    /// Time as it counts for whatever expires.
+    /// The current time on the expiry clock.
     pub(super) fn steady(&self) -> Time {
         self.steady
     }
@@ -108,13 +109,13 @@ impl Clock {
         self.reign.is_some()
     }
 
-    /// Seconds that a lease has for certain; `None` if nobody keeps its time here.
+    /// A lease's remaining TTL in whole seconds, or `None` if this server does not track it.
     pub(super) fn remaining(&self, lease: LeaseId) -> Option<i64> {
         let left = self.leases.get(lease)?.since(self.steady);
         Some(i64::try_from(left.as_secs()).unwrap_or(i64::MAX))
     }
 
-    /// A lease lives on for its full time, unless its end was said already.
+    /// Resets a lease to its full TTL, unless it has already expired.
     pub(super) fn renew(&mut self, lease: LeaseId, ttl: i64) -> bool {
         let alive = self.leases.get(lease).is_some_and(|at| at > self.steady);
         if alive {
@@ -129,7 +130,7 @@ fn seconds(ttl: i64) -> Duration {
 }
 
 impl Server {
-    /// Learns from what was applied who lives and who does not.
+    /// Updates the timers for an applied event.
     pub(super) fn keep_time(&mut self, event: &Event, store: &Store) {
         match event {
             Event::Reign(term) if self.leads() && *term == self.term => {
@@ -166,7 +167,7 @@ impl Server {
         Duration::from_millis(self.config.client_idle_ms)
     }
 
-    /// A leader that does not reign yet says that it does; one that does says what has expired.
+    /// On the leader, proposes to take over expiry if necessary, and otherwise proposes the expirations that are due.
     pub(super) fn say_time(&mut self, store: &Store, out: &mut Outputs) {
         if !self.leads() {
             return;
@@ -194,7 +195,7 @@ impl Server {
         out.push(ServiceOutput::Propose(proposal));
     }
 
-    /// The same for what the store lets nobody but root do, where callers must say who they are.
+    /// Proposes an internal command that requires root when authentication is enabled.
     pub(super) fn propose_as_root(&mut self, body: Body, store: &Store, out: &mut Outputs) {
         let root = Caller { user: ROOT.to_string(), auth_revision: ANY_AUTH_REVISION };
         let caller = store.auth().is_enabled().then_some(root);

@@ -1,7 +1,7 @@
 //! Users, roles and permissions.
 //!
-//! Passwords are hashed before they get here. A change counts up the auth revision: a caller whose token is older than
-//! the last change is told so and must authenticate again, so that what is checked is what is in force.
+//! Passwords arrive here already hashed. Each change increments the auth revision. A caller with an older token must
+//! authenticate again, so checks always use the current permissions.
 
 mod records;
 
@@ -16,10 +16,10 @@ use crate::messages::authpb::Permission;
 use crate::messages::authpb::permission::Type;
 use crate::{KeyRange, Refusal};
 
-/// The user and the role that may do everything.
+/// The name of the superuser and its role.
 pub const ROOT: &str = "root";
 
-/// Who may do what.
+/// The authentication and authorization state.
 #[derive(Debug)]
 pub struct Auth {
     enabled: bool,
@@ -31,17 +31,17 @@ pub struct Auth {
 
 #[derive(Debug, Default)]
 struct User {
-    /// Empty: no password is right.
+    /// If empty, no password matches.
     password_hash: String,
     roles: BTreeSet<String>,
 }
 
-/// What one wants to do with keys.
+/// A type of access to keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
-    /// See them.
+    /// Read access.
     Read,
-    /// Change them.
+    /// Write access.
     Write,
 }
 
@@ -58,12 +58,12 @@ impl Default for Auth {
 }
 
 impl Auth {
-    /// Whether callers must say who they are.
+    /// Whether authentication is enabled.
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    /// Counts the changes of users and roles.
+    /// The auth revision, which counts changes to users and roles.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -97,7 +97,7 @@ impl Auth {
         Ok(user.roles.iter().cloned().collect())
     }
 
-    /// What a role may do.
+    /// A role's permissions.
     pub fn permissions_of(&self, role: &str) -> Result<Vec<Permission>, Refusal> {
         if role == ROOT && self.roles.contains_key(role) {
             let everything = Permission {
@@ -110,7 +110,7 @@ impl Auth {
         self.roles.get(role).cloned().ok_or(Refusal::RoleNotFound)
     }
 
-    /// Whether the caller may see or change all keys of a range.
+    /// Checks that the caller has the given access to every key in a range.
     pub fn check(
         &self,
         caller: Option<&Caller>,
@@ -128,13 +128,13 @@ impl Auth {
         }
     }
 
-    /// Whether the caller says who it is, where callers must.
+    /// Rejects anonymous callers if authentication is enabled.
     pub fn check_known(&self, caller: Option<&Caller>) -> Result<(), Refusal> {
         let known = caller.is_some_and(|caller| !caller.user.is_empty());
         if known || !self.enabled { Ok(()) } else { Err(Refusal::UserEmpty) }
     }
 
-    /// Whether the caller may administer.
+    /// Checks that the caller is an administrator.
     pub fn check_admin(&self, caller: Option<&Caller>) -> Result<(), Refusal> {
         if !self.enabled {
             return Ok(());
@@ -143,7 +143,7 @@ impl Auth {
         if user.roles.contains(ROOT) { Ok(()) } else { Err(Refusal::PermissionDenied) }
     }
 
-    /// The user that a caller is, if there is one: certificates and signed tokens may name others.
+    /// Looks up the caller's user. Certificates and signed tokens can name users that do not exist.
     fn user(&self, caller: Option<&Caller>) -> Result<Option<&User>, Refusal> {
         let caller = caller.filter(|caller| !caller.user.is_empty()).ok_or(Refusal::UserEmpty)?;
         if caller.auth_revision < self.revision {
@@ -152,7 +152,7 @@ impl Auth {
         Ok(self.users.get(&caller.user))
     }
 
-    /// Whether the permissions of all roles of a user together cover a range.
+    /// Whether the combined permissions of a user's roles cover a range.
     fn may(&self, user: &User, range: KeyRange<'_>, access: Access) -> bool {
         let permissions = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
         let mut ranges: Vec<KeyRange<'_>> = permissions
@@ -179,7 +179,7 @@ impl Auth {
         Ok(())
     }
 
-    /// Whether anything has changed.
+    /// Applies a change and returns whether it modified anything.
     fn perform(&mut self, change: &AuthChange) -> Result<bool, Refusal> {
         match change {
             AuthChange::Enable(_) => self.enable(),
@@ -306,7 +306,7 @@ impl Auth {
         self.digest
     }
 
-    /// Nothing has changed yet at revision 1.
+    /// Recomputes the digest, except for the initial state at revision 1.
     fn digest_anew(&mut self) {
         if self.revision > 1 {
             self.digest = mix(u64::from(crc32c::crc32c(&self.to_bytes())));
@@ -369,12 +369,12 @@ fn allows(kind: Type, access: Access) -> bool {
     }
 }
 
-/// Whether ranges, in order of their starts, together cover another one.
+/// Whether the union of `ranges`, which are sorted by start, covers `wanted`.
 fn covered(ranges: &[KeyRange<'_>], wanted: KeyRange<'_>) -> bool {
     if ranges.iter().any(|range| range.covers(&wanted)) {
         return true;
     }
-    // Ranges that touch are joined from the left; what is behind the last key of one begins the next part to be covered.
+    // Sweep from left to right, advancing `start` past each range that covers it.
     let mut start = wanted.start.to_vec();
     for range in ranges.iter().filter(|range| range.end != crate::RangeEnd::Single) {
         let rest = KeyRange { start: &start, end: wanted.end };

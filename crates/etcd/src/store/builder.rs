@@ -1,4 +1,4 @@
-//! A store made of what another one kept.
+//! Builds a store from imported data.
 
 use super::auth::Auth;
 use super::lease::LEASE_TTL_MIN;
@@ -6,14 +6,14 @@ use super::versions::Version;
 use super::{Alarm, Store};
 use crate::{LeaseId, Revision};
 
-/// Takes in what was kept, in any order.
+/// Accepts imported data in any order.
 #[derive(Debug, Default)]
 pub(crate) struct StoreBuilder {
     store: Store,
 }
 
 impl StoreBuilder {
-    /// Revisions below cannot be read any more; of several words the last revision counts.
+    /// Sets the compaction revision. If this is called several times, the highest revision wins.
     pub(crate) fn compacted(&mut self, revision: Revision) {
         let mvcc = &mut self.store.mvcc;
         mvcc.compacted = mvcc.compacted.max(revision);

@@ -1,11 +1,11 @@
-//! The duplicate table (KV-4): what is remembered of clients whose calls are done exactly once.
+//! The duplicate table, which makes numbered calls take effect exactly once (KV-4).
 //!
-//! A client id is opened through the log and has a window of calls, from its first unacknowledged one on. A call in the
-//! window that was done has its reply kept here, on every replica and in snapshots; a small one as it was, a large one as
-//! 'done at revision r' and how it came out (`short`). A call before the window was acknowledged; a call of a client that is not open is refused, never
-//! taken as new. A client that is silent for long is expired by a leader's word, and its id is not opened again.
+//! A client id is opened through the log and has a window that starts at its first unacknowledged call. Replies within
+//! the window are cached on every replica and in snapshots. Large replies are reduced to their revision and outcome
+//! (`short`). Calls before the window have been acknowledged, and calls from unopened ids are rejected. The leader
+//! expires idle clients, whose ids cannot be reopened.
 //!
-//! Everything is bounded: open clients, calls of a window, bytes of a reply and of all replies.
+//! The number of clients, the window, the size of each reply and the total cache size are all bounded.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,19 +17,19 @@ use super::{mix, short};
 use crate::command::{Body, Outcome, Tag};
 use crate::{ClientId, Refusal, Revision, Sequence};
 
-/// Calls of one client that may be in flight.
+/// The maximum number of in-flight calls per client.
 pub const WINDOW: u64 = 256;
-/// Clients that may be open.
+/// The maximum number of open clients.
 const CLIENTS_MAX: usize = 100_000;
-/// Bytes of a reply that is kept as it was.
+/// The maximum size of a reply that is cached in full.
 const REPLY_BYTES_MAX: usize = 1024;
-/// Bytes of all replies that are kept as they were.
+/// The maximum total size of fully cached replies.
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// Expired ids that are remembered, so that a late 'open' of one does not make it new.
+/// How many expired ids to remember, so that a delayed open cannot revive one.
 const EXPIRED_MAX: usize = 10_000;
-/// Bytes of a client in a snapshot, without its replies.
+/// A client's size in a snapshot, excluding its replies.
 const CLIENT_BYTES: usize = 36;
-/// Bytes there of what comes with a reply.
+/// The overhead per reply in a snapshot.
 const REPLY_BYTES: usize = 21;
 
 /// The duplicate table.
@@ -37,18 +37,18 @@ const REPLY_BYTES: usize = 21;
 pub(crate) struct Clients {
     open: SlicedMap<ClientId, Client>,
     expired: VecDeque<ClientId>,
-    /// Of all clients.
+    /// Totals for the replies of all clients.
     replies: Sums,
-    /// Of the clients without their replies.
+    /// The digest of the clients, excluding their replies.
     digest: u64,
 }
 
-/// What replies come to together.
+/// Running totals for cached replies.
 #[derive(Debug, Default)]
 struct Sums {
-    /// Bytes of those that are kept as they were.
+    /// The total size of fully cached replies.
     whole_bytes: usize,
-    /// Bytes of all in a snapshot.
+    /// The size of all replies in a snapshot.
     written_bytes: usize,
     digest: u64,
 }
@@ -60,28 +60,28 @@ struct Client {
     last_used: LogIndex,
 }
 
-/// The reply to a call that was done at a revision.
+/// A cached reply and its revision.
 #[derive(Debug)]
 struct Kept {
     revision: Revision,
-    /// It was too large: only how it came out is kept, in a few bytes.
+    /// Whether the reply was too large and only a summary is kept.
     is_short: bool,
-    /// Empty if it is short and comes from an older snapshot.
+    /// Empty for a summary loaded from an older snapshot.
     reply: Bytes,
 }
 
-/// Whether a call is to be done.
+/// The result of checking a call against the duplicate table.
 pub(super) enum Admission {
-    /// It is: then its outcome must be kept.
+    /// The call is new. Execute it and record its outcome.
     New,
-    /// It was: this came of it.
+    /// The call was already executed, with this outcome.
     Done(Outcome),
-    /// It is not, and whether it was is not known here.
+    /// The call is rejected, and the table does not know whether it ran before.
     Refused(Refusal),
 }
 
 impl Clients {
-    /// A client's id is new; opening one twice is no harm before its first call.
+    /// Opens a client id. Opening it again before its first call is harmless.
     pub(super) fn open(&mut self, at: LogIndex, id: ClientId) -> Result<(), Refusal> {
         if self.open.get(id).is_some() {
             return Ok(());
@@ -98,7 +98,7 @@ impl Clients {
         Ok(())
     }
 
-    /// A call of a client has come out of the log.
+    /// Checks a committed call for duplication.
     pub(super) fn admit(&mut self, at: LogIndex, tag: &Tag, body: &Body) -> Admission {
         let Some(client) = self.open.get_mut(tag.client) else {
             return Admission::Refused(Refusal::ClientUnknown);
@@ -110,13 +110,13 @@ impl Clients {
         client.admit(tag.sequence, body)
     }
 
-    /// What came of a call, if it was done as far as is known here.
+    /// The cached outcome of a call, if any.
     pub(crate) fn done(&self, tag: &Tag, body: &Body) -> Option<Outcome> {
         let kept = self.open.get(tag.client)?.replies.get(&tag.sequence)?;
         Some(kept.outcome(body))
     }
 
-    /// A call that was admitted as new came to this.
+    /// Records the outcome of a new call.
     pub(super) fn keep(&mut self, tag: &Tag, outcome: &Outcome) {
         let Some(client) = self.open.get_mut(tag.client) else { return };
         let reply = outcome.encode_result();
@@ -128,14 +128,14 @@ impl Clients {
                 let reply = Outcome { result, ..*outcome }.encode_result();
                 Kept { revision: outcome.revision, is_short: true, reply }
             }
-            // A refusal changed nothing and is small: it is always kept.
+            // Rejections are small, so they are always cached in full.
             _ => Kept { revision: outcome.revision, is_short: false, reply },
         };
         self.replies.add(tag.sequence, &kept);
         client.replies.insert(tag.sequence, kept);
     }
 
-    /// A leader says that a client was silent for long since its call at `last_used`.
+    /// Expires a client unless it has made a call since `last_used`.
     pub(super) fn expire(&mut self, id: ClientId, last_used: LogIndex) -> bool {
         if self.open.get(id).is_none_or(|client| client.last_used != last_used) {
             return false;
@@ -151,12 +151,12 @@ impl Clients {
         true
     }
 
-    /// The entry of a client's last call, if it is open.
+    /// The log index of an open client's last call.
     pub(crate) fn last_used(&self, id: ClientId) -> Option<LogIndex> {
         self.open.get(id).map(|client| client.last_used)
     }
 
-    /// Clients that are open.
+    /// The ids of all open clients.
     pub(crate) fn ids(&self) -> impl ExactSizeIterator<Item = ClientId> {
         self.open.iter().map(|(id, _)| id)
     }
@@ -166,7 +166,7 @@ impl Clients {
         self.digest.wrapping_add(self.replies.digest).wrapping_add(expired)
     }
 
-    /// A snapshot begins. Appends what it says before the clients; gives how many bytes they will take.
+    /// Starts a snapshot. Writes the section header and returns the encoded size of the clients.
     pub(super) fn begin_snapshot(&mut self, head: &mut WireWriter) -> usize {
         head.u32(self.expired.len() as u32);
         self.expired.iter().for_each(|id| head.raw(&id.0.to_be_bytes()));
@@ -241,7 +241,7 @@ impl Sums {
 }
 
 impl Client {
-    /// The client has the answers to all calls before `unacknowledged`: they are dropped.
+    /// Drops the cached replies before `unacknowledged`, which the client has received.
     fn acknowledge(&mut self, unacknowledged: Sequence, sums: &mut Sums) {
         self.unacknowledged = self.unacknowledged.max(unacknowledged);
         while let Some(first) = self.replies.first_entry() {
@@ -272,7 +272,7 @@ impl Client {
 }
 
 impl Kept {
-    /// Bytes that count against the limit of what is kept whole.
+    /// The size that counts against the limit for fully cached replies.
     fn whole_bytes(&self) -> usize {
         if self.is_short { 0 } else { self.reply.len() }
     }
@@ -285,8 +285,8 @@ impl Kept {
         Outcome { revision: self.revision, result: kept.unwrap_or(Err(Refusal::DoneBefore)) }
     }
 
-    /// Of a short reply only the revision counts: members of the previous release keep no more of it, and digests must be equal
-    /// on all members.
+    /// For a summarized reply, only the revision is hashed. Members running the previous release store nothing else,
+    /// and digests must match across members.
     fn digest(&self, sequence: Sequence) -> u64 {
         let reply = if self.is_short { u64::MAX } else { crc32c::crc32c(&self.reply).into() };
         mix(sequence.0 ^ mix(self.revision.0 as u64 ^ mix(reply)))
@@ -312,7 +312,7 @@ mod tests {
         }
     }
 
-    /// KV-4: when the table is full, a client that asks again still learns how its call came out: which lease it has, for one.
+    /// KV-4: even when the cache is full, a retry returns the call's outcome, such as the granted lease id.
     #[test]
     fn a_full_table_keeps_how_calls_came_out() {
         let mut clients = Clients::default();
@@ -321,7 +321,7 @@ mod tests {
             client.replies[&tag.sequence].is_short
         };
         let mut tags = (0_u64..).map(|at| tag(u128::from(at / WINDOW), 1 + at % WINDOW));
-        // Large replies until there is no room for one more, then small ones.
+        // Fill the cache with large replies, then with small ones.
         for bytes in [900, 0] {
             let prev_kv = Some(KeyValue { value: vec![b'x'; bytes].into(), ..KeyValue::default() });
             let put = Ok(Reply::Put(pb::PutResponse { prev_kv, header: None }));
@@ -343,11 +343,12 @@ mod tests {
         assert_eq!(again(&mut clients, &tag, &body), Ok(granted));
     }
 
-    /// KV-6: a table of the release before, which kept nothing of large replies, is read; what its request alone says is said.
+    /// KV-6: tables from the previous release have no summaries. They still load, and replies are reconstructed from
+    /// the request where possible.
     #[test]
     fn an_older_table_is_read() {
         let mut out = WireWriter::default();
-        out.u32(0); // nobody has expired
+        out.u32(0); // no expired clients
         out.u32(1);
         out.raw(&5_u128.to_be_bytes());
         out.u64(1);

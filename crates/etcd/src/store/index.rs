@@ -1,11 +1,11 @@
-//! Which key has which newest version: a B+ tree that knows how many live keys are in each of its parts, so that counting
-//! a range does not walk it.
+//! A B+ tree that maps each key to its latest version. It tracks the number of live keys per subtree, so ranges can be
+//! counted without a scan.
 //!
-//! A leaf is a sorted list of version numbers, four bytes a key; the keys themselves are in `versions`. Deleted keys
-//! stay until compaction, as tombstones, and are not counted.
+//! A leaf is a sorted list of four-byte version ids; the keys themselves are stored in `versions`. Deleted keys remain
+//! as uncounted tombstones until compaction.
 //!
-//! Invariants: keys ascend from left to right; no key of a child is before its `from`, except in the first child; each
-//! `live` is the number of live keys below it.
+//! Invariants: keys ascend from left to right. Except in a first child, no key is less than its child's `from`. Each
+//! `live` equals the number of live keys in that subtree.
 
 use std::ops::ControlFlow;
 
@@ -34,7 +34,7 @@ struct Child {
     node: Node,
 }
 
-/// In which order a range is walked.
+/// The direction of a scan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Order {
     Ascending,
@@ -57,7 +57,7 @@ impl Default for Index {
 }
 
 impl Index {
-    /// An index of these newest versions, in the order of their keys: what a restart builds at once.
+    /// Bulk-loads an index from the latest versions, sorted by key. Used on restart.
     pub(crate) fn build(versions: &Versions, newest: &[VersionId]) -> Self {
         let leaf = |ids: &[VersionId]| Child {
             from: versions.key(ids[0]).into(),
@@ -82,7 +82,7 @@ impl Index {
         }
     }
 
-    /// Makes `id` the newest version of its key; gives the one before.
+    /// Makes `id` the latest version of its key and returns the previous one.
     pub(crate) fn set(&mut self, versions: &Versions, id: VersionId) -> Option<VersionId> {
         let (replaced, split) = self.root.set(versions, versions.key(id), id);
         if let Some(right) = split {
@@ -93,7 +93,7 @@ impl Index {
         replaced
     }
 
-    /// Forgets a key.
+    /// Removes a key.
     pub(crate) fn remove(&mut self, versions: &Versions, key: &[u8]) -> Option<VersionId> {
         let removed = self.root.remove(versions, key);
         while let Node::Inner(children) = &mut self.root {
@@ -127,7 +127,7 @@ impl Index {
     ) -> ControlFlow<()> {
         match walk.range.end {
             RangeEnd::Before(end) if end <= walk.range.start => ControlFlow::Continue(()),
-            // Most ranges are one key, and looking it up is less than half the work of walking.
+            // Most ranges are a single key, and a lookup costs less than half as much as a scan.
             RangeEnd::Single => {
                 let found = self.get(versions, walk.range.start);
                 let wanted = found.filter(|id| id.is_live() || !walk.live_only);
@@ -153,7 +153,7 @@ impl Node {
         }
     }
 
-    /// What was replaced, and the right half if the node had to be split.
+    /// Inserts a version. Returns the replaced version and, if the node split, its right half.
     fn set(
         &mut self,
         versions: &Versions,
@@ -229,7 +229,7 @@ impl Node {
     }
 }
 
-/// The next level of an index that is built from below.
+/// Builds the next level up during a bulk load.
 fn parents(children: Vec<Child>) -> Vec<Child> {
     let mut children = children.into_iter();
     let mut parents = Vec::new();
@@ -259,12 +259,13 @@ fn find(ids: &[VersionId], versions: &Versions, key: &[u8]) -> Result<usize, usi
     ids.binary_search_by(|id| versions.key(*id).cmp(key))
 }
 
-/// The child in which a key is, or would be.
+/// The index of the child whose range contains `key`.
 fn child_of(children: &[Child], key: &[u8]) -> usize {
     children.partition_point(|child| *child.from <= *key).saturating_sub(1)
 }
 
-/// Where to split a full node when something is inserted at `at`: keys that come in ascending order leave full nodes behind.
+/// Where to split a full node for an insertion at `at`. Appends split at the end, so sequential inserts produce full
+/// nodes.
 fn split_point(len: usize, at: usize) -> usize {
     if at == len { len } else { len / 2 }
 }
@@ -293,7 +294,7 @@ fn insert_in_leaf(
     })
 }
 
-/// Puts the right half of the child at `at` behind it. The right half of the node is given if it had to be split too.
+/// Inserts the right half of the split child at `at`. Returns this node's right half if it also splits.
 fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Child> {
     children[at].live -= child.live;
     if children.len() < CHILDREN_MAX {
@@ -311,7 +312,8 @@ fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Ch
     Some(Child { from: right[0].from.clone(), live, node: Node::Inner(right) })
 }
 
-/// Something went from the child at `at`: an empty child goes, a small one joins its neighbour.
+/// Rebalances after a removal from the child at `at`. An empty child is deleted, and a small one is merged with a
+/// neighbour.
 fn tidy_up(children: &mut Vec<Child>, at: usize) {
     if children[at].node.len() == 0 {
         children.remove(at);
@@ -346,7 +348,7 @@ mod tests {
     use crate::store::versions::{Position, Version};
     use crate::{LeaseId, Revision};
 
-    /// An index, and what a map of the standard library says.
+    /// An index and a reference `BTreeMap`.
     #[derive(Default)]
     struct Pair {
         versions: Versions,
@@ -407,7 +409,7 @@ mod tests {
         format!("{number:05}").into_bytes()
     }
 
-    /// KV-1: the index is a map that counts, however its nodes were split, emptied and joined.
+    /// KV-1: lookups and counts match a reference map through splits, removals and merges.
     #[test]
     fn the_index_is_a_map_that_counts() {
         for (seed, removes) in [(1, 10), (2, 60), (3, 45)] {
@@ -432,7 +434,7 @@ mod tests {
         }
     }
 
-    /// KV-6: an index that is built at once is the one that grew.
+    /// KV-6: a bulk-loaded index is equivalent to one built incrementally.
     #[test]
     fn an_index_is_built_at_once() {
         for keys in [0, 1, 95, 96, 97, 5_000, 20_000] {

@@ -1,6 +1,6 @@
-//! Leases: which there are, for how long they are granted, and which keys are attached.
+//! Leases, their TTLs and their attached keys.
 //!
-//! When a lease has expired is a leader's word (`server::lease`); the store knows no time.
+//! The store has no clock. The leader decides when a lease expires (`server::time`).
 
 use std::collections::BTreeSet;
 
@@ -11,12 +11,12 @@ use super::mix;
 use super::sliced::{Entry, SlicedMap};
 use crate::{LeaseId, Refusal};
 
-/// The shortest time a lease is granted for, in seconds: one and a half election timeouts.
+/// The minimum TTL in seconds, derived from one and a half election timeouts.
 pub const LEASE_TTL_MIN: i64 = 2;
-/// The longest.
+/// The maximum TTL in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 
-/// Bytes of a lease in a snapshot.
+/// A lease's size in a snapshot.
 pub(super) const LEASE_BYTES: usize = 16;
 
 /// All leases.
@@ -29,14 +29,14 @@ pub(crate) struct Leases {
 /// A lease.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    /// For how long it is granted, in seconds.
+    /// The granted TTL in seconds.
     pub(crate) ttl: i64,
-    /// The keys that go with it.
+    /// The attached keys.
     pub(crate) keys: BTreeSet<Bytes>,
 }
 
 impl Leases {
-    /// Makes a lease; gives the time it was granted for, in seconds.
+    /// Creates a lease and returns the granted TTL in seconds.
     pub(super) fn grant(&mut self, id: LeaseId, ttl: i64) -> Result<i64, Refusal> {
         if ttl > LEASE_TTL_MAX {
             return Err(Refusal::LeaseTtlTooLarge);
@@ -57,7 +57,7 @@ impl Leases {
         self.by_id.insert(id, Lease { ttl, ..Lease::default() });
     }
 
-    /// Ends a lease; gives its keys, which are to be deleted.
+    /// Removes a lease and returns its keys, which the caller must delete.
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<BTreeSet<Bytes>, Refusal> {
         let lease = self.by_id.remove(id).ok_or(Refusal::LeaseNotFound)?;
         self.digest = self.digest.wrapping_sub(digest(id, lease.ttl));
@@ -72,7 +72,7 @@ impl Leases {
         self.by_id.iter()
     }
 
-    /// A key is written: it leaves the lease it had, and joins the one it gets.
+    /// Moves a key from its old lease to its new one.
     pub(super) fn move_key(&mut self, key: &[u8], from: LeaseId, to: LeaseId) {
         if from == to {
             return;
@@ -89,7 +89,7 @@ impl Leases {
         self.digest
     }
 
-    /// A snapshot begins. Appends what it says before the leases; gives how many bytes they will take.
+    /// Starts a snapshot. Writes the section header and returns the encoded size of the leases.
     pub(super) fn begin_snapshot(&mut self, head: &mut WireWriter) -> usize {
         head.u32(self.by_id.len() as u32);
         self.by_id.begin_snapshot();
@@ -101,7 +101,7 @@ impl Leases {
     }
 }
 
-/// Which keys it has follows from their versions.
+/// Attached keys are not stored, because they can be rebuilt from the versions.
 impl Entry<LeaseId> for Lease {
     fn write(&self, id: LeaseId, out: &mut WireWriter) {
         out.u64(id.0 as u64);

@@ -2,19 +2,19 @@
 //!
 //! | file | what it keeps |
 //! | --- | --- |
-//! | `versions` | versions of keys, compactly; slices of snapshots |
-//! | `index` | which key has which newest version; counts |
-//! | `mvcc` | keys through time: history, compaction |
+//! | `versions` | compact storage of key versions, with incremental snapshots |
+//! | `index` | each key's latest version, and range counts |
+//! | `mvcc` | history and compaction |
 //! | `range` | reads |
-//! | `txn` | writes: compared, checked, then done |
+//! | `txn` | writes and transactions |
 //! | `lease` | leases and their keys |
-//! | `auth`, `permits` | users, roles, and what a request needs |
-//! | `clients`, `short` | what makes calls take effect once; what is kept of large replies |
-//! | `snapshot`, `sliced` | all of it as bytes; maps that are written in slices |
-//! | `builder` | all of it made of what another store kept |
+//! | `auth`, `permits` | users, roles and permission checks |
+//! | `clients`, `short` | the duplicate table, and summaries of large replies |
+//! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
+//! | `builder` | a store built from imported data |
 //!
-//! The store knows no time: that something has expired is a leader's word, and it counts only while that leader
-//! reigns ([`Body::Reign`]): the word of an earlier one may come late, when clients were already told that they live.
+//! The store has no clock, so the leader proposes expirations. Only those from the latest leader to take over are
+//! applied ([`Body::Reign`]). An earlier leader's expiration could arrive after its successor has confirmed a renewal.
 
 mod auth;
 mod builder;
@@ -57,12 +57,12 @@ use clients::{Admission, Clients};
 use lease::{Lease, Leases};
 use txn::Transaction;
 
-/// Versions dropped with each command while compaction has left some behind.
+/// The number of compacted versions freed with each command.
 const GARBAGE_PER_COMMAND: usize = 256;
-/// Versions dropped by a command that does nothing else: a few milliseconds.
+/// The number of versions freed by a dedicated collection command, which takes a few milliseconds.
 const GARBAGE_PER_COLLECTION: usize = 8192;
 
-/// Keys, leases, users, clients.
+/// The replicated state: keys, leases, users and clients.
 #[derive(Debug, Default)]
 pub struct Store {
     mvcc: Mvcc,
@@ -70,12 +70,11 @@ pub struct Store {
     auth: Auth,
     clients: Clients,
     alarms: BTreeSet<(u64, Alarm)>,
-    /// The term whose leader keeps the time.
+    /// The term whose leader is responsible for expiry.
     reign: Term,
-    /// The parts of a snapshot that are encoded when it begins, until they are written: what comes before the leases, and what
-    /// comes before the clients.
+    /// The snapshot sections that precede the leases and the clients. They are encoded when the snapshot starts.
     head: [Bytes; 2],
-    /// What is left of a snapshot that is being read.
+    /// The reader for a restore in progress.
     restoring: Option<VersionReader>,
 }
 
@@ -85,7 +84,7 @@ impl Store {
         self.mvcc.current
     }
 
-    /// Revisions below cannot be read; -1 if none was compacted.
+    /// The oldest readable revision, or -1 before the first compaction.
     pub fn compacted(&self) -> Revision {
         self.mvcc.compacted
     }
@@ -100,7 +99,7 @@ impl Store {
         self.alarms.iter().copied()
     }
 
-    /// Bytes of all keys and values kept, and of what keeps them.
+    /// The size of all stored keys and values in bytes, including overhead.
     pub fn bytes(&self) -> u64 {
         self.mvcc.versions.bytes()
     }
@@ -110,14 +109,14 @@ impl Store {
         self.mvcc.count(KeyRange::ALL, None)
     }
 
-    /// A range of keys, as it is here.
+    /// Reads a range from the local state.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Refusal> {
         self.mvcc.check_readable(readable_revision(request))?;
         Ok(range(&self.mvcc, request, self.mvcc.current))
     }
 
-    /// As much of a range in the order of its keys as comes to so many bytes, and where the rest begins. The first piece tells how many
-    /// keys there are.
+    /// Reads about `bytes_max` bytes of a range in key order, and returns where to continue. The first piece includes
+    /// the total key count.
     pub(crate) fn piece(
         &self,
         request: &pb::RangeRequest,
@@ -128,7 +127,7 @@ impl Store {
         Ok(piece(&self.mvcc, request, self.mvcc.current, bytes_max, is_first))
     }
 
-    /// Measures a range in the order of its keys.
+    /// Measures the encoded size of a range in key order.
     pub(crate) fn measure(
         &self,
         request: &pb::RangeRequest,
@@ -138,24 +137,24 @@ impl Store {
         Ok(measure(&self.mvcc, request, keys_max))
     }
 
-    /// A hash of all that can be read at a revision, the same on all members (HashKV).
+    /// A hash of the data readable at a revision, which is the same on all members (HashKV).
     pub fn hash(&self, revision: Revision) -> Result<u64, Refusal> {
         self.mvcc.check_readable(Some(revision))?;
         Ok(self.mvcc.hash(revision))
     }
 
-    /// Leases and the seconds they are granted for.
+    /// All leases with their granted TTLs in seconds.
     pub fn leases(&self) -> impl ExactSizeIterator<Item = (LeaseId, i64)> {
         self.leases.iter().map(|(id, lease)| (id, lease.ttl))
     }
 
-    /// The keys that go with a lease.
+    /// The keys attached to a lease.
     pub fn lease_keys(&self, id: LeaseId) -> impl ExactSizeIterator<Item = &[u8]> {
         static NONE: BTreeSet<bytes::Bytes> = BTreeSet::new();
         self.leases.get(id).map_or(&NONE, |lease| &lease.keys).iter().map(|key| &key[..])
     }
 
-    /// A transaction that writes nothing.
+    /// Runs a read-only transaction.
     pub(crate) fn read_txn(&self, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
         read_only(&self.mvcc, txn)
     }
@@ -176,8 +175,8 @@ impl Store {
         self.reign
     }
 
-    /// Begins another cluster's history: what a restored backup needs. Terms and the log are counted anew there, so that nobody
-    /// would ever reign over its leases; and clients that count their calls open anew.
+    /// Prepares a restored backup for use in a new cluster. Terms restart there, so the stored term must be reset or no
+    /// leader could expire leases. Clients must reopen their ids.
     pub fn begin_anew(&mut self) {
         self.reign = Term::default();
         self.clients = Clients::default();
@@ -222,7 +221,7 @@ impl StateMachine for Store {
         self.next_slice(bytes, out)
     }
 
-    /// The last slice makes index and history from all keys at once.
+    /// The last slice rebuilds the whole index and history in one step.
     fn restore_slice(
         &mut self,
         reader: &mut dyn Read,
@@ -237,7 +236,7 @@ impl StateMachine for Store {
 }
 
 impl Store {
-    /// A call of a client that counts its calls: done if it is new, answered as before if it is not.
+    /// Executes a numbered call, or returns its cached outcome if it is a duplicate.
     fn once(
         &mut self,
         at: LogIndex,
@@ -317,14 +316,14 @@ impl Store {
         Ok(reply)
     }
 
-    /// What a leader says of time; not heard if it does not reign (any more).
+    /// Applies a leader's takeover or expiry command, ignoring those from deposed leaders.
     fn leader_says(&mut self, body: &Body, events: &mut Vec<Event>) {
         match body {
             Body::Reign(term) if *term > self.reign => {
                 self.reign = *term;
                 events.push(Event::Reign(*term));
             }
-            // A lease that is gone already is gone.
+            // The lease may already have been revoked.
             Body::ExpireLease { lease, reign } if *reign == self.reign => {
                 drop(self.end_lease(*lease, events))
             }
@@ -354,7 +353,7 @@ impl Store {
         Ok(Reply::LeaseGrant(pb::LeaseGrantResponse { id: request.id, ttl, ..Default::default() }))
     }
 
-    /// A lease ends, and its keys with it, in one revision.
+    /// Revokes a lease and deletes its keys in a single revision.
     fn end_lease(&mut self, id: LeaseId, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
         let keys = self.leases.revoke(id)?;
         self.write(|txn| {
@@ -383,7 +382,7 @@ impl Store {
         pb::AlarmResponse { header: None, alarms: told.into_iter().map(member).collect() }
     }
 
-    /// Without space nothing is added; what frees space goes on.
+    /// Rejects commands that an alarm blocks. The space alarm still allows commands that free space.
     fn check_alarms(&self, body: &Body) -> Result<(), Refusal> {
         let raised = |kind| self.alarms.iter().any(|(_, alarm)| *alarm == kind);
         let is_request = matches!(
@@ -402,7 +401,7 @@ impl Store {
     }
 }
 
-/// Who is gone or has another password must authenticate again; a change of roles is no reason to, as with etcd.
+/// Deleting a user or changing a password revokes tokens. As in etcd, role changes do not.
 fn voids_tokens(change: &AuthChange) -> Option<Event> {
     let of = match change {
         AuthChange::UserDelete(request) => Some(request.name.clone()),
@@ -413,7 +412,7 @@ fn voids_tokens(change: &AuthChange) -> Option<Event> {
     Some(Event::TokensVoid { of })
 }
 
-/// Whether a request adds something.
+/// Whether a request adds data.
 pub(crate) fn needs_space(body: &Body) -> bool {
     match body {
         Body::Put(_) | Body::LeaseGrant(_) => true,
@@ -431,7 +430,7 @@ fn txn_needs_space(txn: &pb::TxnRequest) -> bool {
     })
 }
 
-/// The finisher of splitmix64 (Steele, Lea and Flood, 2014): every bit of the input reaches every bit of the output.
+/// The splitmix64 finalizer (Steele, Lea and Flood, 2014), in which every input bit affects every output bit.
 pub(crate) fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

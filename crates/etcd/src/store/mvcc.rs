@@ -1,10 +1,10 @@
-//! Keys through time: what each key was at each revision since the last compaction.
+//! Multi-version storage: the value of each key at every revision since the last compaction.
 //!
-//! `history` holds every version above `floor`, in the order in which they were written: it is what watchers read and what
-//! compaction walks. A version may go when a newer one of its key is below the compacted revision; so each version
-//! that leaves the history takes its predecessors along, and a tombstone goes itself. What was written at the compacted
-//! revision itself stays: a watcher may begin there. That makes compaction a walk
-//! over what was written, in slices, never over all keys.
+//! `history` lists every version above `floor` in write order, for use by watches and compaction. A version can be
+//! freed once a newer version of its key is below the compaction revision. So when a version leaves the history, its
+//! predecessors are freed, and so is the version itself if it is a tombstone. Versions written at the compaction
+//! revision are kept, because a watch can start there. Compaction thus scans the history incrementally and never scans
+//! all keys.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -22,11 +22,11 @@ pub(crate) struct Mvcc {
     pub(super) versions: Versions,
     index: Index,
     history: VecDeque<VersionId>,
-    /// Every version above is in the history, none at or below.
+    /// The history contains exactly the versions above this position.
     pub(super) floor: Position,
     /// The newest revision.
     pub(super) current: Revision,
-    /// Revisions below cannot be read any more; -1 before the first compaction.
+    /// The oldest readable revision, or -1 before the first compaction.
     pub(super) compacted: Revision,
 }
 
@@ -51,7 +51,7 @@ impl Mvcc {
         self.write(&Version { key, value, at, created, version, lease });
     }
 
-    /// Deletes a key that is there.
+    /// Deletes an existing key.
     pub(super) fn delete(&mut self, at: Position, key: &[u8]) {
         self.write(&Version::tombstone(key, at));
     }
@@ -68,7 +68,7 @@ impl Mvcc {
         }
     }
 
-    /// The newest version of a key, if it is there.
+    /// The latest version of a key, if the key exists.
     pub(crate) fn newest(&self, key: &[u8]) -> Option<VersionId> {
         self.index.get(&self.versions, key).filter(|id| id.is_live())
     }
@@ -82,7 +82,7 @@ impl Mvcc {
         self.versions.get(id)
     }
 
-    /// Whether a revision can be read: `None` is the newest.
+    /// Checks that a revision is readable. `None` means the latest.
     pub(super) fn check_readable(&self, revision: Option<Revision>) -> Result<(), Refusal> {
         match revision {
             Some(revision) if revision > self.current => Err(Refusal::FutureRevision),
@@ -110,10 +110,10 @@ impl Mvcc {
         let _ = self.index.walk(&self.versions, walk, &mut visit);
     }
 
-    /// How many keys of a range were there at a revision.
+    /// Counts the keys in a range at a revision.
     ///
-    /// For an older revision the count of now is corrected by what has changed since; the range is walked only if that
-    /// is more than there are keys.
+    /// For an older revision, the current count is adjusted for later changes. The range is scanned only if there are
+    /// more changes than keys.
     pub(crate) fn count(&self, range: KeyRange<'_>, revision: Option<Revision>) -> u64 {
         let now = self.index.count(&self.versions, range);
         let Some(revision) = revision.filter(|revision| *revision < self.current) else {
@@ -132,7 +132,7 @@ impl Mvcc {
         changed.fold(now, |count, id| self.uncount(count, id, revision))
     }
 
-    /// If `id` is the first change of its key after `revision`: the count as if the key had not changed since.
+    /// If `id` is the first change to its key after `revision`, undoes the effect of that key's changes on `count`.
     fn uncount(&self, count: u64, id: VersionId, revision: Revision) -> u64 {
         let before = self.before(id);
         if before.is_some_and(|before| self.versions.position(before).revision > revision) {
@@ -143,25 +143,25 @@ impl Mvcc {
         count + was - is
     }
 
-    /// The version of the same key before this one: it may be a tombstone.
+    /// The previous version of the same key, which may be a tombstone.
     fn before(&self, id: VersionId) -> Option<VersionId> {
         let Version { key, at, .. } = self.versions.get(id);
         let newest = self.index.get(&self.versions, key)?;
         self.versions.as_of(newest, Revision(at.revision.0 - 1))
     }
 
-    /// All versions written at or after a revision that is not compacted, in order.
+    /// All versions written at or after `from`, in order. `from` must not be compacted.
     pub(crate) fn written_since(&self, from: Revision) -> impl ExactSizeIterator<Item = VersionId> {
         let skip = self.history.partition_point(|id| self.versions.position(*id).revision < from);
         self.history.range(skip..).copied()
     }
 
-    /// A version as the API tells it.
+    /// Converts a version to its API message.
     pub(crate) fn key_value(&self, id: VersionId) -> KeyValue {
         self.key_value_of(Bytes::copy_from_slice(self.versions.key(id)), id)
     }
 
-    /// The same, of a key that the caller has already.
+    /// Converts a version to its API message, reusing the caller's copy of the key.
     pub(crate) fn key_value_of(&self, key: Bytes, id: VersionId) -> KeyValue {
         let version = self.versions.get(id);
         KeyValue {
@@ -174,20 +174,20 @@ impl Mvcc {
         }
     }
 
-    /// What a watcher is told of a version.
+    /// The watch event for a version.
     pub(crate) fn event(&self, id: VersionId) -> Event {
         let kind = if id.is_live() { EventType::Put } else { EventType::Delete };
         Event { r#type: kind.into(), kv: Some(self.key_value(id)), prev_kv: None }
     }
 
-    /// What was there before a version, unless that is compacted.
+    /// The key's previous value, unless it has been compacted.
     pub(crate) fn previous(&self, id: VersionId) -> Option<KeyValue> {
         let before = Revision(self.versions.position(id).revision.0 - 1);
         let known = before >= self.compacted;
         self.before(id).filter(|id| id.is_live() && known).map(|id| self.key_value(id))
     }
 
-    /// From here on, revisions below cannot be read.
+    /// Makes all revisions below `revision` unreadable.
     pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Refusal> {
         if revision <= self.compacted {
             return Err(Refusal::Compacted);
@@ -199,12 +199,12 @@ impl Mvcc {
         Ok(())
     }
 
-    /// Whether versions are kept that nobody can read.
+    /// Whether any compacted versions remain to be freed.
     pub(crate) fn has_garbage(&self) -> bool {
         self.history.front().is_some_and(|id| self.versions.position(*id).revision < self.compacted)
     }
 
-    /// Drops what nobody can read, as far as it follows from the next `count` versions of the history.
+    /// Frees the garbage for up to `count` versions at the front of the history.
     pub(super) fn collect_garbage(&mut self, count: usize) {
         for _ in 0..count {
             if !self.has_garbage() {
@@ -219,7 +219,7 @@ impl Mvcc {
     fn leave_history(&mut self, id: VersionId) {
         let Version { key, at, version, .. } = self.versions.get(id);
         self.floor = at;
-        // The first version of a key has nothing before it but a tombstone, and that has left already.
+        // A key's first version can only follow a tombstone, which has already been freed.
         if version == 1 {
             return;
         }
@@ -237,7 +237,7 @@ impl Mvcc {
         }
     }
 
-    /// A hash of what can be read at a revision and was not compacted, the same on all members (HashKV).
+    /// A hash of the uncompacted data readable at a revision, which is the same on all members (HashKV).
     pub(crate) fn hash(&self, revision: Revision) -> u64 {
         let newer = self.written_since(revision.next()).map(|id| self.versions.digest_of(id));
         let sum = |digests: &mut dyn Iterator<Item = u64>| digests.fold(0, u64::wrapping_add);
@@ -246,19 +246,19 @@ impl Mvcc {
         self.versions.digest().wrapping_sub(newer).wrapping_sub(garbage)
     }
 
-    /// Versions that nobody can read and that are still here.
+    /// The compacted versions that have not been freed yet.
     fn garbage(&self) -> impl Iterator<Item = VersionId> {
         let end = self
             .history
             .partition_point(|id| self.versions.position(*id).revision < self.compacted);
         self.history.range(..end).flat_map(|id| {
             let tombstone = Some(*id).filter(|id| id.is_tombstone());
-            // What is before a tombstone below went with it, or is counted there.
+            // A preceding tombstone has already been freed or is counted by its own entry.
             [self.before(*id).filter(|before| before.is_live()), tombstone].into_iter().flatten()
         })
     }
 
-    /// Takes in a version of a snapshot; [`rebuild`](Self::rebuild) must follow.
+    /// Adds a version from a snapshot. Call [`rebuild`](Self::rebuild) afterwards.
     pub(super) fn restore(&mut self, data: Box<[u8]>, key_bytes: u32) -> bool {
         match self.versions.add_from_snapshot(data, key_bytes) {
             Some(id) => {
@@ -269,13 +269,13 @@ impl Mvcc {
         }
     }
 
-    /// Takes in a version of another store; [`rebuild`](Self::rebuild) must follow.
+    /// Adds an imported version. Call [`rebuild`](Self::rebuild) afterwards.
     pub(super) fn take_in(&mut self, version: &Version<'_>) {
         let id = self.versions.add(version);
         self.history.push_back(id);
     }
 
-    /// Makes index and history from the versions.
+    /// Rebuilds the index and history from the versions.
     pub(super) fn rebuild(&mut self) {
         let mut all: Vec<VersionId> = std::mem::take(&mut self.history).into();
         self.sort_by_key(&mut all);
@@ -298,8 +298,8 @@ impl Mvcc {
         self.history = all.into();
     }
 
-    /// Sorts versions by key, and those of one key by age. Keys are looked at in memory once each for most: sixteen
-    /// bytes behind what all keys begin with tell nearly all of them apart.
+    /// Sorts versions by key, then by age. The sixteen bytes after the common prefix decide nearly all comparisons, so
+    /// most keys are read from memory only once.
     fn sort_by_key(&self, ids: &mut Vec<VersionId>) {
         let key = |id: &VersionId| self.versions.key(*id);
         let common = ids.first().map_or(0, |first| {
@@ -319,7 +319,7 @@ impl Mvcc {
         ids.extend(sorted.into_iter().map(|(_, id)| id));
     }
 
-    /// The live keys of now that are attached to a lease.
+    /// Visits the current keys that are attached to a lease.
     pub(super) fn leased(&self, mut visit: impl FnMut(LeaseId, &[u8])) {
         self.walk(KeyRange::ALL, None, Order::Ascending, |id| {
             let version = self.versions.get(id);
@@ -331,7 +331,7 @@ impl Mvcc {
     }
 }
 
-/// The first sixteen bytes as a number that sorts as they do, but for what follows them.
+/// Converts the first sixteen bytes to an integer with the same sort order.
 fn head(key: &[u8]) -> u128 {
     let mut head = [0; 16];
     let length = key.len().min(16);

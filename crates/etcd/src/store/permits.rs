@@ -1,5 +1,4 @@
-//! Whether a caller may do what a request asks: every key it reads or writes, in both branches and in nested
-//! transactions.
+//! Permission checks for every key that a request reads or writes, in both branches and in nested transactions.
 
 use super::Store;
 use super::auth::Access::{self, Read, Write};
@@ -11,7 +10,7 @@ use crate::{KeyRange, LeaseId, Refusal};
 type Permitted = Result<(), Refusal>;
 
 impl Store {
-    /// Whether a caller may have a command done. Changes of users and roles check it themselves.
+    /// Checks that the caller may run a command. Changes to users and roles have their own check.
     pub(super) fn check_permitted(&self, caller: Option<&Caller>, body: &Body) -> Permitted {
         if !self.auth.is_enabled() {
             return Ok(());
@@ -35,7 +34,7 @@ impl Store {
         self.auth.check(caller, KeyRange::of(&request.key, &request.range_end), Read)
     }
 
-    /// Whether a caller may have a transaction done.
+    /// Checks that the caller may run a transaction.
     pub(crate) fn may_txn(&self, caller: Option<&Caller>, txn: &pb::TxnRequest) -> Permitted {
         for compare in &txn.compare {
             self.auth.check(caller, KeyRange::of(&compare.key, &compare.range_end), Read)?;
@@ -55,7 +54,7 @@ impl Store {
         if put.prev_kv {
             self.auth.check(caller, key, Read)?;
         }
-        // Attaching a key to a lease is a say over the keys that are attached already.
+        // Attaching a key to a lease requires write access to the keys already attached.
         self.may_write_leased(caller, LeaseId(put.lease))
     }
 
@@ -65,7 +64,7 @@ impl Store {
         if request.prev_kv { self.auth.check(caller, keys, Read) } else { Ok(()) }
     }
 
-    /// Whether a caller may decide whether a lease lives on.
+    /// Checks that the caller may renew or revoke a lease.
     pub(crate) fn may_write_leased(&self, caller: Option<&Caller>, lease: LeaseId) -> Permitted {
         self.may_leased(caller, lease, Write)
     }

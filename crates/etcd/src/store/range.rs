@@ -1,7 +1,7 @@
-//! Reads: a range of keys at one revision, filtered, sorted, cut.
+//! Range reads at one revision, with filters, sorting and limits.
 //!
-//! A limit alone stops the walk early; the count comes from the index. Filters, and an order other than by key, need
-//! the whole range first, as the API has it: the limit applies last, and the count ignores both.
+//! A plain limit stops the scan early, and the count comes from the index. Filtering or sorting by anything but the key
+//! requires a full scan, because the API applies the limit last. The count ignores filters and the limit.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -18,7 +18,7 @@ use crate::messages::mvccpb::KeyValue;
 use crate::packed::{message_bytes, number_bytes, text_bytes};
 use crate::{KeyRange, RangeEnd, Revision};
 
-/// What is in a range; `header` carries the revision `seen`, whatever revision is read.
+/// Reads a range. The header reports the revision `seen`, regardless of which revision is read.
 pub(crate) fn range(mvcc: &Mvcc, request: &RangeRequest, seen: Revision) -> RangeResponse {
     let keys = KeyRange::of(&request.key, &request.range_end);
     let revision = readable_revision(request);
@@ -45,7 +45,7 @@ pub(crate) fn range(mvcc: &Mvcc, request: &RangeRequest, seen: Revision) -> Rang
     RangeResponse { header, kvs, more, count }
 }
 
-/// One key is looked up once: it is there or not.
+/// The fast path for a single key, which needs only one lookup.
 fn one(mvcc: &Mvcc, request: &RangeRequest, key: KeyRange<'_>) -> RangeResponse {
     let mut found = None;
     mvcc.walk(key, readable_revision(request), Order::Ascending, |id| {
@@ -62,21 +62,21 @@ fn one(mvcc: &Mvcc, request: &RangeRequest, key: KeyRange<'_>) -> RangeResponse 
     RangeResponse { count, kvs: kvs.into_iter().collect(), ..Default::default() }
 }
 
-/// Whether a range can be read in pieces, each where the last one ended.
+/// Whether a range can be read in consecutive pieces.
 pub fn is_in_order(request: &RangeRequest) -> bool {
     !needs_all(request) && !request.count_only
 }
 
-/// What is left of a range that is read in pieces, if the next one begins with this key.
+/// The request for the remainder of a range, starting at `next`.
 pub fn rest_of(range: RangeRequest, next: &Bytes) -> RangeRequest {
     match order(&range) {
         Order::Ascending => RangeRequest { key: next.clone(), ..range },
-        // The end is exclusive, and nothing is between a key and the same with a zero byte.
+        // The end is exclusive, so append a zero byte to get the key's immediate successor.
         Order::Descending => RangeRequest { range_end: [&next[..], &[0]].concat().into(), ..range },
     }
 }
 
-/// A piece of a range that is in the order of its keys.
+/// A piece of a range in key order.
 pub(crate) struct Piece {
     /// The piece; the first one has the count of the whole range.
     pub(crate) response: RangeResponse,
@@ -84,7 +84,7 @@ pub(crate) struct Piece {
     pub(crate) next: Option<Bytes>,
 }
 
-/// As much of a range as comes to `bytes_max` or a little more.
+/// Reads a range until the result reaches `bytes_max`, which it may slightly exceed.
 pub(crate) fn piece(
     mvcc: &Mvcc,
     request: &RangeRequest,
@@ -94,7 +94,7 @@ pub(crate) fn piece(
 ) -> Piece {
     let keys = KeyRange::of(&request.key, &request.range_end);
     let revision = readable_revision(request);
-    // Of an older revision it may take a walk over all keys: once is enough.
+    // Counting at an older revision may scan all keys, so do it only once.
     let count = if is_first { mvcc.count(keys, revision) as i64 } else { 0 };
     let limit = if request.limit > 0 { request.limit } else { i64::MAX };
     let (mut kvs, mut bytes, mut next) = (Vec::new(), 0, None);
@@ -115,18 +115,18 @@ pub(crate) fn piece(
     Piece { response: RangeResponse { header, kvs, more: count > limit, count }, next }
 }
 
-/// How much of a range was measured.
+/// The size of a measured part of a range.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Measured {
-    /// Bytes that its keys and values take in a reply.
+    /// The encoded size of its keys and values.
     pub(crate) bytes: u64,
-    /// How many they are.
+    /// The number of keys.
     pub(crate) keys: u64,
     /// The key at which the rest begins, if there is one.
     pub(crate) next: Option<Bytes>,
 }
 
-/// Measures at most so many keys of a range.
+/// Measures up to `keys_max` keys of a range.
 pub(crate) fn measure(mvcc: &Mvcc, request: &RangeRequest, keys_max: u64) -> Measured {
     let range = KeyRange::of(&request.key, &request.range_end);
     let limit = u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
@@ -147,7 +147,7 @@ pub(crate) fn measure(mvcc: &Mvcc, request: &RangeRequest, keys_max: u64) -> Mea
     measured
 }
 
-/// Bytes of one entry of `RangeResponse.kvs`, its tag and length included, as protobuf encodes it.
+/// The encoded size of one entry in `RangeResponse.kvs`, including its tag and length.
 fn entry_bytes(version: &Version<'_>, keys_only: bool) -> usize {
     let value = if keys_only { &[][..] } else { version.value };
     let revisions = [version.created.0 as u64, version.at.revision.0 as u64];
@@ -172,7 +172,7 @@ fn without_value_if(keys_only: bool, mut kv: KeyValue) -> KeyValue {
     kv
 }
 
-/// In which order keys are read.
+/// The scan direction for a request.
 fn order(request: &RangeRequest) -> Order {
     match (request.sort_target(), request.sort_order()) {
         (SortTarget::Key, SortOrder::Descend) => Order::Descending,
@@ -258,7 +258,7 @@ mod tests {
         store
     }
 
-    /// Everything, in pieces and at the sizes that the measure foretold.
+    /// Reads a whole range in pieces, checking their sizes against the measurement.
     fn in_pieces(store: &Store, request: &RangeRequest, bytes_max: usize) -> Vec<KeyValue> {
         let (mut rest, mut kvs) = (request.clone(), Vec::new());
         loop {
@@ -276,8 +276,8 @@ mod tests {
         }
     }
 
-    /// KV-1, KV-7: a range in pieces is the range, and takes as many bytes as was measured; also of an older revision, with a
-    /// limit, without values, from the last key to the first.
+    /// KV-1, KV-7: reading in pieces gives the same result as a single read, and has the measured size. This covers old
+    /// revisions, limits, keys-only reads and descending order.
     #[test]
     fn a_range_in_pieces_is_the_range() {
         let store = store(200);

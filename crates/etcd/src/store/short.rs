@@ -1,7 +1,8 @@
-//! What is kept of a reply that is too large to be kept for a client that asks again (KV-4): how it came out, without what it read.
+//! Summaries of replies that are too large for the duplicate table (KV-4). A summary keeps the outcome and omits the
+//! data read.
 //!
-//! That is a few bytes, so it is always kept. With the request, which comes again, it is often all there is to say: a put that did not ask
-//! for the value before, a deletion's count, a lease's id.
+//! A summary takes only a few bytes, so it is always stored. Together with the retried request, it often determines the
+//! whole reply, as for a lease grant or for a put or delete without `prev_kv`.
 
 use crate::command::{Body, Outcome, Reply};
 use crate::messages::etcdserverpb as pb;
@@ -9,7 +10,7 @@ use crate::messages::etcdserverpb::request_op::Request;
 use crate::messages::etcdserverpb::response_op::Response;
 use crate::{Refusal, Revision};
 
-/// A reply without keys, values and the replies to single operations.
+/// Strips keys, values and per-operation responses from a reply.
 pub(super) fn short(reply: &Reply) -> Reply {
     match reply {
         Reply::Put(_) => Reply::Put(pb::PutResponse::default()),
@@ -24,8 +25,7 @@ pub(super) fn short(reply: &Reply) -> Reply {
     }
 }
 
-/// The outcome of a call that was done at a revision, as far as its request and what was kept say it; in older snapshots nothing was
-/// kept.
+/// Reconstructs a call's outcome from its request and summary. Older snapshots have no summaries.
 pub(super) fn outcome(revision: Revision, kept: Option<Reply>, body: &Body) -> Outcome {
     let result = match kept {
         Some(kept) => Ok(completed(kept, revision, body)),
@@ -38,7 +38,7 @@ pub(super) fn outcome(revision: Revision, kept: Option<Reply>, body: &Body) -> O
     Outcome { revision, result }
 }
 
-/// The whole reply, if nothing is missing.
+/// Expands a summary into the full reply if no information is missing.
 fn completed(kept: Reply, revision: Revision, body: &Body) -> Reply {
     let is_whole = match body {
         Body::Put(put) => !put.prev_kv,
@@ -49,7 +49,7 @@ fn completed(kept: Reply, revision: Revision, body: &Body) -> Reply {
     if is_whole { kept } else { Reply::DoneBefore(Box::new(kept)) }
 }
 
-/// A transaction whose operations are all puts has nothing to say of each.
+/// The responses of a transaction that only puts keys can be reconstructed.
 fn completed_txn(kept: Reply, revision: Revision, txn: &pb::TxnRequest) -> Reply {
     let Reply::Txn(pb::TxnResponse { succeeded, .. }) = kept else { return kept };
     let branch = if succeeded { &txn.success } else { &txn.failure };

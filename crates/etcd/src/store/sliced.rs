@@ -1,7 +1,7 @@
-//! Maps of which snapshots are taken in slices (RAFT-19): leases, and clients with their replies.
+//! Maps that support incremental snapshots (RAFT-19), used for leases and clients.
 //!
-//! A snapshot goes through the entries in the order of their keys. The first change of one that was not written yet sets aside what
-//! the snapshot will say of it: a write pays for the entries that it touches, however many there are.
+//! A snapshot writes entries in key order. The first change to an unwritten entry saves its old encoding
+//! (copy-on-write). The cost of a write therefore depends on the entries it touches, not on the size of the map.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -9,16 +9,16 @@ use std::ops::Bound::{Excluded, Unbounded};
 use bytes::Bytes;
 use quorate_contracts::{Progress, WireWriter};
 
-/// What each entry costs of a slice beside its bytes, so that a slice ends even if all it meets is new.
+/// A fixed cost per visited entry, which bounds a slice even if every entry is new and skipped.
 const STEP_BYTES: usize = 8;
 
-/// A value that snapshots hold.
+/// A value that can be written to a snapshot.
 pub(super) trait Entry<K> {
-    /// Appends what a snapshot says of it.
+    /// Appends the entry's snapshot encoding.
     fn write(&self, key: K, out: &mut WireWriter);
 }
 
-/// A map that goes on changing while a snapshot of it is taken.
+/// A map that can be modified while a snapshot is in progress.
 #[derive(Debug)]
 pub(super) struct SlicedMap<K, V> {
     entries: BTreeMap<K, V>,
@@ -28,11 +28,11 @@ pub(super) struct SlicedMap<K, V> {
 /// A snapshot being taken.
 #[derive(Debug)]
 struct Snapshotting<K> {
-    /// The last key that was passed.
+    /// The last key visited.
     passed: Option<K>,
-    /// Entries that are still to be written.
+    /// The number of entries left to write.
     left: usize,
-    /// What changed entries were: nothing if they are new.
+    /// The saved encodings of changed entries, or `None` for new entries.
     aside: BTreeMap<K, Option<Bytes>>,
 }
 
@@ -55,7 +55,7 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
         self.entries.iter().map(|(key, value)| (*key, value))
     }
 
-    /// A value that is about to change.
+    /// Returns a value for modification, first saving it for any snapshot in progress.
     pub(super) fn get_mut(&mut self, key: K) -> Option<&mut V> {
         let value = self.entries.get_mut(&key)?;
         set_aside(&mut self.snapshotting, key, Some(&*value));
@@ -97,7 +97,7 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
 }
 
 impl<K: Copy + Ord> Snapshotting<K> {
-    /// Writes the next entry as it was when the snapshot began, or passes one that is new.
+    /// Writes the next entry as of the snapshot's start, or skips it if it is new.
     fn step<V: Entry<K>>(&mut self, entries: &BTreeMap<K, V>, out: &mut WireWriter) {
         let from = self.passed.map_or(Unbounded, Excluded);
         let next = entries.range::<K, _>((from, Unbounded)).next();
@@ -118,7 +118,7 @@ impl<K: Copy + Ord> Snapshotting<K> {
     }
 }
 
-/// An entry changes: what it was is kept, if that is still to be written and this is its first change since the snapshot began.
+/// Saves an entry's old value on its first change, unless the snapshot has already written it.
 fn set_aside<K: Copy + Ord, V: Entry<K>>(
     snapshotting: &mut Option<Snapshotting<K>>,
     key: K,
@@ -155,7 +155,7 @@ mod tests {
         map
     }
 
-    /// KV-6: whatever comes, changes and goes while a snapshot is taken, it says what was there when it began.
+    /// KV-6: a snapshot reflects the map at its start, despite concurrent inserts, updates and removals.
     #[test]
     fn a_snapshot_is_the_map_when_it_began() {
         let mut random = Random::new(1);
@@ -181,8 +181,8 @@ mod tests {
         }
     }
 
-    /// RAFT-19: a write sets aside the entry that it changes, once, and none if it was written already: as much among fifty thousand
-    /// as among a hundred.
+    /// RAFT-19: a write saves only the entry it changes, at most once and only if it is unwritten. The cost is the same
+    /// for a hundred entries as for fifty thousand.
     #[test]
     fn no_write_pays_for_the_size_of_the_map() {
         let work = |count| {

@@ -1,5 +1,5 @@
-//! Snapshots, in slices. Numbers, alarms, users and roles are encoded when one begins; leases, clients and versions, of which there may
-//! be any number, when their turn comes, as they were then (`sliced`, `versions`).
+//! Incremental snapshots. Counters, alarms, users and roles are encoded when a snapshot starts. Leases, clients and
+//! versions can be numerous, so they are encoded in slices, as of that same moment (`sliced`, `versions`).
 //!
 //! ```text
 //! version 4 | bytes of the head 4
@@ -7,7 +7,7 @@
 //! versions: (bytes of the key 4 | bytes 4 | data) ... | 0 (4)
 //! ```
 //!
-//! Index, history, and which keys a lease has follow from the versions.
+//! The index, the history and each lease's keys are rebuilt from the versions.
 
 use std::io::Read;
 
@@ -25,7 +25,7 @@ use crate::{LeaseId, Revision};
 const VERSION: u32 = 1;
 
 impl Store {
-    /// Makes of the versions what follows from them.
+    /// Rebuilds the state that is derived from the versions.
     pub(super) fn rebuild(&mut self) {
         self.mvcc.rebuild();
         let leases = &mut self.leases;
@@ -63,7 +63,8 @@ impl Store {
         progress
     }
 
-    /// More of what comes before the versions, until `out` has about `end` bytes. What is done already adds nothing.
+    /// Continues writing the sections before the versions until `out` has about `end` bytes. Finished sections are
+    /// skipped.
     fn next_of_head(&mut self, end: usize, out: &mut Vec<u8>) -> Progress {
         let [before_leases, before_clients] = &mut self.head;
         let is_done = write_part(before_leases, room(end, out), out) == Progress::Done
@@ -74,7 +75,7 @@ impl Store {
     }
 }
 
-/// How many bytes are missing to `end`.
+/// The number of bytes left before `out` reaches `end`.
 fn room(end: usize, out: &[u8]) -> usize {
     end.saturating_sub(out.len())
 }
@@ -100,17 +101,17 @@ fn encode_numbers(store: &Store) -> WireWriter {
     out
 }
 
-/// A version as `versions` keeps it, behind the length of its key.
+/// A key length and a version in the encoding that `versions` uses.
 type Kept = (u32, Box<[u8]>);
 
-/// The versions in a snapshot, one after the other.
+/// Reads a snapshot's versions sequentially.
 #[derive(Debug)]
 pub(crate) struct VersionReader {
     items: Items,
 }
 
 impl VersionReader {
-    /// Reads what precedes them: a store with everything but keys.
+    /// Reads the snapshot's head and returns a store that lacks only the keys.
     pub(crate) fn begin(reader: &mut dyn Read) -> Result<(Store, Self), BadSnapshot> {
         let mut items = Items::default();
         let found = items.next(reader, |input| input.u32())?;
@@ -121,7 +122,7 @@ impl VersionReader {
         Ok((store, Self { items }))
     }
 
-    /// The next one; `None` at the end.
+    /// Returns the next version, or `None` at the end.
     pub(crate) fn next(&mut self, reader: &mut dyn Read) -> Result<Option<Kept>, BadSnapshot> {
         self.items.next(reader, |input| {
             let key_bytes = input.u32()?;
@@ -188,7 +189,7 @@ mod tests {
     use crate::command::{Outcome, Reply, Tag};
     use crate::{ClientId, Sequence};
 
-    /// A store with so many leases, and clients that have made a call each.
+    /// Builds a store with `count` leases and `count` clients that have each made one call.
     fn store(count: u64) -> Store {
         let mut store = Store::default();
         for at in 1..=count {
@@ -202,7 +203,7 @@ mod tests {
         store
     }
 
-    /// RAFT-19: what is made when a snapshot begins is as much with many leases and clients as with few.
+    /// RAFT-19: the cost of starting a snapshot does not depend on the number of leases and clients.
     #[test]
     fn beginning_a_snapshot_costs_the_same_whatever_there_is() {
         let made = |count| {
@@ -213,7 +214,7 @@ mod tests {
         assert_eq!(made(10), made(20_000));
     }
 
-    /// KV-6: members of the release before write these bytes, and read them.
+    /// KV-6: the format is byte-compatible with the previous release.
     #[test]
     fn a_snapshot_has_the_form_that_it_always_had() {
         let mut store = store(1);
@@ -221,12 +222,12 @@ mod tests {
         head.u32(1); // leases
         head.u64(1);
         head.u64(60);
-        head.bool(false); // users and roles: not asked for, nothing changed, none of either
+        head.bool(false); // auth: disabled, unchanged, no users or roles
         head.u64(1);
         head.u32(0);
         head.u32(0);
         head.u32(0); // expired clients
-        head.u32(1); // open ones
+        head.u32(1); // open clients
         head.raw(&1_u128.to_be_bytes());
         head.u64(1);
         head.u64(4);

@@ -1,7 +1,7 @@
-//! Transactions: every write is one.
+//! Transactions. Every write runs as a transaction.
 //!
-//! All comparisons are made first, those of nested transactions too; then every operation that will be done is checked;
-//! only then is anything written, so that a refusal leaves no trace.
+//! All comparisons are evaluated first, including nested ones. The selected operations are then validated before
+//! anything is written, so a rejected transaction has no effect.
 
 use std::ops::ControlFlow;
 
@@ -18,7 +18,7 @@ use crate::messages::etcdserverpb::request_op::Request;
 use crate::messages::etcdserverpb::response_op::Response;
 use crate::{KeyRange, LeaseId, Refusal, Revision};
 
-/// Which way each comparison went: of the transaction, then of those nested in the branch taken, in order.
+/// The comparison results of a transaction and of those nested in the chosen branch, in order.
 type Path = Vec<bool>;
 
 /// A transaction that writes.
@@ -27,7 +27,7 @@ pub(super) struct Transaction<'a> {
     leases: &'a mut Leases,
     /// The revision of its writes.
     revision: Revision,
-    /// Writes so far.
+    /// The number of writes so far.
     written: u32,
 }
 
@@ -37,7 +37,7 @@ impl<'a> Transaction<'a> {
         Self { mvcc, leases, revision, written: 0 }
     }
 
-    /// The store's revision is the transaction's, if it wrote anything.
+    /// Advances the store's revision if the transaction wrote anything.
     pub(super) fn commit(self) {
         self.mvcc.current = self.seen();
     }
@@ -80,7 +80,7 @@ impl<'a> Transaction<'a> {
         pb::DeleteRangeResponse { header: self.header(), deleted: found.len() as i64, prev_kvs }
     }
 
-    /// Deletes a key that is there.
+    /// Deletes an existing key.
     pub(super) fn delete(&mut self, key: &[u8]) {
         let lease = self.mvcc.newest(key).map_or(LeaseId::NONE, |id| self.mvcc.get(id).lease);
         self.leases.move_key(key, lease, LeaseId::NONE);
@@ -150,7 +150,7 @@ impl<'a> Transaction<'a> {
                 Response::ResponseDeleteRange(self.delete_range(request))
             }
             Request::RequestTxn(nested) => {
-                // Boxed: the recursion goes through a type that must have a size.
+                // Use a trait object so that the iterator type does not grow with each recursion.
                 let path: &mut dyn Iterator<Item = bool> = path;
                 Response::ResponseTxn(self.perform_nested(nested, path))
             }
@@ -181,7 +181,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// A transaction that only reads.
+/// Runs a read-only transaction.
 pub(crate) fn read_only(mvcc: &Mvcc, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
     let mut path = Path::new();
     choose(mvcc, txn, &mut path);
@@ -217,7 +217,7 @@ fn read_op(
     Ok(pb::ResponseOp { response })
 }
 
-/// Whether a transaction writes nothing, whichever way its comparisons go.
+/// Whether neither branch of a transaction writes.
 pub(crate) fn is_read_only(txn: &pb::TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
         Some(Request::RequestRange(_)) => true,
@@ -235,7 +235,7 @@ pub(crate) fn is_serializable(txn: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Decides every comparison that matters, against the state before the transaction.
+/// Evaluates the comparisons along the chosen branches against the state before the transaction.
 fn choose(mvcc: &Mvcc, txn: &pb::TxnRequest, path: &mut Path) {
     let succeeded = txn.compare.iter().all(|compare| holds(mvcc, compare));
     path.push(succeeded);
@@ -254,7 +254,8 @@ fn branch<'t>(
     (succeeded, if succeeded { &txn.success } else { &txn.failure })
 }
 
-/// Whether all keys of a comparison's range satisfy it. A missing key compares as all zeros, but never by value.
+/// Whether all keys in a comparison's range satisfy it. A missing key has zero in every numeric field and fails all
+/// value comparisons.
 fn holds(mvcc: &Mvcc, compare: &pb::Compare) -> bool {
     let keys = KeyRange::of(&compare.key, &compare.range_end);
     let (mut all, mut any) = (true, false);
@@ -292,7 +293,7 @@ fn satisfies(compare: &pb::Compare, version: &Version<'_>) -> bool {
     }
 }
 
-/// What the comparison wants, if it is given for the same target.
+/// The comparison's numeric operand, if its type matches the target.
 fn wanted_number(compare: &pb::Compare) -> i64 {
     match (compare.target(), &compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(n)))

@@ -1,14 +1,14 @@
-//! Versions of keys, as few bytes each as we could think of: one allocation for key, value and numbers.
+//! Compact storage for key versions, with one allocation for the key, value and metadata.
 //!
 //! ```text
 //! slot   data 16 | length of the key 4 | chain 4
 //! data   key | mod revision, sub, version (0: a tombstone) | mod - create, lease | value       numbers: varints
 //! ```
 //!
-//! A version never changes, so that a snapshot in slices needs to set aside only what is dropped meanwhile, and does that
-//! by moving it. The older versions of a key that has any are in a chain, oldest first; most keys have none.
+//! Versions are immutable, so an incremental snapshot needs to save only those freed while it runs, and can move them
+//! without copying. A key's older versions form a chain, oldest first; most keys have none.
 //!
-//! Not here: which key has which version (`index`), and when a version may go (`mvcc`).
+//! `index` maps keys to versions, and `mvcc` decides when to free a version.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,33 +17,33 @@ use quorate_contracts::Progress;
 use crate::packed::put_varint;
 use crate::{LeaseId, Revision};
 
-/// A version's slot, and whether it says that the key was deleted.
+/// A version's slot number and tombstone flag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct VersionId(u32);
 
-/// The order of changes: by revision, and within one transaction by its parts.
+/// Orders changes by revision, then by position within the transaction.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Position {
     pub(crate) revision: Revision,
     pub(crate) sub: u32,
 }
 
-/// What a version says.
+/// A decoded version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Version<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
-    /// When it was written: its mod revision, and which part of the transaction.
+    /// The mod revision and the position within that transaction.
     pub(crate) at: Position,
     /// When the key was created.
     pub(crate) created: Revision,
-    /// Puts since then; 0 for a tombstone.
+    /// The number of puts since creation, or 0 for a tombstone.
     pub(crate) version: u64,
     pub(crate) lease: LeaseId,
 }
 
 impl<'a> Version<'a> {
-    /// A key is deleted.
+    /// Creates a version that marks a key as deleted.
     pub(crate) fn tombstone(key: &'a [u8], at: Position) -> Self {
         Self { key, value: &[], at, created: Revision(0), version: 0, lease: LeaseId::NONE }
     }
@@ -54,15 +54,15 @@ struct Slot {
     /// Empty if the slot is free.
     data: Box<[u8]>,
     key_bytes: u32,
-    /// The newest version of a key knows where its older ones are.
+    /// For a key's latest version, the index of its chain of older versions.
     chain: u32,
 }
 
 const NO_CHAIN: u32 = u32::MAX;
-/// Slots are added a chunk at a time: growing never moves those that are there.
+/// Slots are allocated in chunks, so growth never moves existing slots.
 const CHUNK: usize = 4096;
 
-/// All versions that are kept.
+/// All stored versions.
 #[derive(Debug, Default)]
 pub(crate) struct Versions {
     chunks: Vec<Vec<Slot>>,
@@ -80,13 +80,13 @@ pub(crate) struct Versions {
 struct Snapshotting {
     /// The next slot to write.
     cursor: u32,
-    /// Slots from here on did not exist when it began.
+    /// The number of slots when the snapshot started.
     end: u32,
-    /// What changed slots held: `None` if they were free.
+    /// The original contents of changed slots, or `None` if they were free.
     aside: BTreeMap<u32, Option<Content>>,
 }
 
-/// What a slot holds: key, numbers and value, and the length of the key.
+/// A slot's encoded version and key length.
 type Content = (Box<[u8]>, u32);
 
 impl VersionId {
@@ -104,12 +104,12 @@ impl VersionId {
 }
 
 impl Versions {
-    /// Keeps a version.
+    /// Stores a version.
     pub(crate) fn add(&mut self, version: &Version<'_>) -> VersionId {
         self.add_encoded(encode(version), version.key.len() as u32, version.version == 0)
     }
 
-    /// Keeps a version as a snapshot holds it, or `None` if its bytes mean nothing.
+    /// Stores a version from a snapshot. Returns `None` if it is malformed.
     pub(crate) fn add_from_snapshot(
         &mut self,
         data: Box<[u8]>,
@@ -147,7 +147,7 @@ impl Versions {
         slot
     }
 
-    /// Forgets a version, which has no chain any more.
+    /// Frees a version, which must have no chain.
     pub(crate) fn drop_version(&mut self, id: VersionId) {
         let slot = self.slot_mut(id.slot());
         assert_eq!(slot.chain, NO_CHAIN, "the older versions of a key outlive it");
@@ -197,7 +197,7 @@ impl Versions {
         after.checked_sub(1).map(|at| older[at])
     }
 
-    /// Forgets the versions of a key before `position`, given its newest one.
+    /// Frees a key's versions before `position`, given its latest version.
     pub(crate) fn drop_before(&mut self, newest: VersionId, position: Position) {
         let chain = self.slot(newest.slot()).chain;
         if chain == NO_CHAIN {
@@ -219,17 +219,17 @@ impl Versions {
         self.chains.get(self.slot(newest.slot()).chain as usize)
     }
 
-    /// Bytes of all versions, and of what keeps them.
+    /// The size of all versions in bytes, including overhead.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes + self.count * (size_of::<Slot>() as u64 + 16)
     }
 
-    /// A hash of all versions, in whichever slots they are.
+    /// A hash of all versions, independent of their slots.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// The hash of one version: what it adds to [`digest`](Self::digest).
+    /// One version's contribution to [`digest`](Self::digest).
     pub(crate) fn digest_of(&self, id: VersionId) -> u64 {
         digest(&self.slot(id.slot()).data)
     }
@@ -250,14 +250,14 @@ impl Versions {
     }
 }
 
-/// Snapshots: versions in the order of their slots.
+/// Snapshots write the versions in slot order.
 impl Versions {
     pub(crate) fn begin_snapshot(&mut self) {
         let end = self.slots();
         self.snapshotting = Some(Snapshotting { cursor: 0, end, aside: BTreeMap::new() });
     }
 
-    /// A slot has changed: what it held is kept, if that was its first change since the snapshot began.
+    /// Saves a slot's old content on its first change during a snapshot.
     fn set_aside(&mut self, slot: u32, old: Option<Content>) {
         if let Some(snapshotting) = &mut self.snapshotting
             && (snapshotting.cursor..snapshotting.end).contains(&slot)
@@ -266,7 +266,7 @@ impl Versions {
         }
     }
 
-    /// Gives `write` the next versions, about `bytes` of them.
+    /// Passes roughly the next `bytes` bytes of versions to `write`.
     pub(crate) fn snapshot_slice(
         &mut self,
         bytes: usize,
@@ -277,7 +277,7 @@ impl Versions {
         while written < bytes && snapshotting.cursor < snapshotting.end {
             let slot = snapshotting.cursor;
             snapshotting.cursor += 1;
-            // Free slots cost a little, so that a slice ends even if there is nothing else.
+            // Charge for free slots too, so that the work per slice stays bounded.
             written += 8;
             match snapshotting.aside.remove(&slot) {
                 Some(None) => {}
@@ -316,7 +316,7 @@ fn encode(version: &Version<'_>) -> Box<[u8]> {
     data.into_boxed_slice()
 }
 
-/// A version as a snapshot has it, with the bytes of its key; `None` if it means nothing.
+/// Decodes a version with the given key length. Returns `None` if it is malformed.
 pub(crate) fn decode(data: &[u8], key_bytes: usize) -> Option<Version<'_>> {
     let (key, rest) = data.split_at_checked(key_bytes)?;
     let (at, rest) = position(rest)?;
@@ -347,7 +347,7 @@ fn varint(data: &[u8]) -> Option<(u64, &[u8])> {
     None
 }
 
-/// The finisher of splitmix64 spreads the checksum, so that the sum of many says something.
+/// Mixes the checksum with the splitmix64 finalizer, so that sums of many digests are well distributed.
 fn digest(data: &[u8]) -> u64 {
     crate::store::mix(u64::from(crc32c::crc32c(data)) | (data.len() as u64) << 32)
 }
@@ -402,8 +402,8 @@ mod tests {
         assert_eq!(found, [Some(1), Some(3), Some(4)]);
     }
 
-    /// RAFT-19: while a snapshot is taken, a write sets nothing aside, and a compaction what it drops: as much among fifty thousand
-    /// versions as among a hundred.
+    /// RAFT-19: during a snapshot, writes save nothing and compaction saves only what it frees. The cost is the same
+    /// for a hundred versions as for fifty thousand.
     #[test]
     fn no_write_pays_for_the_size_of_the_store() {
         let aside = |versions: &Versions| {

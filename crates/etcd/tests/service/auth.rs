@@ -1,4 +1,4 @@
-//! Users: from the first password to a token on every call.
+//! Tests of users, passwords and tokens.
 
 use quorate_contracts::ServiceInput;
 use quorate_etcd::Refusal;
@@ -11,7 +11,7 @@ use quorate_etcd::server::{
 
 use super::house::{House, prefix, put};
 
-/// The driver's arithmetic, easier to follow.
+/// A readable stand-in for the driver's password hash.
 fn hash(password: &str) -> String {
     format!("hashed {password}")
 }
@@ -80,7 +80,7 @@ fn delete(name: &str) -> Request {
     Request::AuthChange(AuthChange::UserDelete(pb::AuthUserDeleteRequest { name: name.into() }))
 }
 
-/// A house whose callers must say who they are: root with its password `secret`, and bob, who may do nothing.
+/// Returns a server with authentication enabled. Root's password is `secret`, and bob has no permissions.
 fn guarded() -> House {
     guard(House::new())
 }
@@ -96,7 +96,7 @@ fn guard(mut house: House) -> House {
     house
 }
 
-/// Root has lease 5, and key `a` with it. The tokens of root and of bob.
+/// Creates lease 5 with key `a` as root, and returns root's and bob's tokens.
 fn leased_by_root(house: &mut House) -> (String, String) {
     let root = house.authenticate("root", "secret").expect("that is the password");
     let bob = house.authenticate("bob", "bob's").expect("that is the password");
@@ -126,8 +126,8 @@ fn a_user_authenticates_and_is_known_by_a_token() {
     );
 }
 
-/// KV-8: clients that authenticate once go on when other users and roles change, as with etcd; those who are gone, or have
-/// another password, do not.
+/// KV-8: as in etcd, a token survives changes to other users and to roles. Deleting its user or changing the password
+/// revokes it.
 #[test]
 fn a_token_is_void_when_its_own_user_changes() {
     let mut house = guarded();
@@ -143,7 +143,7 @@ fn a_token_is_void_when_its_own_user_changes() {
     assert!(is_known(&mut house, &root) && !is_known(&mut house, &bob));
 }
 
-/// A password that was right when it was compared, and is not any more, gives no token.
+/// No token is issued if the password changes while it is being verified.
 #[test]
 fn a_password_that_changes_meanwhile_is_compared_again() {
     let mut house = guarded();
@@ -154,13 +154,13 @@ fn a_password_that_changes_meanwhile_is_compared_again() {
     let asked = std::mem::take(&mut house.replies);
     house.with_token(Some(&root), change_password("bob", "new")).expect("root may");
     house.replies.extend(asked);
-    house.do_arithmetic(); // the old password is right, for the old hash
+    house.do_arithmetic(); // the old password matches the old hash
     house.do_arithmetic();
     assert_eq!(house.answer(call), Some(Err(Refusal::AuthFailed)));
 }
 
-/// KV-8: a signed token says of which change of users and roles it knows. For keys it must be the last one; administrators
-/// may go on changing.
+/// KV-8: a signed token carries an auth revision. Key access requires the current revision, but administrative calls do
+/// not.
 #[test]
 fn a_signed_token_ages() {
     let mut house = guarded();
@@ -173,7 +173,7 @@ fn a_signed_token_ages() {
     assert_eq!(old, Err(Refusal::AuthOldRevision));
 }
 
-/// KV-8: administrators who make changes at the same time do not get into each other's way.
+/// KV-8: concurrent administrative changes do not conflict.
 #[test]
 fn changes_of_users_and_roles_may_meet_in_the_log() {
     let mut house = guarded();
@@ -189,7 +189,7 @@ fn changes_of_users_and_roles_may_meet_in_the_log() {
     assert!(calls.iter().all(|call| matches!(house.answer(*call), Some(Ok(_)))));
 }
 
-/// KV-9: a user without a password has none, whatever else the request says; nor does a client say what a password's hash is.
+/// KV-9: the server ignores client-supplied hashes and passwords for passwordless users.
 #[test]
 fn hashes_are_made_here() {
     let mut house = House::new();
@@ -211,7 +211,7 @@ fn hashes_are_made_here() {
     }
 }
 
-/// KV-9: a certificate may name somebody who is no user here.
+/// KV-9: a certificate can name a user that does not exist.
 #[test]
 fn who_is_no_user_is_told_so() {
     let mut house = guarded();
@@ -225,7 +225,7 @@ fn who_is_no_user_is_told_so() {
     }
 }
 
-/// KV-8: what etcd asks of callers since 3.6: to say who they are, and for some calls to be root.
+/// KV-8: as in etcd 3.6 and later, calls require authentication, and some require root.
 #[test]
 fn who_may_ask_what() {
     let mut house = guarded();
@@ -255,7 +255,7 @@ fn who_may_ask_what() {
     }
 }
 
-/// KV-8: who may not write a lease's keys does not decide whether they live on.
+/// KV-8: renewing a lease requires write access to its keys.
 #[test]
 fn a_lease_is_kept_alive_by_those_who_may_write_its_keys() {
     let mut house = guarded();
@@ -278,7 +278,7 @@ fn a_lease_is_kept_alive_by_those_who_may_write_its_keys() {
     }
 }
 
-/// A store without space raises its alarm also where nobody but root may.
+/// The space alarm is raised even when authentication restricts alarms to root.
 #[test]
 fn the_alarm_is_raised_among_users_too() {
     let mut house = guard(House::with(|config| config.quota_bytes = 2_000_000));
@@ -290,8 +290,8 @@ fn the_alarm_is_raised_among_users_too() {
     assert_eq!(house.store.alarms().count(), 1);
 }
 
-/// KV-8, KV-9: a watch that is refused for want of a token says so in the words by which Go's client knows what to do. Before that,
-/// as with etcd, it is refused for a revision that never was.
+/// KV-8, KV-9: a watch with an invalid token gets the error text that Go's client expects. As in etcd, an invalid
+/// revision is reported first.
 #[test]
 fn a_watch_is_refused_in_the_words_of_a_status() {
     let mut house = guarded();

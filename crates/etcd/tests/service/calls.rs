@@ -1,4 +1,4 @@
-//! Calls: what is answered when, and what is known when nothing is.
+//! Tests of replies, retries and timeouts for unary calls.
 
 use std::time::Duration;
 
@@ -25,14 +25,14 @@ fn tagged(sequence: u64) -> Context {
     unacknowledged(sequence, sequence)
 }
 
-/// A numbered call of a client that waits for all answers from `first` on.
+/// The context of a numbered call, where `first` is the client's first unanswered call.
 fn unacknowledged(sequence: u64, first: u64) -> Context {
     let (sequence, unacknowledged) = (Sequence(sequence), Sequence(first));
     let tag = Tag { client: ClientId(9), sequence, unacknowledged };
     Context { tag: Some(tag), ..Default::default() }
 }
 
-/// KV-2: a read waits until the state is as new as its question; a serializable one does not.
+/// KV-2: a linearizable read waits for a barrier, and a serializable read does not.
 #[test]
 fn a_linearizable_read_waits_for_its_barrier() {
     let mut house = House::new();
@@ -64,7 +64,7 @@ fn a_linearizable_read_waits_for_its_barrier() {
     assert!(house.answer(third).is_some());
 }
 
-/// KV-5: a read that no leader vouches for is not answered from old state.
+/// KV-5: a read that no leader confirms is never served from stale state.
 #[test]
 fn a_read_without_a_leader_is_never_answered_from_here() {
     let mut house = House::new();
@@ -79,7 +79,7 @@ fn a_read_without_a_leader_is_never_answered_from_here() {
     assert_eq!(house.answer(call), Some(Err(Refusal::Timeout)));
 }
 
-/// KV-5: what was in no log is proposed again when there is a leader; nothing is done twice.
+/// KV-5: a refused proposal is retried when there is a leader, and is applied only once.
 #[test]
 fn a_refused_proposal_is_made_again() {
     let mut house = House::new();
@@ -94,8 +94,7 @@ fn a_refused_proposal_is_made_again() {
     assert_eq!(house.store.revision().0, 2);
 }
 
-/// KV-3: a call that may be lost with its leader is told so, unless its client numbers its calls: then it is made again, and
-/// done once.
+/// KV-3: after a leader change, a numbered call is retried and applied once. An unnumbered call is not retried.
 #[test]
 fn only_numbered_calls_survive_their_leader() {
     let mut house = House::new();
@@ -107,7 +106,7 @@ fn only_numbered_calls_survive_their_leader() {
     house.elect(Some(ME), 2);
     assert!(matches!(house.answer(numbered), Some(Ok(_))));
     assert_eq!(house.answer(plain), None);
-    // The old leader's entries come after all.
+    // The old leader's entries are committed after all.
     lost.iter().for_each(|proposal| house.commit(proposal));
     assert!(matches!(house.answer(plain), Some(Ok(_))));
     assert_eq!(house.store.revision().0, 3, "each is done once");
@@ -127,7 +126,7 @@ fn a_call_whose_outcome_is_not_known_is_told_so() {
     assert_eq!(house.server.proposals_failed(), 2);
 }
 
-/// KV-4: of a large reply the revision is kept, and how the call came out, so that nobody who asks again wonders what was done.
+/// KV-4: a large reply's revision and outcome are kept, so a retry still learns what happened.
 #[test]
 fn a_large_reply_is_kept_as_how_it_came_out() {
     let mut house = House::new();
@@ -164,7 +163,7 @@ fn a_large_reply_is_kept_as_how_it_came_out() {
     assert!(matches!(&left[2], Response::DeleteRange(reply) if reply.deleted == 1), "{left:?}");
 }
 
-/// KV-4: many small answers are a large reply as well, and are all known from the request: nothing is missing.
+/// KV-4: a reply that is large only because of many small responses is fully reconstructed from the request.
 #[test]
 fn a_large_reply_without_keys_is_given_again() {
     let mut house = House::new();
@@ -178,7 +177,7 @@ fn a_large_reply_without_keys_is_given_again() {
     assert_eq!(house.answer(again), house.answer(first));
 }
 
-/// KV-4: whether there is space says nothing of a write that was done before.
+/// KV-4: retrying a completed write succeeds even when the store is out of space.
 #[test]
 fn a_write_that_was_done_is_answered_so_when_there_is_no_space() {
     let mut house = House::with(|config| config.quota_bytes = 2_000_000);
@@ -193,8 +192,8 @@ fn a_write_that_was_done_is_answered_so_when_there_is_no_space() {
     assert_eq!(house.answer(new), Some(Err(Refusal::NoSpace)));
 }
 
-/// KV-4: a refusal for want of room says nothing of an earlier try. If that was done, its answer is given; if this server does not know,
-/// it says so. Without a number there was no earlier try.
+/// KV-4: on a full disk, a retry returns the earlier attempt's result if the server has it, and an unknown outcome
+/// otherwise. An unnumbered call has no earlier attempt.
 #[test]
 fn a_repeated_write_on_a_full_disk_is_told_what_became_of_the_first_try() {
     let mut house = House::new();
@@ -217,7 +216,7 @@ fn a_repeated_write_on_a_full_disk_is_told_what_became_of_the_first_try() {
     assert_eq!(house.store.revision().0, 2, "it was done once");
 }
 
-/// KV-4: an id that was not opened is refused, never taken as new.
+/// KV-4: a call with an unopened client id is rejected.
 #[test]
 fn an_unknown_client_is_refused() {
     let mut house = House::new();
@@ -226,7 +225,7 @@ fn an_unknown_client_is_refused() {
     assert_eq!(house.store.revision().0, 1);
 }
 
-/// KV-4: clients that are silent for long are expired, and only those.
+/// KV-4: only idle clients expire.
 #[test]
 fn silent_clients_expire() {
     let mut house = House::with(|config| config.client_idle_ms = 10_000);
@@ -242,7 +241,7 @@ fn silent_clients_expire() {
     assert_eq!(house.get("a").as_deref(), Some("2"));
 }
 
-/// KV-1: history is kept for the time that was asked for, then it goes by itself; what was the newest then can still be read.
+/// KV-1: history is compacted after the retention period. The revision that was current at the cutoff stays readable.
 #[test]
 fn old_history_is_compacted() {
     let mut house = House::with(|config| config.history_ms = 60_000);
@@ -266,7 +265,7 @@ fn old_history_is_compacted() {
     assert_eq!(house.get("a").as_deref(), Some("late"));
 }
 
-/// KV-9: a lease takes space too: where the alarm was lowered and nothing freed, asking for one raises it again.
+/// KV-9: leases count against the quota. If the alarm is cleared without freeing space, a grant raises it again.
 #[test]
 fn a_full_store_grants_no_lease() {
     let mut house = House::with(|config| config.quota_bytes = 10_000);
@@ -283,7 +282,7 @@ fn a_full_store_grants_no_lease() {
     assert_eq!(house.store.alarms().count(), 1);
 }
 
-/// KV-9: too large a request, and no space: nothing is changed.
+/// KV-9: requests that exceed the size limit or the quota change nothing.
 #[test]
 fn requests_have_limits() {
     let mut house = House::with(|config| config.quota_bytes = 2_000_000);
@@ -305,7 +304,7 @@ fn requests_have_limits() {
     house.call(Request::DeleteRange(delete)).expect("deleting goes on");
 }
 
-/// KV-1: who compacts physically is answered once the space is free; others at once.
+/// KV-1: a physical compaction returns once the space is freed. Other compactions return immediately.
 #[test]
 fn a_physical_compaction_waits_until_the_space_is_free() {
     let mut house = House::new();
@@ -326,7 +325,7 @@ fn a_physical_compaction_waits_until_the_space_is_free() {
     assert!(house.answer(call).is_some(), "there was little to do");
 }
 
-/// KV-9: raising no alarm raises none: the node stays well.
+/// KV-9: activating the `NONE` alarm has no effect, and the node stays healthy.
 #[test]
 fn an_alarm_that_is_none_is_not_raised() {
     let mut house = House::new();
@@ -336,7 +335,7 @@ fn an_alarm_that_is_none_is_not_raised() {
     assert_eq!(house.store.alarms().count(), 0);
 }
 
-/// KV-2: calls that require a leader, reads and writes, wait for the end of an election as those do that do not. They are done once.
+/// KV-2: reads and writes that require a leader wait out an election like other calls, and run once.
 #[test]
 fn calls_that_require_a_leader_wait_for_an_election() {
     let mut house = House::new();
@@ -351,7 +350,7 @@ fn calls_that_require_a_leader_wait_for_an_election() {
     assert_eq!(house.store.revision().0, 2);
 }
 
-/// KV-2: a call that requires a leader is refused once there was none for long, and nothing of it is done later.
+/// KV-2: after a long time without a leader, calls that require one are rejected and never run.
 #[test]
 fn without_a_leader_for_long_those_who_require_one_are_refused() {
     let mut house = House::new();
@@ -366,7 +365,7 @@ fn without_a_leader_for_long_those_who_require_one_are_refused() {
     assert_eq!(house.get("a"), None);
 }
 
-/// KV-7: the writes of many clients are on their way to the log together, none waits for another's answer, and each gets its own.
+/// KV-7: writes from many clients are in flight concurrently, and each gets its own reply.
 #[test]
 fn many_calls_are_in_flight_at_once() {
     let mut house = House::new();

@@ -1,4 +1,4 @@
-//! A server that leads a cluster of itself, and a clock that tests turn.
+//! A test fixture: a single-node cluster with a manual clock.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ pub(crate) struct House {
     pub(crate) now: Time,
     index: u64,
     calls: u64,
-    /// Proposals go nowhere, but are kept here.
+    /// If set, proposals are collected here instead of being applied.
     pub(crate) lost: Option<Vec<Proposal>>,
-    /// Barriers that were asked for and are not passed, if they do not pass at once.
+    /// If set, barriers are collected here instead of completing immediately.
     pub(crate) barriers: Option<Vec<RequestId>>,
     pub(crate) replies: Vec<ClientReply>,
 }
@@ -82,7 +82,7 @@ impl House {
         }
     }
 
-    /// A proposal comes out of the log.
+    /// Commits and applies a proposal.
     pub(crate) fn commit(&mut self, proposal: &Proposal) {
         self.index += 1;
         let at = EntryId::new(LogIndex(self.index), Term(1));
@@ -91,7 +91,7 @@ impl House {
         self.step(ServiceInput::Applied { at, id: Some(proposal.id()), outcome, events: &events });
     }
 
-    /// Time passes, and the server wakes when it wants to.
+    /// Advances time, waking the server at each deadline.
     pub(crate) fn pass(&mut self, duration: Duration) {
         let end = self.now + duration;
         while let Some((at, _)) = self.server.deadline().filter(|(at, _)| *at <= end) {
@@ -101,7 +101,7 @@ impl House {
         self.now = end;
     }
 
-    /// Lets the server do what it can do at once.
+    /// Runs all work that is already due.
     pub(crate) fn settle(&mut self) {
         self.pass(Duration::ZERO);
     }
@@ -117,7 +117,7 @@ impl House {
         call
     }
 
-    /// What a call came to, if it was answered.
+    /// A call's result, if it has been answered.
     pub(crate) fn answer(&self, wanted: CallId) -> Option<Result<Response, Refusal>> {
         let mut answers = self.replies.iter().filter_map(|reply| match reply {
             ClientReply::Answer { call, result } if *call == wanted => {
@@ -172,7 +172,7 @@ impl House {
         self.settle();
     }
 
-    /// What a stream of watches was told; the client has read all of it.
+    /// Returns a watch stream's responses and reports them as sent.
     pub(crate) fn told(&mut self, wanted: u64) -> Vec<pb::WatchResponse> {
         let (told, sent) = self.told_unread(wanted);
         self.step(ServiceInput::Requested(ClientRequest::WatchSent {
@@ -182,7 +182,7 @@ impl House {
         told
     }
 
-    /// What a stream of watches was told, in how many bytes; the client has read none of it.
+    /// Returns a watch stream's responses and their size, without reporting them as sent.
     pub(crate) fn told_unread(&mut self, wanted: u64) -> (Vec<pb::WatchResponse>, usize) {
         let (mut told, mut sent) = (Vec::new(), 0);
         for reply in std::mem::take(&mut self.replies) {

@@ -1,4 +1,4 @@
-//! Leases: kept alive, expired, and what a new leader does about them.
+//! Tests of lease renewal, expiry and leader changes.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ fn left(house: &mut House, id: i64) -> (i64, i64, usize) {
     }
 }
 
-/// KV-1: a lease that nobody keeps alive ends, and its keys with it.
+/// KV-1: a lease that is not renewed expires, and its keys are deleted.
 #[test]
 fn a_lease_expires_with_its_keys() {
     let mut house = House::new();
@@ -60,7 +60,7 @@ fn a_lease_expires_with_its_keys() {
     assert_eq!(left(&mut house, silent), (-1, 0, 0));
 }
 
-/// KV-1: a client may rely on a lease for its whole time, whenever the leader last looked at its clock.
+/// KV-1: a lease lasts for its full TTL, regardless of when the leader last read its clock.
 #[test]
 fn a_lease_never_ends_before_its_time() {
     let mut house = House::new();
@@ -75,7 +75,7 @@ fn a_lease_never_ends_before_its_time() {
     assert_eq!(house.get("a"), None);
 }
 
-/// KV-1: a new leader gives every lease its full time and more: its clients must find it first.
+/// KV-1: a new leader gives every lease its full TTL, plus a grace period for clients to find it.
 #[test]
 fn a_new_leader_grants_leases_their_full_time() {
     let mut house = House::new();
@@ -91,7 +91,7 @@ fn a_new_leader_grants_leases_their_full_time() {
     assert_eq!(house.get("a"), None);
 }
 
-/// KV-5: a leader that was deposed without knowing promises nothing: it answers only after a barrier.
+/// KV-5: renewals wait for a barrier, so a deposed leader cannot confirm one.
 #[test]
 fn a_lease_is_renewed_only_by_a_leader_that_knows_it_leads() {
     let mut house = House::new();
@@ -109,7 +109,7 @@ fn a_lease_is_renewed_only_by_a_leader_that_knows_it_leads() {
     assert!(house.replies.iter().any(ended), "{:?}", house.replies);
 }
 
-/// KV-1, KV-2: a client that requires a leader, as Go's does for its leases, is sent on while its lease still has time.
+/// KV-1, KV-2: a keep-alive stream that requires a leader, as Go's does, is closed in time for the client to fail over.
 #[test]
 fn a_keep_alive_that_requires_a_leader_ends_without_one() {
     let mut house = House::new();
@@ -130,7 +130,7 @@ fn a_keep_alive_that_requires_a_leader_ends_without_one() {
     assert_eq!(house.replies, [ended]);
 }
 
-/// KV-1: a client is never told of time that its lease does not have.
+/// KV-1: the reported TTL never exceeds the actual remaining time.
 #[test]
 fn time_to_live_is_whole_seconds_that_are_left() {
     let mut house = House::new();
@@ -139,7 +139,7 @@ fn time_to_live_is_whole_seconds_that_are_left() {
     assert_eq!(left(&mut house, id), (9, 10, 0));
 }
 
-/// KV-2: the keys of a lease are read like all others: a follower that is behind does not tell old ones.
+/// KV-2: reading a lease's keys is linearizable, even on a lagging follower.
 #[test]
 fn the_keys_of_a_lease_wait_for_a_barrier() {
     let (mut house, leader) = (House::new(), NodeId(2));
@@ -151,7 +151,7 @@ fn the_keys_of_a_lease_wait_for_a_barrier() {
     let call = house.ask(Context::default(), Request::LeaseTimeToLive(request));
     let barriers = house.barriers.take().expect("they are kept");
     assert_eq!(barriers.len(), 1);
-    // The put was acknowledged before the question, and is applied here only now.
+    // The put was acknowledged before the request, but this server applies it late.
     let acknowledged = house.lost.take().expect("they are kept");
     house.commit(&acknowledged[0]);
     house.step(ServiceInput::ReadReady { id: barriers[0] });

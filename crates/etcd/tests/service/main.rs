@@ -1,4 +1,4 @@
-//! What one server tells its clients, on a log of its own: every proposal is applied at once, unless a test says otherwise.
+//! Tests of one server with a mock log. By default, every proposal is applied immediately.
 
 mod auth;
 mod calls;

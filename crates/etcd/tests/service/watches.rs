@@ -1,4 +1,4 @@
-//! Watches: ordered, unique, whole, resumable; and what becomes of slow ones.
+//! Tests of watch ordering, atomicity, resumption and slow consumers.
 
 use quorate_contracts::ServiceInput;
 use quorate_etcd::Refusal;
@@ -28,7 +28,7 @@ fn compact(house: &mut House, revision: i64) {
         .expect("it is there");
 }
 
-/// KV-1: what one transaction did comes in one response.
+/// KV-1: a transaction's events arrive in one response.
 #[test]
 fn the_events_of_one_revision_are_told_together() {
     let mut house = watching(prefix("a"));
@@ -42,7 +42,7 @@ fn the_events_of_one_revision_are_told_together() {
     assert_eq!(lines(&house.told(1)), ["0 put a1=1@2, put a2=1@2 at 2", "0 delete a1@4 at 4"]);
 }
 
-/// KV-1: a watch begins where it is asked to, in the past or in the future.
+/// KV-1: a watch starts at the requested revision, whether past or future.
 #[test]
 fn a_watch_begins_at_any_revision_that_is_kept() {
     let mut house = House::new();
@@ -80,7 +80,7 @@ fn filters_leave_out_puts_or_deletes() {
     );
 }
 
-/// KV-9: what cannot be watched, and why.
+/// KV-9: invalid watches are rejected with a reason.
 #[test]
 fn a_watch_that_cannot_be_set_is_told_why() {
     let mut house = watching(pb::WatchCreateRequest { watch_id: 5, ..prefix("a") });
@@ -107,7 +107,7 @@ fn a_watch_that_cannot_be_set_is_told_why() {
     );
 }
 
-/// KV-9: below the compacted revision nothing can be watched; at it everything can.
+/// KV-9: a watch can start at the compaction revision, but not below it.
 #[test]
 fn a_watch_below_the_compacted_revision_ends() {
     let mut house = House::new();
@@ -125,7 +125,7 @@ fn a_watch_below_the_compacted_revision_ends() {
     );
 }
 
-/// KV-1: a client that reads slowly gets everything, in the end, and holds little memory until then.
+/// KV-1: a slow consumer eventually receives every event, and uses little memory meanwhile.
 #[test]
 fn a_slow_watcher_misses_nothing_and_costs_little() {
     let mut house = watching(prefix("k"));
@@ -164,7 +164,7 @@ fn a_slow_watcher_misses_nothing_and_costs_little() {
     assert_eq!(revisions, (2..=102).collect::<Vec<i64>>());
 }
 
-/// KV-9: a slow client that compaction overtakes is told, and loses nothing silently.
+/// KV-9: a slow consumer gets an error if its pending events are compacted.
 #[test]
 fn a_slow_watcher_overtaken_by_compaction_is_told() {
     let mut house = watching(prefix("k"));
@@ -178,7 +178,7 @@ fn a_slow_watcher_overtaken_by_compaction_is_told() {
     assert_eq!(lines(&house.told(1)), ["0 canceled compacted 6 at 0"]);
 }
 
-/// KV-1: one revision may come in pieces, if the client allows it.
+/// KV-1: a revision's events can be fragmented if the client allows it.
 #[test]
 fn a_large_revision_comes_in_pieces() {
     let mut house = House::with(|config| config.request_bytes_max = 100);
@@ -214,7 +214,7 @@ fn a_large_revision_comes_in_pieces() {
     assert_eq!(events, whole[0].events);
 }
 
-/// KV-1: a client may ask how far it is; quiet watches are told now and then.
+/// KV-1: progress is reported on request, and periodically to idle watches.
 #[test]
 fn progress_says_what_was_not_missed() {
     let mut house = watching(pb::WatchCreateRequest { progress_notify: true, ..prefix("a") });
@@ -227,7 +227,8 @@ fn progress_says_what_was_not_missed() {
     assert_eq!(lines(&house.told(1)), ["0 at 2"]);
 }
 
-/// KV-1: a watch that begins later is told of no progress before: its client would go on from there, and get what it did not ask for.
+/// KV-1: a watch gets no progress notification before its start revision. Otherwise its client would resume too early
+/// and receive unwanted events.
 #[test]
 fn no_progress_is_told_before_a_watch_begins() {
     let later = pb::WatchCreateRequest { start_revision: 4, ..prefix("a") };
@@ -268,8 +269,8 @@ fn progress_waits_for_watches_that_lag() {
     assert_eq!(told.iter().map(|response| response.events.len()).sum::<usize>(), 2);
 }
 
-/// KV-2: a client that requires a leader may open its watches during an election, and misses nothing. Go's client ends a watch for good
-/// when its new stream is refused.
+/// KV-2: a watch that requires a leader can start during an election and misses nothing. Rejecting the stream would
+/// make Go's client cancel the watch permanently.
 #[test]
 fn a_watch_that_requires_a_leader_begins_during_an_election() {
     let mut house = House::new();
@@ -283,7 +284,7 @@ fn a_watch_that_requires_a_leader_begins_during_an_election() {
     assert_eq!(lines(&house.told(1)), ["0 created at 1", "0 put a=1@2 at 2"]);
 }
 
-/// KV-2: a client that requires a leader is sent on at once by a server that has known none for long.
+/// KV-2: a server that has long been leaderless immediately rejects streams that require a leader.
 #[test]
 fn no_watch_that_requires_a_leader_begins_long_after_the_last_one() {
     let mut house = House::new();
@@ -296,7 +297,7 @@ fn no_watch_that_requires_a_leader_begins_long_after_the_last_one() {
     assert_eq!((house.server.watches(), house.replies.len()), (0, 1));
 }
 
-/// KV-2: a stream that requires a leader ends without one, after a while.
+/// KV-2: a stream that requires a leader is closed after a period without one.
 #[test]
 fn a_stream_that_requires_a_leader_ends_without_one() {
     let mut house = House::new();

@@ -1,4 +1,4 @@
-//! Snapshots as etcd's database file, and back.
+//! Tests of export to and import from etcd's database format.
 
 use std::io::Cursor;
 
@@ -31,7 +31,8 @@ fn auth(player: &mut Player, change: AuthChange) {
     player.apply(Command::of_server(Body::Auth(change)));
 }
 
-/// Keys with several versions, tombstones, changes of one transaction, compacted revisions; a lease, a user, a role, an alarm.
+/// Builds a store with multiple versions, tombstones, a multi-key transaction, compacted history, a lease, a user, a
+/// role and an alarm.
 fn filled() -> Player {
     let mut player = Player::default();
     let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
@@ -83,7 +84,7 @@ fn database(store: &mut Store) -> Cursor<Vec<u8>> {
     file
 }
 
-/// KV-6, KV-8: a snapshot in etcd's format holds everything at its revision, and a store made of it is the same for every client.
+/// KV-6, KV-8: export followed by import preserves all client-visible state.
 #[test]
 fn a_database_file_holds_all_that_the_store_holds() {
     let mut store = filled().store;
@@ -109,19 +110,19 @@ fn a_database_file_holds_all_that_the_store_holds() {
         (auth.revision(), auth.roles_of("ann")),
         (wanted.revision(), wanted.roles_of("ann"))
     );
-    // Its keys go with the lease.
+    // Revoking the lease deletes its keys.
     let mut player = Player::default();
     player.store = restored;
     let keys = player.store.keys();
     player.apply(Command::of_server(Body::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 })));
     assert!(player.store.keys() < keys);
     restored = player.store;
-    // Garbage that came along can be collected.
+    // Imported garbage can be collected.
     let again = import(&mut Database::open(database(&mut restored)).unwrap()).unwrap();
     assert_eq!(again.hash(again.revision()), restored.hash(restored.revision()));
 }
 
-/// What of a snapshot's own says where it comes from, as etcd keeps it.
+/// The export records the snapshot's origin in etcd's metadata format.
 #[test]
 fn a_database_file_says_where_it_comes_from() {
     let mut file = Database::open(database(&mut filled().store)).unwrap();
@@ -152,7 +153,7 @@ fn a_database_file_says_where_it_comes_from() {
     assert_eq!(members, [b"2".to_vec(), b"a1".to_vec()]);
 }
 
-/// KV-9: a snapshot that is cut short becomes no database.
+/// KV-9: exporting a truncated snapshot fails.
 #[test]
 fn a_snapshot_that_is_cut_is_not_exported() {
     let mut bytes = snapshot(&mut filled().store);

@@ -1,8 +1,8 @@
-//! The words and codes of errors, against a list that was written down once.
+//! Compares error codes and messages with a golden file.
 
 use quorate_etcd::Refusal;
 
-/// KV-9: clients compare the words, so they are never reworded.
+/// KV-9: clients compare error messages, so they must never change.
 #[test]
 fn errors_have_etcds_codes_and_words() {
     let table: Vec<(u8, u8, &str)> = include_str!("errors.txt")

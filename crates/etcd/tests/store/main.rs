@@ -1,4 +1,4 @@
-//! The store by itself: scripts, the words of errors, and a naive store to compare with.
+//! Tests of the store: golden scripts, error messages and comparison with a reference model.
 
 mod db;
 mod errors;

@@ -1,4 +1,4 @@
-//! The store against a naive one that keeps a whole map for each revision.
+//! Compares the store with a naive model that keeps a full map per revision.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +144,7 @@ fn compare(player: &Player, model: &Model, start: u8, end: u8, revision: i64, li
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
-    /// KV-1: keys, revisions, versions, counts and old revisions, through compactions and restarts.
+    /// KV-1: keys, revisions, versions, counts and historical reads match the model across compactions and restarts.
     #[test]
     fn the_store_is_what_a_naive_one_is(steps in steps(), asked in prop::collection::vec((0..42_u8, 0..42_u8, any::<u8>(), 0..9_i64), 40)) {
         let mut player = Player::default();
@@ -163,8 +163,7 @@ proptest! {
         }
     }
 
-    /// KV-1: however two stores came to the same state, they have the same hash at each revision, whatever garbage one of
-    /// them still keeps.
+    /// KV-1: equal stores have the same hash at each revision, regardless of uncollected garbage.
     #[test]
     fn equal_stores_have_equal_hashes(steps in steps(), part in any::<u8>()) {
         let (mut a, mut b) = (Player::default(), Player::default());

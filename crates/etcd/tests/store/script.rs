@@ -1,4 +1,4 @@
-//! Scripts that a person can read: `> command`, and below it what it came to.
+//! Golden scripts, in which each `> command` is followed by its result.
 //!
 //! ```text
 //! > put KEY VALUE [lease=ID] [prev] [ignore-value] [ignore-lease]
@@ -11,7 +11,7 @@
 //! > restore                         goes on with a copy read from a snapshot
 //! ```
 //!
-//! `UPDATE_GOLDENFILES=1` writes what came out.
+//! `UPDATE_GOLDENFILES=1` regenerates the results.
 
 use std::fmt::Write as _;
 
@@ -98,7 +98,7 @@ impl Player {
     }
 }
 
-/// A copy, through a snapshot taken in small slices; it must be the same.
+/// Copies a store through a snapshot taken in small slices, and checks that the copy is equal.
 pub(crate) fn copy(store: &mut Store) -> Store {
     store.begin_snapshot();
     let mut bytes = Vec::new();

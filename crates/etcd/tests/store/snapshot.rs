@@ -1,4 +1,4 @@
-//! Snapshots taken in slices while writes go on.
+//! Tests of incremental snapshots with concurrent writes.
 
 use quorate_contracts::{Progress, StateMachine, Term};
 use quorate_etcd::command::{Body, Command, Event, Tag};
@@ -16,7 +16,7 @@ fn put(key: String) -> Command {
     }))
 }
 
-/// KV-6: a snapshot is the state when it began, whatever is written, deleted and compacted while it is taken.
+/// KV-6: a snapshot reflects the state at its start, despite concurrent writes, deletes and compactions.
 #[test]
 fn a_snapshot_is_of_one_moment() {
     let mut player = Player::default();
@@ -42,15 +42,15 @@ fn a_snapshot_is_of_one_moment() {
     assert_ne!(player.store.digest(), digest);
 }
 
-/// The next call of a client that counts its calls.
+/// Builds a numbered call.
 fn numbered(client: u64, sequence: u64) -> Command {
     let (client, sequence) = (ClientId(client.into()), Sequence(sequence));
     let tag = Tag { client, sequence, unacknowledged: sequence };
     Command { tag: Some(tag), ..put(format!("k{}", client.0 % 50)) }
 }
 
-/// KV-6, RAFT-19: leases and clients are written in slices as well, as they were when the snapshot began: none is larger than was asked
-/// for, but for the last thing in it.
+/// KV-6, RAFT-19: leases and clients are also written incrementally, as of the snapshot's start. A slice exceeds the
+/// requested size by at most one item.
 #[test]
 fn no_slice_grows_with_the_number_of_leases_and_clients() {
     let mut player = Player::default();
@@ -81,7 +81,7 @@ fn no_slice_grows_with_the_number_of_leases_and_clients() {
     assert_eq!(restored.digest(), digest);
 }
 
-/// KV-6: damage is found, wherever it is.
+/// KV-6: a snapshot truncated at any point is rejected.
 #[test]
 fn a_snapshot_cut_short_is_refused() {
     let mut player = Player::default();
@@ -94,8 +94,8 @@ fn a_snapshot_cut_short_is_refused() {
     }
 }
 
-/// KV-1: in a restored backup leases still end: the first leader of the new cluster keeps the time, though its term is lower than that of
-/// the old one's last. Clients that counted their calls open anew.
+/// KV-1: leases still expire after a backup is restored, even though the new cluster's term is lower. Clients must
+/// reopen their ids.
 #[test]
 fn a_new_cluster_goes_on_with_a_backups_keys() {
     let mut player = Player::default();

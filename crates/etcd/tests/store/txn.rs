@@ -1,4 +1,4 @@
-//! Nested transactions, and those that are refused.
+//! Tests of nested and invalid transactions.
 
 use quorate_etcd::Refusal;
 use quorate_etcd::check;
@@ -32,7 +32,7 @@ fn nested(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::Reque
     pb::RequestOp { request: Some(Request::RequestTxn(txn(success, failure))) }
 }
 
-/// KV-9: which transactions would write a key twice.
+/// KV-9: transactions that would write a key twice are rejected.
 #[test]
 fn a_key_may_be_written_once() {
     let duplicate = Err(Refusal::DuplicateKey);
@@ -43,7 +43,7 @@ fn a_key_may_be_written_once() {
         (txn(vec![put("b"), delete("a", "c")], vec![]), duplicate),
         (txn(vec![put("c"), delete("a", "c")], vec![]), Ok(())),
         (txn(vec![delete("a", "c"), delete("b", "d")], vec![]), Ok(())),
-        // The branches of a nested transaction exclude each other.
+        // The branches of a nested transaction are mutually exclusive.
         (txn(vec![nested(vec![put("a")], vec![put("a")])], vec![]), Ok(())),
         (txn(vec![put("a"), nested(vec![], vec![put("a")])], vec![]), duplicate),
         (
@@ -57,7 +57,7 @@ fn a_key_may_be_written_once() {
     }
 }
 
-/// KV-9: how much may be in one transaction; what is nested counts against what is left.
+/// KV-9: transactions have an operation limit, and nested operations count against it.
 #[test]
 fn a_transaction_has_at_most_128_operations() {
     let gets = |count| vec![get_at("k", 0); count];
@@ -71,7 +71,7 @@ fn a_transaction_has_at_most_128_operations() {
     );
 }
 
-/// KV-9: an inner read of a revision that is not there is found before an earlier operation has written anything.
+/// KV-9: a nested read of an invalid revision fails the transaction before anything is written.
 #[test]
 fn a_transaction_is_checked_whole_before_it_writes() {
     let mut player = Player::default();

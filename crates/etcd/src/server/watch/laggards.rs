@@ -1,4 +1,4 @@
-//! What was written before, told to the watches that are not up to date, a slice at a time.
+//! Catches up lagging watches from the store's history, one slice at a time.
 
 use prost::Message;
 use quorate_contracts::Time;
@@ -11,21 +11,21 @@ use crate::server::{Outputs, Server};
 use crate::store::{Mvcc, Store};
 use crate::{Revision, server::call::StreamId};
 
-/// Versions looked at in one step, over all watches.
+/// The maximum number of versions scanned per step, across all watches.
 const VERSIONS_PER_STEP: usize = 4_000;
-/// Bytes of events in one response, unless one revision has more.
+/// The size limit for a response's events. A single revision may exceed it.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// What one slice of history has for a watch.
+/// A watch's events from one slice of history.
 struct Slice {
     events: Vec<Event>,
-    /// The first revision that was not looked at.
+    /// The first revision that was not scanned.
     next: Revision,
     looked_at: usize,
 }
 
 impl Server {
-    /// Lets watches that lag read on, those of one stream after those of another.
+    /// Advances lagging watches, serving streams in round-robin order.
     pub(in crate::server) fn help_laggards(&mut self, now: Time, store: &Store, out: &mut Outputs) {
         let mut budget = VERSIONS_PER_STEP;
         while budget > 0 {
@@ -43,7 +43,7 @@ impl Server {
         }
     }
 
-    /// Lets one watch read a slice of history: how many versions were looked at.
+    /// Advances one watch by a slice and returns the number of versions scanned.
     fn help(
         &mut self,
         now: Time,
@@ -61,7 +61,7 @@ impl Server {
             return 0;
         }
         let slice = slice(watch, store.mvcc(), budget);
-        // Everything before `next` was told: a client may go on from there.
+        // Everything before `next` has been delivered, so the client can resume from there.
         let header = self.header(Revision(slice.next.0 - 1));
         let piece_bytes = self.config.request_bytes_max;
         let told = self.hub.told;
@@ -80,7 +80,7 @@ impl Server {
         slice.looked_at
     }
 
-    /// What a watch wants next was compacted: it ends, and is told why.
+    /// Cancels a watch whose next revision has been compacted, and reports the compaction revision.
     fn end_compacted(&mut self, to: WatchRef, store: &Store, out: &mut Outputs) {
         self.hub.remove(to);
         let header = Some(self.header(Revision(0)));
@@ -100,14 +100,14 @@ impl Server {
 }
 
 impl super::Hub {
-    /// The stream after the one that was helped last.
+    /// The next ready stream in round-robin order.
     fn next_ready(&self) -> Option<StreamId> {
         let after = self.helped.map_or(StreamId(0), |helped| StreamId(helped.0.wrapping_add(1)));
         self.ready.range(after..).next().or_else(|| self.ready.first()).copied()
     }
 }
 
-/// Looks at whole revisions only, so that none is told in two parts.
+/// Scans whole revisions only, so that a revision is never split across responses.
 fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize) -> Slice {
     let mut slice = Slice { events: Vec::new(), next: watch.next, looked_at: 0 };
     let mut bytes = 0;

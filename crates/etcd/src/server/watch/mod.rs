@@ -1,18 +1,18 @@
-//! Watches (KV-1): who is told what happened to which keys.
+//! Watches, which notify clients of changes to keys (KV-1).
 //!
-//! What a watch gets is ordered by revision, each event once, and all events of one revision that it wants in one response
-//! (or in pieces of one, if it allows them). It may begin in the past, as far back as the last compaction, and knows
-//! from progress notifications what it has not missed.
+//! A watch receives each event once, in revision order. All matching events of a revision arrive in one response, which
+//! may be fragmented if the watch allows it. A watch can start as far back as the last compaction. Progress
+//! notifications confirm that it has missed nothing.
 //!
-//! Events are kept nowhere for a watch. One whose client reads slowly is told nothing more until there is room, and
-//! then reads the history of the store again (`laggards`): the memory of a slow client is bounded by what it was sent. If
-//! compaction overtakes it, it is ended, and told so.
+//! Events are not queued per watch, so a slow consumer uses bounded memory. Delivery pauses while its send buffer is
+//! full, and then resumes from the store's history (`laggards`). If that history has been compacted, the watch is
+//! cancelled with an error.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `requests` | watches are set and ended |
-//! | `tell` | what was just written, to those who are up to date |
-//! | `laggards` | what was written before, to those who are not |
+//! | `requests` | creates and cancels watches |
+//! | `tell` | delivers new events to up-to-date watches |
+//! | `laggards` | catches up lagging watches from history |
 
 mod laggards;
 mod requests;
@@ -30,10 +30,10 @@ use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
 use crate::{KeyRange, Revision};
 
-/// Bytes that may be on their way to one client; beyond, its watches wait.
+/// The limit on unsent bytes per stream, above which its watches pause.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 
-/// A watch, by its stream and its number there.
+/// Identifies a watch by stream and watch id.
 type WatchRef = (StreamId, i64);
 
 /// All watches of one server.
@@ -42,13 +42,13 @@ pub(super) struct Hub {
     streams: BTreeMap<StreamId, Stream>,
     /// Watches of a single key.
     by_key: BTreeMap<Bytes, BTreeSet<WatchRef>>,
-    /// Watches of ranges, as (key, range end); equal ranges are looked at once.
+    /// Range watches, grouped by (key, range end) so that each distinct range is tested once.
     by_range: BTreeMap<(Bytes, Bytes), BTreeSet<WatchRef>>,
-    /// Streams that have room, and watches that lag.
+    /// Streams that have both lagging watches and buffer space.
     ready: BTreeSet<StreamId>,
-    /// The stream that was helped last.
+    /// The stream that was served last during catch-up.
     helped: Option<StreamId>,
-    /// Watches that are up to date have been told everything up to this revision.
+    /// Up-to-date watches have received all events through this revision.
     told: Revision,
 }
 
@@ -59,9 +59,9 @@ struct Stream {
     watches: BTreeMap<i64, Watch>,
     lagging: BTreeSet<i64>,
     next_id: i64,
-    /// Bytes on their way.
+    /// The number of bytes queued for sending.
     unsent: usize,
-    /// The client wants to know how far it is, once no watch lags.
+    /// Whether a progress request is waiting for lagging watches to catch up.
     progress_wanted: bool,
 }
 
@@ -69,7 +69,7 @@ struct Stream {
 struct Watch {
     key: Bytes,
     range_end: Bytes,
-    /// The first revision that it has not been told of.
+    /// The first revision not yet delivered.
     next: Revision,
     no_put: bool,
     no_delete: bool,
@@ -84,7 +84,7 @@ impl Hub {
         self.streams.values().map(|stream| stream.watches.len()).sum()
     }
 
-    /// The keys and ranges that are watched, each with how many watch it; a single key has no end.
+    /// The watched keys and ranges with their watch counts. A single key has an empty range end.
     pub(super) fn watched(&self) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
         let keys = self.by_key.iter().map(|(key, all)| (&key[..], &[][..], all.len()));
         keys.chain(self.by_range.iter().map(|((key, end), all)| (&key[..], &end[..], all.len())))
@@ -96,12 +96,12 @@ impl Hub {
         requires.map(|(id, _)| *id).collect()
     }
 
-    /// Whether a watch that lags can be helped at once.
+    /// Whether a lagging watch can make progress immediately.
     pub(super) fn has_work(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    /// So many bytes have left for a client.
+    /// Records that bytes were sent to a client.
     pub(super) fn sent(&mut self, id: StreamId, bytes: usize) {
         if let Some(stream) = self.streams.get_mut(&id) {
             stream.unsent = stream.unsent.saturating_sub(bytes);
@@ -109,7 +109,7 @@ impl Hub {
         }
     }
 
-    /// A client is gone.
+    /// Removes a stream and its watches.
     pub(super) fn close(&mut self, id: StreamId) {
         let Some(stream) = self.streams.remove(&id) else { return };
         self.ready.remove(&id);
@@ -163,7 +163,7 @@ impl Hub {
         }
     }
 
-    /// Takes a watch away.
+    /// Removes a watch.
     fn remove(&mut self, (stream_id, id): WatchRef) -> bool {
         let Some(stream) = self.streams.get_mut(&stream_id) else { return false };
         let Some(watch) = stream.watches.remove(&id) else { return false };
@@ -186,7 +186,7 @@ impl Stream {
         out.push(ServiceOutput::Reply(ClientReply::Watch { stream, response, bytes }));
     }
 
-    /// Sends the events of one response, in pieces if there are too many bytes and the watch allows it.
+    /// Sends a response, fragmenting it if it is too large and the watch allows that.
     fn send_events(
         &mut self,
         to: WatchRef,
@@ -218,7 +218,7 @@ impl Watch {
         KeyRange::of(&self.key, &self.range_end)
     }
 
-    /// Whether its first revision is not behind the next one.
+    /// Whether the watch starts no later than the store's next revision.
     fn has_begun(&self, newest: Revision) -> bool {
         self.next <= newest.next()
     }

@@ -1,4 +1,4 @@
-//! Watches are set and ended, as their clients ask.
+//! Handles requests to create and cancel watches.
 
 use bytes::Bytes;
 use quorate_contracts::Time;
@@ -13,7 +13,7 @@ use crate::server::{Outputs, Server};
 use crate::store::Store;
 use crate::{KeyRange, RangeEnd, Refusal, Revision};
 
-/// The number in answers that are about no watch.
+/// The watch id in responses that do not belong to a watch.
 const NO_WATCH: i64 = -1;
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -40,7 +40,7 @@ impl Server {
         store: &Store,
         out: &mut Outputs,
     ) {
-        // What was written before the first watch was told to nobody.
+        // Revisions written while there were no watches need no delivery.
         if self.hub.told < store.revision() && self.hub.len() == 0 {
             self.hub.told = store.revision();
         }
@@ -86,7 +86,7 @@ impl Server {
         self.hub.mark_ready(to);
     }
 
-    /// Sets a watch; gives its number, or why it cannot be set.
+    /// Creates a watch and returns its id or an error message.
     fn set(
         &mut self,
         now: Time,
@@ -129,7 +129,7 @@ impl Server {
         key: &[u8],
         store: &Store,
     ) -> Result<(), String> {
-        // As from etcd, whoever asks.
+        // As in etcd, this check precedes authorization.
         if create.start_revision < 0 {
             return Err(Refusal::Compacted.to_string());
         }
@@ -163,8 +163,8 @@ impl Server {
         self.answer_progress(to, out);
     }
 
-    /// Answers a client that wants to know how far it is, once none of its watches lags. With a watch that begins later it gets no answer,
-    /// as from etcd: that one would go on from before its beginning.
+    /// Answers a progress request once no watch on the stream is lagging. As in etcd, there is no answer while a watch
+    /// starts at a future revision, because the client would resume it too early.
     pub(super) fn answer_progress(&mut self, to: StreamId, out: &mut Outputs) {
         let told = self.hub.told;
         let header = Some(self.header(told));
@@ -181,7 +181,7 @@ impl Server {
 }
 
 impl Stream {
-    /// A number that no watch of the stream has.
+    /// Allocates a watch id that is unused on this stream.
     fn free_id(&mut self) -> i64 {
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
@@ -191,7 +191,7 @@ impl Stream {
     }
 }
 
-/// A refusal as Go prints a status: by this whole text its client knows that it must authenticate again.
+/// Formats an error as Go prints a gRPC status. Go's client matches this exact text to decide when to reauthenticate.
 fn status_text(refusal: Refusal) -> String {
     format!("rpc error: code = {:?} desc = {refusal}", refusal.code())
 }

@@ -1,4 +1,4 @@
-//! What was just written, told to the watches that are up to date.
+//! Delivers new events to up-to-date watches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::store::{Mvcc, Store, VersionId};
 use crate::{KeyRange, Revision};
 
 impl Server {
-    /// There are new revisions.
+    /// Delivers the events of newly written revisions.
     pub(in crate::server) fn tell_written(&mut self, now: Time, store: &Store, out: &mut Outputs) {
         let first = self.hub.told.next();
         self.hub.told = store.revision();
@@ -27,7 +27,7 @@ impl Server {
         }
     }
 
-    /// The state was replaced: what happened in between is read from its history.
+    /// After a snapshot is restored, makes watches catch up from its history.
     pub(in crate::server) fn tell_restored(&mut self, store: &Store) {
         let next = self.hub.told.next();
         self.hub.told = store.revision();
@@ -47,7 +47,7 @@ impl Server {
         }
     }
 
-    /// Tells quiet watches that asked for it that they have missed nothing.
+    /// Sends progress notifications to idle watches that requested them.
     pub(in crate::server) fn tell_progress(&mut self, now: Time, store: &Store, out: &mut Outputs) {
         let newest = store.revision();
         let header = Some(self.header(newest));
@@ -69,7 +69,7 @@ impl Server {
 }
 
 impl Hub {
-    /// What each watch that is up to date wants of the revisions from `first` on.
+    /// Collects each up-to-date watch's matching events from revision `first` onwards.
     fn wanted(&self, first: Revision, mvcc: &Mvcc) -> BTreeMap<WatchRef, Vec<Event>> {
         let mut wanted: BTreeMap<WatchRef, Vec<Event>> = BTreeMap::new();
         for id in mvcc.written_since(first) {
@@ -98,7 +98,7 @@ impl Hub {
         of_ranges.flat_map(|(_, watches)| watches).chain(of_key).copied()
     }
 
-    /// Sends a watch what was just written, or lets it lag if its client has too much on its way already.
+    /// Sends new events to a watch, or marks it as lagging if its stream's buffer is full.
     #[expect(clippy::too_many_arguments, reason = "each is one fact of one response")]
     fn deliver(
         &mut self,
@@ -123,7 +123,7 @@ impl Hub {
     }
 }
 
-/// One version on its way to watchers: made once, shared by all.
+/// The events for one version, built once and shared by all watchers.
 pub(super) struct Telling<'a> {
     mvcc: &'a Mvcc,
     id: VersionId,

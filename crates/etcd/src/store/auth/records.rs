@@ -1,4 +1,4 @@
-//! Users and roles as etcd keeps them in its database.
+//! Converts users and roles to and from etcd's database records.
 
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ impl Auth {
         })
     }
 
-    /// Users and roles that were kept so; `None` if a name is no text.
+    /// Builds the auth state from records. Returns `None` if a name is not valid text.
     pub(crate) fn from_records(
         enabled: bool,
         revision: u64,
