@@ -1,4 +1,4 @@
-//! What came, frame by frame (RFC 9113, sections 3.4, 5 and 6).
+//! Connection state and the handling of received frames (RFC 9113, sections 3.4, 5 and 6).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,95 +17,95 @@ use crate::hpack::{Decoder, Encoder};
 use crate::known::{KnownBlocks, Role};
 use crate::stream::{Stream, Theirs, Window};
 
-/// So many of the streams that we have ended are remembered: frames that were already on their way to them are ignored.
+/// How many locally reset streams to remember, so that their in-flight frames can be ignored.
 const FORGOTTEN_MAX: usize = 128;
-/// Packed bytes of one block of headers.
+/// The maximum compressed size of a header block.
 const BLOCK_BYTES_MAX: usize = LIST_BYTES_MAX;
-/// How often the peer may change the windows of all its streams: clients do so a few times, while they find out how fast the line is.
+/// How many times the peer may change the initial window size. Clients do this a few times while estimating bandwidth.
 const WINDOW_CHANGES_MAX: u32 = 1_000;
 const CONNECTION: StreamId = StreamId(0);
 
-/// What the peer may do.
+/// Limits imposed on the peer.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Streams of its own at a time.
+    /// The maximum number of concurrent streams that the peer may open.
     pub streams: u32,
-    /// Bytes that one stream may send ahead of what was [taken](Connection::taken).
+    /// The receive window per stream: how many bytes may arrive before they are [taken](Connection::taken).
     pub stream_window_bytes: u32,
-    /// Bytes that all streams together may have on the way to us.
+    /// The receive window for the whole connection, in bytes.
     pub connection_window_bytes: u32,
 }
 
-/// What came, or came of what was to be sent.
+/// An event caused by a received frame or by progress in sending.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// A request's fields at a server, a response's at a client.
+    /// Request headers on a server, or response headers on a client.
     Head {
-        /// The stream, which a request begins.
+        /// The stream. A request opens a new one.
         stream: StreamId,
-        /// With `:method`, `:path` and `:scheme`, or `:status`.
+        /// The fields, including `:method`, `:path` and `:scheme`, or `:status`.
         fields: Arc<Fields>,
-        /// Nothing follows.
+        /// Whether this ends the stream.
         end: bool,
     },
-    /// More of the body. The peer may send so many bytes again once they are [taken](Connection::taken).
+    /// A chunk of the body. Report it as [taken](Connection::taken) to replenish the peer's window.
     Data {
-        /// Whose.
+        /// The stream.
         stream: StreamId,
         /// The bytes.
         data: Bytes,
-        /// Nothing follows.
+        /// Whether this ends the stream.
         end: bool,
     },
-    /// Fields behind the body: its end.
+    /// Trailers, which end the stream.
     Trailers {
-        /// Whose.
+        /// The stream.
         stream: StreamId,
-        /// What they say.
+        /// The trailer fields.
         fields: Arc<Fields>,
     },
-    /// The stream is gone, with what waited to be sent.
+    /// The stream was reset, and its queued data was discarded.
     Reset {
-        /// Which.
+        /// The stream.
         stream: StreamId,
-        /// Why.
+        /// The reason for the reset.
         code: ErrorCode,
     },
-    /// All data of the stream that had to wait has been put into the pending bytes, and its end too, if that was behind it.
+    /// The stream's send queue has drained into the pending output, including the end of the stream if that was queued.
     Room {
-        /// Which.
+        /// The stream.
         stream: StreamId,
     },
-    /// The peer takes no new streams.
+    /// The peer accepts no new streams.
     GoAway {
-        /// Why.
+        /// The reason for the shutdown.
         code: ErrorCode,
     },
 }
 
-/// Why the connection cannot go on.
+/// A connection error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Fatal(pub(crate) ErrorCode, pub(crate) &'static str);
 
 type Taken = Result<(), Fatal>;
 
-/// A block of headers that goes on in another frame.
+/// A header block that continues in another frame.
 struct Block {
     stream: StreamId,
     end: bool,
-    /// The stream depends on itself, which is an error of the stream. It is reported once the block is read: the table of
-    /// headers must see every block.
+    /// Whether the stream depends on itself. This stream error is reported after decoding, because HPACK must process
+    /// every block.
     depends_on_itself: bool,
     packed: Vec<u8>,
 }
 
-/// What a block of headers says.
+/// A decoded header block.
 struct Unpacked {
     fields: Arc<Fields>,
     role: Role,
-    /// Of the table, before it was read.
+    /// The dynamic table's change count before decoding.
     changes: u64,
-    /// It said the same before, and was good.
+    /// Whether the block came from the cache and is already validated.
     is_known: bool,
 }
 
@@ -113,18 +113,18 @@ struct Unpacked {
 pub struct Connection {
     pub(crate) is_client: bool,
     limits: Limits,
-    /// The part of the client's preface that has not come yet.
+    /// The part of the client's preface that is still expected.
     preface: &'static [u8],
-    /// The peer's settings have come.
+    /// Whether the peer's settings have arrived.
     is_settled: bool,
-    /// The bytes of a frame that has not come whole.
+    /// A partially received frame.
     held: Vec<u8>,
     block: Option<Block>,
     decoder: Decoder,
     known: KnownBlocks,
     pub(crate) encoder: Encoder,
-    /// Most connections have one at a time, for which a tree would make and drop a node of many. A peer that chooses ids to collide
-    /// gains little: there are no more of them than `limits` say.
+    /// Most connections have one stream at a time, so a B-tree would keep allocating and freeing a large node.
+    /// Deliberate hash collisions gain little, because `limits` bounds the number of streams.
     pub(crate) streams: FxHashMap<StreamId, Stream>,
     /// The peer's newest stream, and our next one.
     last_theirs: StreamId,
@@ -144,7 +144,7 @@ pub struct Connection {
     pub(crate) queued_bytes: usize,
 }
 
-/// What the peer allows.
+/// The peer's settings.
 pub(crate) struct PeerSettings {
     pub(crate) window: u32,
     pub(crate) payload_max: usize,
@@ -152,12 +152,12 @@ pub(crate) struct PeerSettings {
 }
 
 impl Connection {
-    /// A server's end.
+    /// Creates the server side of a connection.
     pub fn server(limits: Limits) -> Self {
         Self::new(false, limits)
     }
 
-    /// A client's end.
+    /// Creates the client side of a connection.
     pub fn client(limits: Limits) -> Self {
         let mut connection = Self::new(true, limits);
         connection.output.splice(0..0, *PREFACE);
@@ -172,7 +172,7 @@ impl Connection {
             (setting::INITIAL_WINDOW_SIZE, limits.stream_window_bytes),
             (setting::MAX_HEADER_LIST_SIZE, LIST_BYTES_MAX as u32),
         ];
-        // A server does not speak of pushes.
+        // Only clients send the push setting.
         let settings = &settings[usize::from(!is_client)..];
         let pair = |(number, value): &(u16, u32)| {
             [&number.to_be_bytes()[..], &value.to_be_bytes()].concat()
@@ -213,7 +213,7 @@ impl Connection {
         }
     }
 
-    /// Bytes that came. Whatever they are, what is kept of them is bounded.
+    /// Processes received bytes. Buffering is bounded for any input.
     pub fn receive(&mut self, bytes: &[u8]) {
         if self.over.is_none()
             && let Err(fatal) = self.take(bytes)
@@ -223,29 +223,30 @@ impl Connection {
         self.pump();
     }
 
-    /// What came, in its order.
+    /// Returns the next event.
     pub fn next_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// Why the connection is over, once it is: what is pending is written, and no more is read.
+    /// The reason why the connection ended, if it has. The caller should then write the pending output and stop
+    /// reading.
     pub fn is_over(&self) -> Option<&'static str> {
         self.over.map(|Fatal(_, why)| why)
     }
 
-    /// No more will come, and nothing can be sent: all streams are gone.
+    /// Reports that the transport has closed, which ends all streams.
     pub fn receive_end(&mut self) {
         if self.over.is_none() {
             self.fail(Fatal(ErrorCode::NO_ERROR, "the peer has gone"));
         }
     }
 
-    /// Streams that are not closed.
+    /// The number of open or half-closed streams.
     pub fn streams(&self) -> usize {
         self.streams.len()
     }
 
-    /// So many bytes of a stream's data were taken: the peer may send more.
+    /// Reports that the caller has consumed a stream's data, which lets the peer send more.
     pub fn taken(&mut self, stream: StreamId, bytes: usize) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         if state.theirs != Theirs::Ended
@@ -264,7 +265,7 @@ impl Connection {
         self.say_goodbye(code, why);
     }
 
-    /// Takes no new streams, and tells the peer; those that are open go on.
+    /// Starts a graceful shutdown by sending GOAWAY. Open streams continue.
     pub fn leave(&mut self) {
         if !std::mem::replace(&mut self.is_leaving, true) && self.over.is_none() {
             self.say_goodbye(ErrorCode::NO_ERROR, "");
@@ -277,7 +278,7 @@ impl Connection {
         put(kind::GOAWAY, 0, CONNECTION, &payload, &mut self.output);
     }
 
-    /// Asks the peer for a sign of life.
+    /// Sends a PING.
     pub fn ping(&mut self) {
         put(kind::PING, 0, CONNECTION, b"quorate?", &mut self.output);
     }
@@ -331,7 +332,7 @@ impl Connection {
             kind::GOAWAY => self.go_away(head, payload),
             kind::WINDOW_UPDATE => self.window_update(head, payload),
             kind::PUSH_PROMISE => Err(protocol("a push, which was not allowed")),
-            // Section 4.1: what is not known is passed over.
+            // Section 4.1: unknown frame types are ignored.
             _ => Ok(()),
         }
     }
@@ -341,7 +342,7 @@ impl Connection {
         if !self.receiving.came(payload.len()) {
             return Err(Fatal(ErrorCode::FLOW_CONTROL_ERROR, "more data than was allowed"));
         }
-        // What bounds memory is each stream's window; the connection's is given back at once.
+        // The stream windows bound memory use, so the connection window is replenished immediately.
         if let Some(more) = self.receiving.taken(payload.len()) {
             put(kind::WINDOW_UPDATE, 0, CONNECTION, &more.to_be_bytes(), &mut self.output);
         }
@@ -364,7 +365,7 @@ impl Connection {
         }
         let (padding, data) = (payload.len() - data.len(), Bytes::copy_from_slice(data));
         self.taken(stream, padding);
-        // Nothing that ends nothing needs no window: whoever kept it could be sent any number of it.
+        // Drop empty frames that do not end the stream. They bypass flow control and could accumulate without limit.
         if end || !data.is_empty() {
             self.events.push_back(Event::Data { stream, data, end });
         }
@@ -411,8 +412,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A block of headers is complete. It is always unpacked, even for a stream that is closed, since both ends must make the
-    /// same changes to their tables.
+    /// Handles a complete header block. It is decoded even for a closed stream, to keep the HPACK tables in sync.
     fn block(
         &mut self,
         stream: StreamId,
@@ -440,7 +440,7 @@ impl Connection {
             return self.refuse(stream, ErrorCode::REFUSED_STREAM);
         }
         let Unpacked { fields, is_known, .. } = &block;
-        // A request that says how long it is says so again next time: it is not remembered.
+        // Blocks with a content length are never cached.
         let length = if *is_known { Ok(None) } else { head::content_length(fields) };
         let wrong_length = end && length != Ok(None) && length != Ok(Some(0));
         if !is_known && (fields.has_overflowed() || fields.repeat_themselves(packed.len())) {
@@ -460,7 +460,7 @@ impl Connection {
         Ok(())
     }
 
-    /// What a block says; it need not be read again if it said the same before.
+    /// Decodes a block, using the cache if possible.
     fn unpack(&mut self, stream: StreamId, packed: &[u8]) -> Result<Unpacked, Fatal> {
         let role = match self.streams.get(&stream).map(|state| state.theirs) {
             None => Role::Request,
@@ -479,7 +479,7 @@ impl Connection {
         Ok(Unpacked { fields: fields.into(), role, changes, is_known: false })
     }
 
-    /// The fields of a block that keeps the rules: it is remembered, unless it changed what it would mean the next time.
+    /// Returns a validated block's fields, and caches them unless decoding changed the dynamic table.
     fn found_good(&mut self, packed: &[u8], block: Unpacked) -> Arc<Fields> {
         let Unpacked { fields, role, changes, is_known } = block;
         if !is_known && self.decoder.changes() == changes {
@@ -488,7 +488,7 @@ impl Connection {
         fields
     }
 
-    /// A response's head, or trailers.
+    /// Handles response headers or trailers.
     fn second_block(
         &mut self,
         stream: StreamId,
@@ -508,7 +508,7 @@ impl Connection {
         if !good || fields.has_overflowed() {
             return self.refuse(stream, ErrorCode::PROTOCOL_ERROR);
         }
-        // Such a block is never remembered.
+        // Informational responses are never cached.
         let is_informational =
             !is_known && fields.get(":status").is_some_and(|status| status.starts_with(b"1"));
         let was_awaited = state.theirs == Theirs::Awaited;
@@ -582,7 +582,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Section 6.9.2: streams that are open change with it.
+    /// Section 6.9.2: a new initial window size also applies to open streams.
     fn set_window(&mut self, value: u32) -> Taken {
         let by = i64::from(value) - i64::from(self.peer.window);
         let too_large = || Fatal(ErrorCode::FLOW_CONTROL_ERROR, "a window that is too large");
@@ -669,7 +669,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Frames of a stream that was never begun are an error of the connection (section 5.1).
+    /// A frame on a stream that was never opened is a connection error (section 5.1).
     fn existing(&self, stream: StreamId) -> Taken {
         let begun = if self.is_client {
             stream < self.next_ours && !stream.0.is_multiple_of(2)
@@ -683,7 +683,7 @@ impl Connection {
         if stream == CONNECTION { Ok(()) } else { self.existing(stream) }
     }
 
-    /// A frame of a stream that is closed: on its way when we closed it, or wrong.
+    /// Handles a frame on a closed stream. It is an error unless we reset that stream recently.
     fn unexpected(&mut self, stream: StreamId) -> Taken {
         if self.forgotten.contains(&stream) {
             return Ok(());
@@ -691,14 +691,14 @@ impl Connection {
         self.refuse(stream, ErrorCode::STREAM_CLOSED)
     }
 
-    /// Ends a stream for a fault of the peer.
+    /// Resets a stream because of an error by the peer.
     fn refuse(&mut self, stream: StreamId, code: ErrorCode) -> Taken {
         self.gone(stream, code);
         self.forget(stream, code);
         Ok(())
     }
 
-    /// Removes a stream, and tells the user of this connection if there was one.
+    /// Removes a stream, emitting a reset event if it existed.
     pub(crate) fn gone(&mut self, stream: StreamId, code: ErrorCode) {
         if let Some(state) = self.streams.remove(&stream) {
             self.queued_bytes -= state.queued_bytes();
@@ -706,7 +706,7 @@ impl Connection {
         }
     }
 
-    /// Tells the peer that a stream has ended, and that what may still come of it is not wanted.
+    /// Sends `RST_STREAM` and ignores later frames on that stream.
     pub(crate) fn forget(&mut self, stream: StreamId, ErrorCode(code): ErrorCode) {
         put(kind::RST_STREAM, 0, stream, &code.to_be_bytes(), &mut self.output);
         if self.forgotten.len() == FORGOTTEN_MAX {
@@ -715,8 +715,8 @@ impl Connection {
         self.forgotten.push_back(stream);
     }
 
-    /// A stream whose two ends have said all is closed. So is one whose client goes on although it has its answer, and one
-    /// whose server has answered before it heard all: the other end is told.
+    /// Closes a stream once both sides have ended it. If the response ends before the request does, the stream is
+    /// closed and the peer is notified.
     pub(crate) fn close_if_done(&mut self, stream: StreamId) {
         let Some(state) = self.streams.get(&stream) else { return };
         let (ours, theirs) = (state.ours_ended, state.theirs == Theirs::Ended);
@@ -731,7 +731,7 @@ impl Connection {
         }
     }
 
-    /// Begins a stream of ours; `None` when the peer takes no more now.
+    /// Opens a stream. Returns `None` if the peer currently accepts no more.
     pub fn open<'a>(&mut self, fields: impl Into<FieldList<'a>>, end: bool) -> Option<StreamId> {
         let full =
             self.streams.len() >= self.peer.streams as usize || self.next_ours.0 > (1 << 31) - 1;
@@ -764,7 +764,7 @@ fn depends_on(priority: &[u8; 5], stream: StreamId) -> bool {
     u32::from_be_bytes([s0 & 0x7f, s1, s2, s3]) == stream.0
 }
 
-/// What is between a frame's padding (section 6.1).
+/// Strips a frame's padding (section 6.1).
 fn unpadded(head: FrameHead, payload: &[u8]) -> Result<&[u8], Fatal> {
     if !head.has(flag::PADDED) {
         return Ok(payload);

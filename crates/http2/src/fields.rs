@@ -1,23 +1,23 @@
-//! Header fields: those that came, in one buffer, and those to be sent.
+//! Incoming and outgoing header fields.
 
 use crate::hpack::TABLE_BYTES;
 
-/// Bytes of all fields of a block, with 32 for each, as `SETTINGS_MAX_HEADER_LIST_SIZE` counts them (RFC 9113, 6.5.2).
+/// The maximum header list size, including 32 bytes per field, as in `SETTINGS_MAX_HEADER_LIST_SIZE` (RFC 9113, 6.5.2).
 pub(crate) const LIST_BYTES_MAX: usize = 64 << 10;
 const OVERHEAD_BYTES: usize = 32;
-/// So much may be said by the table alone: each of its fields twice.
+/// The expansion allowed for table references: enough to use every entry twice.
 const TABLE_SAYS_BYTES: usize = 2 * TABLE_BYTES;
-/// What a packed byte may come to: short fields cost more than their text.
+/// The expansion allowed per compressed byte, which covers the overhead of short fields.
 const BYTES_PER_PACKED: usize = 4;
 
-/// The fields of a block, in their order; names are in lower case.
+/// A block's fields in order, stored in one buffer. Names are lowercase.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Fields {
-    /// Names and values, one behind the other.
+    /// The concatenated names and values.
     bytes: Vec<u8>,
-    /// Where each name ends, and each value.
+    /// The end offsets of each name and value.
     ends: Vec<(u32, u32)>,
-    /// There were more than may be kept.
+    /// Whether the size limit was exceeded.
     overflowed: bool,
 }
 
@@ -46,23 +46,23 @@ impl Fields {
         })
     }
 
-    /// More came than may be kept.
+    /// Whether the size limit was exceeded.
     pub(crate) fn has_overflowed(&self) -> bool {
         self.overflowed
     }
 
-    /// Whether they are far more than so many packed bytes have to say. One byte stands for a field of thousands, and a request keeps its
-    /// fields for as long as it waits.
+    /// Whether the fields are disproportionately large for their compressed size. One byte can expand to thousands,
+    /// which stay in memory while the request waits.
     pub(crate) fn repeat_themselves(&self, packed_bytes: usize) -> bool {
         self.cost() > TABLE_SAYS_BYTES + BYTES_PER_PACKED * packed_bytes
     }
 
-    /// Their bytes, with 32 for each.
+    /// The total size, including 32 bytes per field.
     pub(crate) fn cost(&self) -> usize {
         self.bytes.len() + OVERHEAD_BYTES * self.ends.len()
     }
 
-    /// Nothing came yet.
+    /// Whether no field has been added yet.
     pub(crate) fn is_untouched(&self) -> bool {
         self.ends.is_empty() && !self.overflowed
     }
@@ -75,15 +75,14 @@ impl Fields {
         field.end();
     }
 
-    /// A field that is written into the buffer as it is read.
+    /// Starts a field that is decoded directly into the buffer.
     pub(crate) fn begin(&mut self) -> Unfinished<'_> {
         let from = self.bytes.len();
         Unfinished { fields: self, from, name_end: from }
     }
 }
 
-/// A field that is still being read. If it is dropped unfinished, its bytes stay in the buffer and belong to no field: the
-/// whole block must then be thrown away.
+/// A partially decoded field. Dropping it leaves stray bytes in the buffer, so the whole block must then be discarded.
 pub(crate) struct Unfinished<'a> {
     fields: &'a mut Fields,
     from: usize,
@@ -91,7 +90,7 @@ pub(crate) struct Unfinished<'a> {
 }
 
 impl Unfinished<'_> {
-    /// Where its bytes go.
+    /// The buffer to append to.
     pub(crate) fn bytes(&mut self) -> &mut Vec<u8> {
         &mut self.fields.bytes
     }
@@ -120,17 +119,18 @@ impl Unfinished<'_> {
 pub struct Field<'a> {
     pub(crate) name: &'a str,
     pub(crate) value: &'a [u8],
-    /// It will come again, so both ends keep it.
+    /// Whether to add the field to the dynamic table.
     pub(crate) keep: bool,
 }
 
 impl<'a> Field<'a> {
-    /// A field that will come again on this connection: from then on it is a byte or two. The name is in lower case.
+    /// Creates an indexed field, which takes only a byte or two when repeated on the connection. The name must be
+    /// lowercase.
     pub const fn new(name: &'a str, value: &'a [u8]) -> Self {
         Self { name, value, keep: true }
     }
 
-    /// A field that is spelt out and kept by nobody: a secret, or what is never the same.
+    /// Creates a never-indexed field, for secrets and values that do not repeat.
     pub const fn once(name: &'a str, value: &'a [u8]) -> Self {
         Self { name, value, keep: false }
     }
@@ -139,9 +139,9 @@ impl<'a> Field<'a> {
 /// Fields to be sent as one block.
 #[derive(Clone, Copy, Debug)]
 pub enum FieldList<'a> {
-    /// They never change, so a connection that has said them knows them by where they are.
+    /// A constant list, whose encoding the connection caches by address.
     Fixed(&'static [Field<'static>]),
-    /// Any others.
+    /// Any other list.
     Any(&'a [Field<'a>]),
 }
 
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(fields.iter().count(), 3);
     }
 
-    /// A list of headers is bounded whatever the table lets a few bytes say.
+    /// A header list is bounded regardless of how well it compresses.
     #[test]
     fn what_is_too_much_is_left_out_and_told() {
         let mut fields = Fields::default();

@@ -6,17 +6,17 @@
 
 use crate::StreamId;
 
-/// What a client says first (section 3.4).
+/// The client connection preface (section 3.4).
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(crate) const HEAD_BYTES: usize = 9;
-/// The largest payload that one end may send before the other allows more (section 6.5.2); we never allow more.
+/// The default maximum frame payload (section 6.5.2). We never advertise a larger one.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 16_384;
-/// Windows begin with so many bytes, unless settings say otherwise (section 6.9.2).
+/// The default initial window size (section 6.9.2).
 pub(crate) const WINDOW_BYTES: u32 = 65_535;
-/// No window may be larger.
+/// The maximum window size.
 pub(crate) const WINDOW_BYTES_MAX: i64 = (1 << 31) - 1;
 
-/// The kinds of frames that we know.
+/// The supported frame types.
 pub(crate) mod kind {
     pub(crate) const DATA: u8 = 0;
     pub(crate) const HEADERS: u8 = 1;
@@ -39,7 +39,7 @@ pub(crate) mod flag {
     pub(crate) const PRIORITY: u8 = 0x20;
 }
 
-/// Numbers of settings (section 6.5.2).
+/// Setting identifiers (section 6.5.2).
 pub(crate) mod setting {
     pub(crate) const HEADER_TABLE_SIZE: u16 = 1;
     pub(crate) const ENABLE_PUSH: u16 = 2;
@@ -66,7 +66,7 @@ impl ErrorCode {
     pub const ENHANCE_YOUR_CALM: Self = Self(11);
 }
 
-/// The head of a frame.
+/// A frame header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FrameHead {
     pub(crate) length: usize,
@@ -76,7 +76,7 @@ pub(crate) struct FrameHead {
 }
 
 impl FrameHead {
-    /// The head that these bytes begin with.
+    /// Parses the frame header at the start of `bytes`.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let [l0, l1, l2, kind, flags, stream @ ..] = bytes.first_chunk::<HEAD_BYTES>()?;
         Some(Self {

@@ -1,8 +1,8 @@
-//! Which fields make a request, a response or trailers (RFC 9113, section 8).
+//! Validates request headers, response headers and trailers (RFC 9113, section 8).
 
 use crate::fields::Fields;
 
-/// What fields may not be here: they are about one connection of HTTP/1.1 (section 8.2.2).
+/// Connection-specific HTTP/1.1 fields, which HTTP/2 forbids (section 8.2.2).
 const CONNECTION_FIELDS: [&[u8]; 5] =
     [b"connection", b"proxy-connection", b"keep-alive", b"transfer-encoding", b"upgrade"];
 
@@ -30,12 +30,12 @@ pub(crate) fn is_response(fields: &Fields) -> bool {
     pseudo.status == 1 && requests == 0
 }
 
-/// Whether these may come behind a body.
+/// Whether these fields are valid trailers.
 pub(crate) fn are_trailers(fields: &Fields) -> bool {
     checked(fields).is_some() && fields.iter().all(|(name, _)| name.first() != Some(&b':'))
 }
 
-/// The length that a body must have; an error if it is no number.
+/// Parses `content-length`, if present.
 pub(crate) fn content_length(fields: &Fields) -> Result<Option<u64>, ()> {
     let Some(text) = fields.get("content-length") else { return Ok(None) };
     let digits = text.iter().all(u8::is_ascii_digit);
@@ -44,7 +44,7 @@ pub(crate) fn content_length(fields: &Fields) -> Result<Option<u64>, ()> {
     number.map(Some).ok_or(())
 }
 
-/// The rules of section 8.2 and 8.3 for every block.
+/// Checks the rules in sections 8.2 and 8.3 that apply to every block.
 fn checked(fields: &Fields) -> Option<Pseudo> {
     let mut pseudo = Pseudo::default();
     let mut regular = false;
@@ -77,7 +77,7 @@ impl Pseudo {
     }
 }
 
-/// Section 8.2.1: what would be another field to somebody who writes it as HTTP/1.1.
+/// Section 8.2.1: rejects characters that could inject a field when converted to HTTP/1.1.
 fn is_regular(name: &[u8], value: &[u8]) -> bool {
     let good_name = !name.is_empty()
         && name
@@ -101,7 +101,7 @@ mod tests {
     const REQUEST: [(&str, &str); 3] =
         [(":method", "POST"), (":scheme", "http"), (":path", "/a.B/C")];
 
-    /// Sections 8.2 and 8.3, one rule a row.
+    /// Each row tests one rule from sections 8.2 and 8.3.
     #[test]
     fn what_makes_a_request() {
         assert!(is_request(&fields(&REQUEST)));

@@ -1,19 +1,19 @@
-//! Blocks of headers that came before: clients and servers say the same again and again, in a few bytes that mean what the table of
-//! the connection says. As long as that does not change, neither does what they mean.
+//! A cache of decoded header blocks. Peers send the same short blocks repeatedly, and these decode identically until
+//! the dynamic table changes.
 
 use std::sync::Arc;
 
 use crate::fields::Fields;
 use crate::recent::Recent;
 
-/// How many are remembered: a client's few methods, or a server's heads and trailers.
+/// The number of cached blocks, enough for a client's few methods or a server's headers and trailers.
 const BLOCKS_MAX: usize = 4;
-/// Longer ones say something new each time.
+/// Longer blocks are unlikely to repeat.
 const PACKED_BYTES_MAX: usize = 30;
-/// What one may hold in memory, whatever the table lets it say.
+/// The maximum decoded size of a cached block.
 const FIELDS_BYTES_MAX: usize = 1 << 10;
 
-/// What a block is for. Each has rules of its own.
+/// A block's role, which determines its validation rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
     Request,
@@ -21,11 +21,11 @@ pub(crate) enum Role {
     Trailers,
 }
 
-/// Blocks that were read and found good.
+/// Blocks that have been decoded and validated.
 #[derive(Default)]
 pub(crate) struct KnownBlocks {
     blocks: Recent<Known, BLOCKS_MAX>,
-    /// As which changes of the table there were.
+    /// The table change count for which the cache is valid.
     changes: u64,
 }
 
@@ -37,7 +37,7 @@ struct Known {
 }
 
 impl KnownBlocks {
-    /// What these bytes said the last time, if they were good for the same and the table has not changed since.
+    /// Returns a block's cached fields if it was validated for the same role and the table has not changed.
     pub(crate) fn find(&self, role: Role, packed: &[u8], changes: u64) -> Option<Arc<Fields>> {
         let same =
             |known: &&Known| known.role == role && known.packed[..known.length.into()] == *packed;
@@ -45,7 +45,7 @@ impl KnownBlocks {
         found.map(|known| known.fields.clone())
     }
 
-    /// A block that was found good. It left the table as it was.
+    /// Caches a validated block, which must not have changed the table.
     pub(crate) fn remember(
         &mut self,
         role: Role,

@@ -1,5 +1,5 @@
-//! The last few things of a kind, the oldest of which goes when another comes. They are where their owner is, with no memory of their own: a
-//! server has thousands of connections, and what each of them remembers is far from the processor.
+//! A small cache that evicts its oldest entry. Entries are stored inline, because with thousands of connections a
+//! separate allocation would usually cost a CPU cache miss.
 
 pub(crate) struct Recent<T, const N: usize> {
     things: [Option<T>; N],

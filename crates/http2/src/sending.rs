@@ -1,7 +1,8 @@
-//! What is sent, as far as windows allow (RFC 9113, sections 5.2 and 8.1).
+//! Sending under flow control (RFC 9113, sections 5.2 and 8.1).
 //!
-//! Heads, and data for which there is a window, become bytes at once. The rest waits in its stream; streams that could send take
-//! turns, a frame each. While the peer does not read, no more than [`OUTPUT_BYTES`] of data leave the streams.
+//! Headers, and data that fits the window, are serialized immediately. Other data is queued per stream, and ready
+//! streams take turns sending one frame each. If the peer stops reading, at most [`OUTPUT_BYTES`] of data leaves the
+//! queues.
 
 use bytes::Bytes;
 
@@ -10,9 +11,9 @@ use crate::frame::{ErrorCode, FrameHead, HEAD_BYTES, flag, kind, put};
 use crate::stream::{End, Stream};
 use crate::{Connection, Event, StreamId};
 
-/// Pending bytes above which data waits in its stream.
+/// Data stays in its stream's queue while the pending output exceeds this size.
 const OUTPUT_BYTES: usize = 256 << 10;
-/// A buffer that grew beyond is not kept.
+/// The output buffer shrinks to this capacity when it drains.
 const KEPT_BYTES: usize = 64 << 10;
 
 impl Connection {
@@ -21,7 +22,7 @@ impl Connection {
         &self.output[self.written..]
     }
 
-    /// So many of them were written.
+    /// Reports how many of the pending bytes were written.
     pub fn wrote(&mut self, bytes: usize) {
         self.written += bytes;
         if self.written == self.output.len() {
@@ -32,29 +33,29 @@ impl Connection {
         }
     }
 
-    /// Bytes of data that wait for windows, of all streams.
+    /// The total number of bytes queued on all streams.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
-    /// Bytes of a stream's data that only the peer's windows hold back.
+    /// The number of bytes on a stream that are blocked by the peer's flow control.
     pub fn held_back_bytes(&self, stream: StreamId) -> usize {
         let held_back = |state: &&Stream| state.send_window.min(self.send_window) <= 0;
         let state = self.streams.get(&stream).filter(held_back);
         state.map_or(0, Stream::queued_bytes)
     }
 
-    /// Whether a stream has nothing that waits; one that is gone has not.
+    /// Whether a stream's send queue is empty. This is true for a closed stream.
     pub fn has_room(&self, stream: StreamId) -> bool {
         self.streams.get(&stream).is_none_or(|state| state.queue.is_empty())
     }
 
-    /// Whether a stream is not closed.
+    /// Whether a stream is open or half-closed.
     pub fn is_open(&self, stream: StreamId) -> bool {
         self.streams.contains_key(&stream)
     }
 
-    /// The fields of a response, or those of a request.
+    /// Sends response or request headers.
     pub fn send_head<'a>(&mut self, stream: StreamId, fields: impl Into<FieldList<'a>>, end: bool) {
         let Some(state) = self.streams.get_mut(&stream).filter(|state| !state.ours_ended) else {
             return;
@@ -66,7 +67,7 @@ impl Connection {
         }
     }
 
-    /// More of the body.
+    /// Sends a chunk of the body.
     pub fn send_data(&mut self, stream: StreamId, data: Bytes, end: bool) {
         let Some(state) = self.streams.get_mut(&stream).filter(|state| !state.ours_ended) else {
             return;
@@ -95,7 +96,7 @@ impl Connection {
         self.try_to_send(stream);
     }
 
-    /// The end of the body, and fields behind it.
+    /// Ends the body with trailers.
     pub fn send_trailers<'a>(&mut self, stream: StreamId, fields: impl Into<FieldList<'a>>) {
         let Some(state) = self.streams.get_mut(&stream).filter(|state| !state.ours_ended) else {
             return;
@@ -106,11 +107,11 @@ impl Connection {
         state.end = End::trailers(fields.into().get());
     }
 
-    /// Ends a stream at once.
+    /// Resets a stream.
     pub fn reset(&mut self, stream: StreamId, code: ErrorCode) {
         if self.is_open(stream) {
             self.gone(stream, code);
-            self.events.pop_back(); // who says so need not be told
+            self.events.pop_back(); // the caller needs no event for its own reset
             self.forget(stream, code);
         }
     }
@@ -126,7 +127,7 @@ impl Connection {
         }
     }
 
-    /// Streams take turns until there is no window or no room.
+    /// Serves streams in turn until the window is exhausted or the output buffer is full.
     pub(crate) fn pump(&mut self) {
         while self.output.len() - self.written < OUTPUT_BYTES
             && let Some(stream) = self.line.pop_front()
@@ -138,7 +139,7 @@ impl Connection {
         }
     }
 
-    /// One stream's turn. False if no stream can send now.
+    /// Lets one stream send a frame. Returns false if no stream can send.
     fn turn(&mut self, stream: StreamId) -> bool {
         let Some(state) = self.streams.get_mut(&stream) else { return true };
         let needs_window = state.queue.iter().any(|data| !data.is_empty());
@@ -146,7 +147,7 @@ impl Connection {
             return false;
         }
         if needs_window && state.send_window <= 0 {
-            // Its turn comes with its window.
+            // The stream is requeued when its window opens.
             state.in_line = false;
             return true;
         }
@@ -164,7 +165,7 @@ impl Connection {
         true
     }
 
-    /// All data of a stream has been sent.
+    /// Handles a stream whose send queue has drained.
     fn emptied(&mut self, stream: StreamId) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         if std::mem::take(&mut state.has_waited) {
@@ -186,7 +187,7 @@ impl Connection {
         }
     }
 
-    /// A block of headers, in as many frames as it needs.
+    /// Writes a header block, splitting it into frames as needed.
     fn put_block(&mut self, stream: StreamId, fields: FieldList<'_>, end: bool) {
         let head_at = self.output.len();
         self.output.extend_from_slice(&[0; HEAD_BYTES]);
@@ -212,7 +213,8 @@ impl Connection {
     }
 }
 
-/// One frame with as much of a stream's data as it may have; how many bytes that was. The stream's end is in it, if that is next.
+/// Writes one DATA frame of up to `allowed` bytes and returns its payload size. The frame ends the stream if nothing
+/// else follows.
 fn put_data(stream: StreamId, state: &mut Stream, allowed: usize, out: &mut Vec<u8>) -> usize {
     let Some(mut data) = state.queue.pop_front() else { return 0 };
     let now = data.split_to(data.len().min(allowed));

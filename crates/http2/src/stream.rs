@@ -1,4 +1,4 @@
-//! What is known of one stream (RFC 9113, section 5): which ends are open, its windows, and what waits to be sent.
+//! Per-stream state (RFC 9113, section 5): open sides, flow-control windows and the send queue.
 
 use std::collections::VecDeque;
 
@@ -6,25 +6,25 @@ use bytes::Bytes;
 
 use crate::fields::Field;
 
-/// How far the peer has come.
+/// The state of the peer's side of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Theirs {
     /// A client's stream that has no response yet.
     Awaited,
-    /// Its head is here.
+    /// The peer's headers have arrived.
     Begun,
-    /// It has said all.
+    /// The peer has ended its side.
     Ended,
 }
 
-/// What follows the data that waits.
+/// What to send after the queued data.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// There may be more.
+    /// More data may follow.
     Open,
-    /// Nothing.
+    /// The stream ends without trailers.
     Plain,
-    /// These fields; they are packed when it is their turn, for the order of blocks matters.
+    /// Trailers. They are encoded only when sent, because HPACK depends on the order of blocks.
     Trailers(Vec<(String, Vec<u8>, bool)>),
 }
 
@@ -35,7 +35,7 @@ impl End {
     }
 }
 
-/// Bytes that the peer may still send, and those that were taken and not allowed anew.
+/// A receive window: the remaining credit, and the consumed bytes not yet credited back.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     size: u32,
@@ -48,14 +48,14 @@ impl Window {
         Self { size, left: i64::from(size), taken: 0 }
     }
 
-    /// So many bytes came; whether they were allowed.
+    /// Accounts for received bytes. Returns false if they exceed the window.
     #[must_use]
     pub(crate) fn came(&mut self, bytes: usize) -> bool {
         self.left -= bytes as i64;
         self.left >= 0
     }
 
-    /// So many of them were taken; what to allow anew, if it is worth a frame.
+    /// Accounts for consumed bytes. Returns a window increment once it is large enough to justify a frame.
     pub(crate) fn taken(&mut self, bytes: usize) -> Option<u32> {
         self.taken += u32::try_from(bytes).unwrap_or(u32::MAX);
         if self.taken < self.size / 2 {
@@ -67,23 +67,23 @@ impl Window {
     }
 }
 
-/// One stream that is not closed.
+/// An open or half-closed stream.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) theirs: Theirs,
-    /// We have sent all.
+    /// Whether we have ended our side.
     pub(crate) ours_ended: bool,
     pub(crate) receiving: Window,
-    /// What a request's or response's body must still have, if its head said so.
+    /// The number of body bytes still expected, if a content length was given.
     pub(crate) length_left: Option<u64>,
-    /// Bytes that we may send; negative when settings took some back.
+    /// The send window. A settings change can make it negative.
     pub(crate) send_window: i64,
-    /// Data for which there was no window, and its end.
+    /// Data waiting for flow-control credit.
     pub(crate) queue: VecDeque<Bytes>,
     pub(crate) end: End,
-    /// It is in the connection's line of those that could send.
+    /// Whether the stream is in the connection's ready queue.
     pub(crate) in_line: bool,
-    /// Data of it could not be sent at once, and who gave it wants to hear when it is.
+    /// Whether data had to be queued, so that the caller needs an event when it drains.
     pub(crate) has_waited: bool,
 }
 
@@ -102,17 +102,17 @@ impl Stream {
         }
     }
 
-    /// Bytes of data that wait to be sent.
+    /// The number of queued bytes.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.queue.iter().map(Bytes::len).sum()
     }
 
-    /// Something of ours waits.
+    /// Whether data or the end of the stream is waiting to be sent.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.queue.is_empty() || (!self.ours_ended && !matches!(self.end, End::Open))
     }
 
-    /// So many bytes of a body came; whether that fits the length that was promised.
+    /// Accounts for received body bytes. Returns false if they contradict the content length.
     #[must_use]
     pub(crate) fn body(&mut self, bytes: usize, end: bool) -> bool {
         let Some(left) = &mut self.length_left else { return true };
@@ -130,7 +130,7 @@ impl Stream {
 mod tests {
     use super::*;
 
-    /// Section 6.9: a frame for every byte would cost more than the bytes.
+    /// Section 6.9: window updates are batched to limit their overhead.
     #[test]
     fn a_window_is_given_back_by_halves() {
         let mut window = Window::new(100);

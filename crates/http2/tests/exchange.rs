@@ -1,4 +1,4 @@
-//! Two ends of a connection, with nothing between them but bytes.
+//! Tests that connect a client and a server in memory.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -20,7 +20,7 @@ impl Pair {
         pair
     }
 
-    /// Carries bytes both ways until there are none.
+    /// Transfers bytes in both directions until neither side has output.
     fn settle(&mut self) {
         while carry(&mut self.client, &mut self.server) + carry(&mut self.server, &mut self.client)
             > 0
@@ -99,7 +99,7 @@ fn a_call_and_its_answer() {
     assert_eq!((pair.client.streams(), pair.server.streams()), (0, 0));
 }
 
-/// RFC 7541, section 2.3.3: the newest field of the table has the lowest index, so the bytes that said `/a` say `/b` a little later.
+/// RFC 7541, section 2.3.3: indexes shift as entries are added, so the same bytes can mean `/a` and later `/b`.
 #[test]
 fn the_same_bytes_may_mean_something_else() {
     let mut pair = Pair::new(LIMITS);
@@ -110,7 +110,7 @@ fn the_same_bytes_may_mean_something_else() {
     }
 }
 
-/// A server that has answered before it heard all does not want the rest.
+/// A server that responds early cancels the rest of the request.
 #[test]
 fn an_early_answer_ends_the_stream() {
     let mut pair = Pair::new(LIMITS);
@@ -124,7 +124,7 @@ fn an_early_answer_ends_the_stream() {
     assert_eq!(pair.server.is_over(), None);
 }
 
-/// Section 6.9: no more is sent than the other end has room for, and the rest follows as it takes what came.
+/// Section 6.9: the sender stops at the window and resumes as the receiver consumes data.
 #[test]
 fn data_waits_for_its_window() {
     let mut pair = Pair::new(Limits { stream_window_bytes: 20_000, ..LIMITS });
@@ -145,7 +145,7 @@ fn data_waits_for_its_window() {
     assert_eq!(pair.client.queued_bytes(), 0);
 }
 
-/// Trailers stay behind data that waits, however late its window comes.
+/// Trailers follow queued data, however late the window opens.
 #[test]
 fn trailers_come_last() {
     let mut pair = Pair::new(LIMITS);
@@ -161,7 +161,7 @@ fn trailers_come_last() {
     assert_eq!(told(&mut pair.client), ["1: 4465 bytes", "1: at the end grpc-status=0"]);
 }
 
-/// While a peer does not read, what waits for it stays in its streams, and streams take turns when it reads again.
+/// While the peer is not reading, data stays in the stream queues. When it resumes, the streams take turns.
 #[test]
 fn a_peer_that_does_not_read_fills_no_memory_but_what_was_given() {
     let mut pair = Pair::new(LIMITS);
@@ -190,13 +190,13 @@ fn a_stream_that_is_given_up_is_gone_at_both_ends() {
     pair.settle();
     assert_eq!(told(&mut pair.server)[1..], ["1: reset 8"]);
     assert_eq!(told(&mut pair.client), [""; 0]);
-    // An answer that was on its way is nobody's.
+    // A late response to a reset stream is ignored.
     pair.server.send_head(stream, &[Field::new(":status", b"200")], true);
     pair.settle();
     assert_eq!(pair.client.is_over(), None);
 }
 
-/// Section 5.1.2: a client has as many streams as the server takes.
+/// Section 5.1.2: the client respects the server's stream limit.
 #[test]
 fn streams_are_counted() {
     let mut pair = Pair::new(Limits { streams: 2, ..LIMITS });
@@ -208,7 +208,7 @@ fn streams_are_counted() {
     assert!(pair.client.open(&request("/"), false).is_some());
 }
 
-/// Section 6.8: what is open goes on, and nothing new begins.
+/// Section 6.8: after GOAWAY, open streams continue and no new ones start.
 #[test]
 fn a_server_that_leaves_answers_what_it_has() {
     let mut pair = Pair::new(LIMITS);
@@ -222,7 +222,7 @@ fn a_server_that_leaves_answers_what_it_has() {
     assert_eq!(told(&mut pair.client), ["1: :status=200, the last"]);
 }
 
-/// The bytes of a client that opens some streams, sends on them and gives one up.
+/// The output of a client that opens several streams, sends data and resets one.
 fn conversation() -> Vec<u8> {
     let mut client = Connection::client(LIMITS);
     for path in ["/one", "/two", "/three"] {
@@ -234,7 +234,7 @@ fn conversation() -> Vec<u8> {
     client.pending().to_vec()
 }
 
-/// A stream of bytes means the same wherever it is cut.
+/// The events do not depend on how the input is split.
 #[test]
 fn bytes_may_come_in_any_pieces() {
     let bytes = conversation();
@@ -250,7 +250,7 @@ fn bytes_may_come_in_any_pieces() {
     }
 }
 
-/// Sections 5 and 6: what a peer may not do, and what it is told.
+/// Sections 5 and 6: each protocol violation gets the correct error code.
 #[test]
 fn faults_of_a_peer() {
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
@@ -283,7 +283,7 @@ fn faults_of_a_peer() {
     }
 }
 
-/// Headers that go on for ever are cut off.
+/// An endless header block is rejected.
 #[test]
 fn headers_without_end_are_refused() {
     let mut server = Connection::server(LIMITS);
@@ -297,7 +297,7 @@ fn headers_without_end_are_refused() {
     assert_eq!(server.is_over(), Some("a block of headers without end"));
 }
 
-/// Data of no bytes need no window: nobody hears of them, or a client could fill memory with them.
+/// Empty DATA frames produce no events. They bypass flow control, so a client could otherwise exhaust memory.
 #[test]
 fn data_that_say_nothing_are_not_told() {
     let mut pair = Pair::new(LIMITS);
@@ -309,7 +309,8 @@ fn data_that_say_nothing_are_not_told() {
     assert_eq!(told(&mut pair.server)[1..], ["1: \"\", the last"]);
 }
 
-/// Section 6.9.2: one setting changes the windows of all streams, which costs its sender nothing.
+/// Section 6.9.2: changes to the initial window size are limited, because they are cheap to send but affect every
+/// stream.
 #[test]
 fn windows_that_never_rest_end_the_connection() {
     let mut server = Connection::server(LIMITS);
@@ -325,7 +326,8 @@ fn windows_that_never_rest_end_the_connection() {
     assert_eq!(change(1), Some("windows that change again and again"));
 }
 
-/// RFC 7541, section 7.3: a field that was said once is a byte from then on, but a request keeps it in full, and there may be thousands.
+/// RFC 7541, section 7.3: header expansion is limited. An indexed field takes one byte to send, but thousands of
+/// requests could each store it in full.
 #[test]
 fn a_few_bytes_do_not_become_many_headers() {
     let mut pair = Pair::new(LIMITS);
@@ -346,7 +348,7 @@ fn a_few_bytes_do_not_become_many_headers() {
 }
 
 proptest! {
-    /// Whatever comes, the other end neither fails nor keeps more than its limits.
+    /// Arbitrary input causes no panic and stays within the memory limits.
     #[test]
     fn no_bytes_harm(noise in prop::collection::vec(any::<u8>(), 0..2000), settled in any::<bool>()) {
         let mut server = Connection::server(LIMITS);
@@ -357,7 +359,7 @@ proptest! {
         while server.next_event().is_some() {}
     }
 
-    /// A frame of a conversation that has one byte changed is no more than that.
+    /// Corrupting any single byte of a conversation causes no panic.
     #[test]
     fn no_changed_byte_harms(at in 0usize..1300, to in any::<u8>()) {
         let mut bytes = conversation();
@@ -369,7 +371,7 @@ proptest! {
         while server.next_event().is_some() {}
     }
 
-    /// Data of many streams arrives whole and in order, however it is cut and whatever windows there are.
+    /// Concurrent bodies arrive complete and in order, for any chunking and window size.
     #[test]
     fn every_body_arrives(sizes in prop::collection::vec(0usize..60_000, 1..6), window in 1000u32..70_000) {
         let mut pair = Pair::new(Limits { stream_window_bytes: window, connection_window_bytes: 65_535, ..LIMITS });

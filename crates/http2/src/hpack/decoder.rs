@@ -1,16 +1,16 @@
-//! Blocks to fields (RFC 7541, section 6).
+//! The HPACK decoder (RFC 7541, section 6).
 
 use super::table::Table;
 use super::{HpackError, TABLE_BYTES, huffman};
 use crate::fields::Fields;
 
-/// Continued bytes of a number: enough for 32 bits.
+/// The maximum number of continuation bytes in an integer, enough for 32 bits.
 const CONTINUED_MAX: u32 = 5;
 
-/// One direction of a connection.
+/// The decoding state for one direction of a connection.
 pub(crate) struct Decoder {
     table: Table,
-    /// How often the table changed.
+    /// The number of changes to the table.
     changes: u64,
 }
 
@@ -19,12 +19,12 @@ impl Decoder {
         Self { table: Table::new(TABLE_BYTES), changes: 0 }
     }
 
-    /// How often a block changed what later ones mean.
+    /// The number of changes to the dynamic table, used for cache invalidation.
     pub(crate) fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Appends the fields of a block. Fields beyond what `fields` may hold are read, for the table's sake, and left out.
+    /// Decodes a block into `fields`. Fields over the size limit are discarded, but still update the table.
     pub(crate) fn decode(&mut self, block: &[u8], fields: &mut Fields) -> Result<(), HpackError> {
         let mut rest = block;
         while let Some(first) = rest.first().copied() {
@@ -81,7 +81,7 @@ impl Decoder {
     }
 }
 
-/// Section 5.1: a number that begins in the low bits of a byte.
+/// Decodes a prefixed integer (section 5.1).
 fn number(bits: u32, rest: &mut &[u8]) -> Result<usize, HpackError> {
     let (first, after) = rest.split_first().ok_or(HpackError::Cut)?;
     *rest = after;
@@ -103,7 +103,7 @@ fn number(bits: u32, rest: &mut &[u8]) -> Result<usize, HpackError> {
     Err(HpackError::Number)
 }
 
-/// Section 5.2.
+/// Decodes a string literal (section 5.2).
 fn string(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<(), HpackError> {
     let is_huffman = rest.first().ok_or(HpackError::Cut)? & 0x80 != 0;
     let length = number(7, rest)?;

@@ -1,25 +1,25 @@
-//! Fields to blocks (RFC 7541, section 6).
+//! The HPACK encoder (RFC 7541, section 6).
 
 use super::TABLE_BYTES;
 use super::table::Table;
 use crate::fields::{Field, FieldList};
 use crate::recent::Recent;
 
-/// How many blocks are remembered: a client's few methods, or a server's head and trailers.
+/// The number of cached blocks, enough for a client's few methods or a server's headers and trailers.
 const SAID_MAX: usize = 4;
-/// Bytes of one: a byte for each field that the table has.
+/// The maximum size of a cached block, at one byte per indexed field.
 const SAID_BYTES: usize = 15;
 
-/// One direction of a connection.
+/// The encoding state for one direction of a connection.
 pub(crate) struct Encoder {
     table: Table,
-    /// The table has another size from the next block on.
+    /// Whether the next block must announce a new table size.
     resized: bool,
-    /// Blocks of fields that never change, as the table says them now.
+    /// Cached encodings of constant field lists, valid for the current table.
     said: Recent<Said, SAID_MAX>,
 }
 
-/// A block that was said. It is found without a look at its fields.
+/// A cached block, looked up by the address of its fields.
 struct Said {
     fields: &'static [Field<'static>],
     packed: [u8; SAID_BYTES],
@@ -31,7 +31,7 @@ impl Encoder {
         Self { table: Table::new(TABLE_BYTES), resized: false, said: Recent::default() }
     }
 
-    /// The peer keeps at most so many bytes. We never keep more than we would unasked.
+    /// Applies the peer's table size limit. We never exceed the default size.
     pub(crate) fn table_bytes_max(&mut self, bytes: usize) {
         let bytes = bytes.min(TABLE_BYTES);
         self.resized |= bytes != self.table.cost_max();
@@ -68,7 +68,7 @@ impl Encoder {
         self.said.push(Said { fields, packed, length: block.len() as u8 });
     }
 
-    /// Whether the table has it whole, and had it before.
+    /// Encodes a field. Returns true if its name and value were already in the table.
     fn field(&mut self, field: &Field<'_>, out: &mut Vec<u8>) -> bool {
         let (name, value) = (field.name.as_bytes(), field.value);
         if field.keep
@@ -78,7 +78,7 @@ impl Encoder {
             return true;
         }
         let index = self.table.find_name(name).unwrap_or(0);
-        // Never indexed: nobody on the way may keep it either.
+        // The never-indexed form also stops intermediaries from indexing the field.
         let (bits, form) = if field.keep { (6, 0x40) } else { (4, 0x10) };
         number(bits, form, index, out);
         if index == 0 {
@@ -93,7 +93,7 @@ impl Encoder {
     }
 }
 
-/// Section 5.1.
+/// Encodes a prefixed integer (section 5.1).
 fn number(bits: u32, form: u8, number: usize, out: &mut Vec<u8>) {
     let mask = (1usize << bits) - 1;
     if number < mask {

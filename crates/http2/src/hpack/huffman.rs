@@ -1,15 +1,15 @@
-//! Huffman's code of header strings (RFC 7541, appendix B).
+//! The Huffman code for header strings (RFC 7541, appendix B).
 //!
-//! The code is canonical: codes of one length are consecutive numbers in the order of their symbols, and each length goes on where
-//! the one before it ended. So the lengths alone say everything, and a code is decoded by finding its length.
+//! The code is canonical: codes of equal length are consecutive and in symbol order, and each length continues from the
+//! previous one. The lengths therefore define the whole code, and decoding a symbol amounts to finding its length.
 
 use super::HpackError;
 
-/// The symbol that no string may hold.
+/// The EOS symbol, which must not appear in a string.
 const END_OF_STRING: usize = 256;
 const LENGTH_MAX: usize = 30;
 
-/// Bits of each symbol's code.
+/// Each symbol's code length in bits.
 #[rustfmt::skip]
 const LENGTHS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28,
@@ -27,7 +27,7 @@ const LENGTHS: [u8; 257] = [
 #[derive(Clone, Copy)]
 struct Group {
     bits: u8,
-    /// The first code, and the first code that is longer, both moved to the left of 32 bits.
+    /// The first code of this length and the first longer code, both left-aligned to 32 bits.
     first: u64,
     end: u64,
     /// Where its symbols begin in `SYMBOLS`.
@@ -70,7 +70,7 @@ const fn code() -> Code {
     code
 }
 
-/// Appends what a string says.
+/// Decodes a string and appends it to `out`.
 pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), HpackError> {
     static TABLE: Code = CODE;
     let (mut window, mut held, mut rest) = (0u64, 0u32, coded.iter());
@@ -94,7 +94,7 @@ pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), HpackError> 
     }
 }
 
-/// What is left must be the beginning of the code for the end of the string: fewer than eight bits, all ones.
+/// Checks that the padding is a prefix of EOS: fewer than eight bits, all ones.
 fn padding(window: u64, held: u32) -> Result<(), HpackError> {
     let ones = held == 0 || window >> (64 - held) == (1 << held) - 1;
     if held < 8 && ones { Ok(()) } else { Err(HpackError::Huffman) }
@@ -129,7 +129,7 @@ mod tests {
         }
     }
 
-    /// Section 5.2: padding of eight bits or more, padding that is not all ones, and the end of the string are errors.
+    /// Section 5.2: eight or more padding bits, padding that is not all ones, and an EOS symbol are errors.
     #[test]
     fn what_is_no_code_is_refused() {
         assert_eq!(decoded(&[]).as_deref(), Ok(""));

@@ -1,12 +1,13 @@
-//! Headers as HTTP/2 packs them (RFC 7541): by index where both ends know a field, literally where not.
+//! HPACK header compression (RFC 7541). Fields known to both ends are sent as indexes, and others as literals.
 //!
 //! | file | what it is |
 //! | --- | --- |
-//! | `table` | the static table, and the one that fills |
-//! | `huffman` | the code of strings |
-//! | `decoder`, `encoder` | blocks to fields, and back |
+//! | `table` | the static and dynamic tables |
+//! | `huffman` | the Huffman code for strings |
+//! | `decoder`, `encoder` | conversion between blocks and fields |
 //!
-//! Not here: what fields mean. We write strings as they are, never in Huffman's code: a field that comes again is an index anyway.
+//! This module does not interpret fields. The encoder never uses Huffman coding, because repeated fields are indexed
+//! anyway.
 
 mod decoder;
 mod encoder;
@@ -17,10 +18,10 @@ pub(crate) use decoder::Decoder;
 pub(crate) use encoder::Encoder;
 use thiserror::Error;
 
-/// Bytes of a dynamic table unless the two ends agree on another size (section 6.5.2 of RFC 9113).
+/// The default size of the dynamic table (RFC 9113, section 6.5.2).
 pub(crate) const TABLE_BYTES: usize = 4096;
 
-/// Why a block of headers cannot be read; what follows on its connection cannot be either, for the tables differ from here on.
+/// A header block could not be decoded. This is fatal to the connection, because the tables are then out of sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub(crate) enum HpackError {
     #[error("a block of headers ends within a field")]
@@ -54,7 +55,7 @@ mod tests {
         fields.iter().map(|(name, value)| ((*name).to_string(), (*value).to_string())).collect()
     }
 
-    /// RFC 7541, C.4: three requests on one connection, in Huffman's code.
+    /// RFC 7541, C.4: three Huffman-coded requests on one connection.
     #[test]
     fn the_requests_of_the_standard() {
         let mut decoder = Decoder::new();
@@ -84,7 +85,7 @@ mod tests {
         assert_eq!(decoded(&mut decoder, blocks[2]), Ok(pairs(&third)));
     }
 
-    /// A field that was said once is one byte from then on; one that must not be kept is spelt out each time.
+    /// A repeated field takes one byte, but a never-indexed field is always sent as a literal.
     #[test]
     fn what_comes_again_is_an_index() {
         let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
@@ -100,7 +101,7 @@ mod tests {
         assert_eq!(second[1..], [&[0x10, 5][..], b"token", &[6], b"secret"].concat());
     }
 
-    /// Section 4.2: a peer that wants a smaller table is told that we obey, at the head of the next block.
+    /// Section 4.2: a reduced table size is announced at the start of the next block.
     #[test]
     fn a_smaller_table_is_announced() {
         let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
@@ -129,7 +130,7 @@ mod tests {
         }
     }
 
-    /// These fields, as if they had been written down in the program.
+    /// Leaks the fields to get a static list.
     fn fixed(block: &[(String, String, bool)]) -> &'static [Field<'static>] {
         let field = |(name, value, keep): &(String, String, bool)| {
             let (name, value) = (name.clone().leak(), value.clone().leak().as_bytes());
@@ -139,7 +140,7 @@ mod tests {
     }
 
     proptest! {
-        /// What one end packs, the other unpacks, also when fields and whole blocks come again and again.
+        /// Blocks survive a round trip, including repeated fields and repeated blocks.
         #[test]
         fn blocks_come_out_as_they_went_in(
             blocks in prop::collection::vec(prop::collection::vec(("[a-c]{1,3}", "[ -~]{0,2}|[ -~]{200}", any::<bool>()), 0..6), 1..20),
@@ -156,7 +157,7 @@ mod tests {
             }
         }
 
-        /// Whatever a block holds, reading it ends, and takes no more memory than it may.
+        /// Decoding arbitrary bytes terminates and uses bounded memory.
         #[test]
         fn no_block_harms(block in prop::collection::vec(any::<u8>(), 0..300)) {
             let mut fields = Fields::default();

@@ -1,8 +1,8 @@
-//! The tables of names and values that indexes mean: a static one, and one that the two ends fill in step (RFC 7541, section 2.3).
+//! The static table, and the dynamic table that both ends keep in sync (RFC 7541, section 2.3).
 
 use std::collections::VecDeque;
 
-/// Appendix A, but for index 0, which means none.
+/// The static table from appendix A. Indexes start at 1.
 #[rustfmt::skip]
 const STATIC: [(&str, &str); 61] = [
     (":authority", ""), (":method", "GET"), (":method", "POST"), (":path", "/"), (":path", "/index.html"), (":scheme", "http"),
@@ -19,11 +19,11 @@ const STATIC: [(&str, &str); 61] = [
 ];
 /// Static entries whose values are worth comparing.
 const WITH_VALUES: usize = 16;
-/// What an entry costs besides its bytes (section 4.1).
+/// The size overhead per entry (section 4.1).
 const OVERHEAD_BYTES: usize = 32;
 
 struct Entry {
-    /// Name and value, one behind the other.
+    /// The name followed by the value.
     bytes: Box<[u8]>,
     name_bytes: usize,
 }
@@ -37,14 +37,14 @@ impl Entry {
         self.bytes.split_at(self.name_bytes)
     }
 
-    /// Lengths differ more often than not, and are compared first.
+    /// Compares lengths first, because they usually differ.
     fn says(&self, name: &[u8], value: &[u8]) -> bool {
         (self.name_bytes, self.bytes.len()) == (name.len(), name.len() + value.len())
             && self.parts() == (name, value)
     }
 }
 
-/// The dynamic table, newest entry first, with the static one in front.
+/// The dynamic table, newest entry first. Its indexes follow those of the static table.
 pub(super) struct Table {
     entries: VecDeque<Entry>,
     cost: usize,
@@ -56,12 +56,12 @@ impl Table {
         Self { entries: VecDeque::new(), cost: 0, cost_max }
     }
 
-    /// Bytes that it may hold.
+    /// The table's capacity in bytes.
     pub(super) fn cost_max(&self) -> usize {
         self.cost_max
     }
 
-    /// Name and value of an index.
+    /// The name and value at an index.
     pub(super) fn get(&self, index: usize) -> Option<(&[u8], &[u8])> {
         let index = index.checked_sub(1)?;
         match STATIC.get(index) {
@@ -79,7 +79,7 @@ impl Table {
         })
     }
 
-    /// An index of a name.
+    /// The index of any entry with this name.
     pub(super) fn find_name(&self, name: &[u8]) -> Option<usize> {
         let fixed = STATIC.iter().position(|(n, _)| n.as_bytes() == name).map(|at| at + 1);
         fixed.or_else(|| {
@@ -88,7 +88,7 @@ impl Table {
         })
     }
 
-    /// Adds an entry; older ones make room. One that is larger than the table empties it (section 4.4).
+    /// Adds an entry, evicting older ones as needed. An entry larger than the table empties it (section 4.4).
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) {
         let entry = Entry { bytes: [name, value].concat().into(), name_bytes: name.len() };
         let cost = entry.cost();
@@ -99,7 +99,7 @@ impl Table {
         }
     }
 
-    /// Its size changes.
+    /// Changes the table's capacity.
     pub(super) fn resize(&mut self, cost_max: usize) {
         self.cost_max = cost_max;
         self.evict(cost_max);
@@ -118,7 +118,7 @@ impl Table {
 mod tests {
     use super::*;
 
-    /// Section 4: an entry costs 32 bytes more than it has, and the oldest go first.
+    /// Section 4: each entry has 32 bytes of overhead, and the oldest is evicted first.
     #[test]
     fn older_entries_make_room() {
         let mut table = Table::new(2 * (2 + OVERHEAD_BYTES));
