@@ -1,7 +1,6 @@
-//! A protocol that is not Raft, under the same driver and the same faults: one register, kept by a primary (n1) and its backup (n2).
+//! An example of simulating a protocol other than Raft: a register replicated on a primary (n1) and a backup (n2).
 //!
-//! The primary orders writes, numbers them, and acknowledges one once it is on both disks. Who takes over when the primary is lost is
-//! another protocol's question, and not asked here.
+//! The primary numbers each write and acknowledges it once it is on both disks. Failover is out of scope.
 //!
 //! `cargo run --example register [SEED]` writes for ten seconds while servers crash and messages are lost.
 #![allow(clippy::print_stdout, reason = "it is a program")]
@@ -18,7 +17,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 /// A value, and the number of the write that set it. Writes are numbered from 1.
 type Version = (u64, u64);
 
-/// What the two tell each other.
+/// A message between the primary and the backup.
 #[derive(Clone, Copy)]
 enum Message {
     Copy(Version),
@@ -36,7 +35,7 @@ struct Register {
 }
 
 impl Register {
-    /// What a server finds on its disk, it continues with; the primary copies it once more.
+    /// Recovers from the records on disk. The primary then resends its latest version.
     fn recover(node: NodeId, records: &[Version]) -> Self {
         let newest = records.last().copied().unwrap_or_default();
         let mark = WriteMark(records.len() as u64);
@@ -93,7 +92,7 @@ impl Process for Register {
     }
 }
 
-/// Writes through a storm. Returns how many writes were acknowledged, or what was lost.
+/// Runs writes under faults. Returns the number acknowledged, or an error describing a lost write.
 fn storm(seed: u64) -> Result<usize, String> {
     let bad = Passage { loss_ppm: 100_000, duplicate_ppm: 100_000, ..Passage::default() };
     let mut peers = Peers::new(seed, 2, NetworkOptions::both(bad), Register::recover);

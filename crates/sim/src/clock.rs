@@ -1,4 +1,4 @@
-//! A server's own idea of time.
+//! A simulated server's local clock.
 
 use std::time::Duration;
 
@@ -6,29 +6,29 @@ use quorate_contracts::{Random, Time};
 
 const MILLION: u64 = 1_000_000;
 
-/// A monotonic clock with an offset and a drift. Cores see only this time.
+/// A monotonic clock with an offset and a drift. Simulated processes see only this time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
     offset_nanos: u64,
-    /// How much faster than true time it runs, in millionths; negative is slower.
+    /// The drift from true time in parts per million. Positive values run fast.
     drift_ppm: i64,
 }
 
 impl Clock {
-    /// A clock with any offset up to an hour and a drift of at most `drift_ppm_max` either way.
+    /// Creates a clock with a random offset of up to an hour and a drift of up to `drift_ppm_max` in either direction.
     pub fn draw(random: &mut Random, drift_ppm_max: u64) -> Self {
         let drift_ppm = random.below(2 * drift_ppm_max + 1) as i64 - drift_ppm_max as i64;
         Self { offset_nanos: random.below(3_600_000_000_000), drift_ppm }
     }
 
-    /// It shows so much more from now on, as after a suspend.
+    /// Moves the clock forward, as after a suspend.
     pub fn jump(&mut self, by: Duration) {
         self.offset_nanos += by.as_nanos() as u64;
     }
 
-    /// What this clock shows at a true time.
+    /// Converts true time to this clock's time.
     pub fn local(&self, at: Time) -> Time {
-        // Millions and the rest apart: the product of both would not fit.
+        // Split the multiplication to avoid overflow.
         let (millions, rest) = (at.as_nanos() / MILLION, at.as_nanos() % MILLION);
         let drift =
             millions as i64 * self.drift_ppm + rest as i64 * self.drift_ppm / MILLION as i64;
@@ -39,7 +39,7 @@ impl Clock {
     pub fn global(&self, local: Time) -> Time {
         let shown = local.as_nanos().saturating_sub(self.offset_nanos);
         let rate = MILLION.wrapping_add_signed(self.drift_ppm);
-        // The division may come out a little early or late.
+        // Correct for rounding in the division.
         let mut at = shown / rate * MILLION + shown % rate * MILLION / rate;
         while self.local(Time::from_nanos(at)) < local {
             at += 1;

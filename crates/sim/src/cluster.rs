@@ -1,5 +1,5 @@
-//! The simulated world as a scenario sees it: servers that host groups, and are killed, stopped and looked at; links that are cut;
-//! and time that passes. How it is driven is in `drive`.
+//! The simulator's API for scenarios: inspecting, crashing and pausing servers, cutting links and advancing time. The
+//! event loop is in `drive`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,32 +22,31 @@ use crate::{
     Situation, Situations, StoreOptions, TraceEvent, TraceHash, Traffic,
 };
 
-/// What a world is made of.
+/// Simulation settings.
 #[derive(Clone, Debug)]
 pub struct WorldOptions {
-    /// How many servers; their ids are 1 to this.
+    /// The number of servers. Ids start at 1.
     pub nodes: u64,
-    /// The first so many are the members that the groups begin with; the others know of nobody until they are added. All are
-    /// unless said.
+    /// How many servers are founding members; the default is all. The rest know no members until they are added.
     pub founders: Option<u64>,
-    /// How bad the network is.
+    /// Network delays and fault rates.
     pub network: NetworkOptions,
-    /// How slow the disks are.
+    /// Disk latencies.
     pub store: StoreOptions,
-    /// Put the real storage under the servers, on disks like these: one log for all groups of a server. Without it each group has a
-    /// disk of its own.
+    /// If set, each server runs the real storage on a simulated disk, with one log for all groups. Otherwise each group
+    /// has its own in-memory store.
     pub disk: Option<DiskOptions>,
     /// Raft's timers.
     pub timing: Timing,
-    /// Raft's bounds.
+    /// Raft's limits.
     pub limits: Limits,
-    /// Whether reads may rest on clocks.
+    /// Enables lease reads.
     pub lease: Option<Lease>,
-    /// How much a clock may run fast or slow, in millionths.
+    /// The maximum clock drift, in parts per million.
     pub drift_ppm_max: u64,
-    /// Tell servers the time of day, at their start and every second.
+    /// Whether servers receive the wall-clock time at startup and every second.
     pub wall_clock: bool,
-    /// Keep everything that happens, to be shown or written to a file.
+    /// Whether to record a full trace.
     pub trace: bool,
     /// Count messages and their bytes ([`Cluster::traffic`]).
     pub measure: bool,
@@ -72,9 +71,9 @@ impl Default for WorldOptions {
     }
 }
 
-/// Servers that host the same groups, and the world around them.
+/// A set of servers that host the same groups, with their simulated environment.
 pub struct Cluster {
-    /// The processes; those that are down have none.
+    /// Each server's process, or `None` if it is down.
     pub(crate) nodes: Servers<Option<Node<dyn AnyGroup>>>,
     pub(crate) scene: Scene,
     pub(crate) groups: Groups,
@@ -85,7 +84,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// New servers with empty disks, which host these groups.
+    /// Creates servers with empty disks that host the given groups.
     pub fn new(seed: u64, options: WorldOptions, mut groups: Groups) -> Self {
         let random = Random::new(seed);
         let mut clocks = random.derive("clocks");
@@ -122,12 +121,12 @@ impl Cluster {
         cluster
     }
 
-    /// Nothing at all.
+    /// Creates a cluster without servers or groups.
     pub fn empty() -> Self {
         Self::new(0, WorldOptions { nodes: 0, ..WorldOptions::default() }, Groups::default())
     }
 
-    /// A server that is down starts from its disk.
+    /// Starts a server that is down from its disk.
     fn start(&mut self, id: NodeId) {
         if self.scene.options.disk.is_some() {
             return self.start_from_disk(id);
@@ -137,7 +136,7 @@ impl Cluster {
         self.start_from(id, recovered);
     }
 
-    /// The same, from what was found there of each group.
+    /// Starts a server from each group's recovered state.
     pub(crate) fn start_from(&mut self, id: NodeId, recovered: Vec<Recovered>) {
         let config = self.config(id);
         let mut groups = Vec::new();
@@ -179,18 +178,18 @@ impl Cluster {
         config
     }
 
-    /// True time.
+    /// The true simulation time.
     pub fn now(&self) -> Time {
         self.scene.now
     }
 
-    /// What a server's clock shows.
+    /// The time on a server's local clock.
     pub fn clock(&self, id: NodeId) -> Time {
         let machine = self.scene.machines.get(id);
         machine.map_or(Time::ZERO, |machine| machine.clock.local(self.scene.now))
     }
 
-    /// Steps that were made so far.
+    /// The number of steps so far.
     pub fn events(&self) -> u64 {
         self.scene.events
     }
@@ -200,34 +199,34 @@ impl Cluster {
         self.scene.hash
     }
 
-    /// Whether everything that happens is kept.
+    /// Whether tracing is enabled.
     pub fn keeps_trace(&self) -> bool {
         self.scene.options.trace
     }
 
-    /// Everything that happened in the first group, if it is kept.
+    /// The first group's trace, if tracing is enabled.
     pub fn trace(&self) -> &[TraceEvent] {
         &self.scene.trace
     }
 
-    /// What a bystander knows of the first group.
+    /// The first group's safety checker.
     pub fn safety(&self) -> &Safety {
         &self.scene.groups[0].1.safety
     }
 
-    /// The same for each group.
+    /// The safety checkers of all groups.
     pub fn safeties(&self) -> impl Iterator<Item = &Safety> {
         self.scene.groups.iter().map(|(_, watched)| &watched.safety)
     }
 
-    /// Situations reached so far, in whichever group.
+    /// The situations reached so far, across all groups.
     pub fn situations(&self) -> Situations {
         let mut all = Situations::default();
         self.scene.groups.iter().for_each(|(_, watched)| all.add(&watched.situations));
         all
     }
 
-    /// What went over the network so far, if it is counted.
+    /// Network statistics, if measurement is enabled.
     pub fn traffic(&self) -> &Traffic {
         &self.scene.traffic
     }
@@ -237,23 +236,23 @@ impl Cluster {
         self.scene.machines.iter().map(|(id, _)| id).collect()
     }
 
-    /// The first group's disk of a server.
+    /// A server's store for the first group.
     pub fn store(&self, id: NodeId) -> Option<&MemoryStore> {
         self.scene.machines.get(id).map(|machine| &machine.stores[0])
     }
 
-    /// A group's Raft server, where it is up.
+    /// A group's Raft instance on a server, if the server is up.
     pub fn raft(&self, group: GroupId, id: NodeId) -> Option<&Raft> {
         Some(self.nodes.get(id)?.as_ref()?.group(group)?.raft())
     }
 
-    /// Those of a group that are up.
+    /// A group's running Raft instances.
     pub(crate) fn rafts(&self, group: GroupId) -> impl Iterator<Item = &Raft> {
         let nodes = self.nodes.values().filter_map(Option::as_ref);
         nodes.filter_map(move |node| node.group(group).map(AnyGroup::raft))
     }
 
-    /// All groups' Raft servers that are up.
+    /// The running Raft instances of all groups.
     pub(crate) fn all_rafts(&self) -> impl Iterator<Item = &Raft> {
         let nodes = self.nodes.values().filter_map(Option::as_ref);
         nodes.flat_map(|node| node.groups().map(AnyGroup::raft))
@@ -269,7 +268,7 @@ impl Cluster {
         self.scene.groups[0].0
     }
 
-    /// A server that is up or down: which of its lives it is in.
+    /// A server's process generation, which changes across restarts.
     pub fn life(&self, id: NodeId) -> u64 {
         self.scene.machines.get(id).map_or(0, |machine| machine.life)
     }
@@ -279,39 +278,39 @@ impl Cluster {
         self.scene.machines.get(id).is_some_and(|machine| machine.is_up)
     }
 
-    /// Whether a server is up, and not stopped.
+    /// Whether a server is up and not paused.
     pub(crate) fn is_awake(&self, id: NodeId) -> bool {
         self.scene.machines.get(id).is_some_and(|machine| machine.is_awake(self.scene.now))
     }
 
-    /// The leader of the newest term of a group among those that are up.
+    /// The group's running leader with the highest term.
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let leaders = self.rafts(group).filter(|raft| raft.is_leader());
         leaders.max_by_key(|raft| raft.term()).map(Raft::node)
     }
 
-    /// That of the first group.
+    /// The first group's leader.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader_of(self.first_group())
     }
 
-    /// The leader of a group, to be looked at.
+    /// The Raft instance of a group's leader.
     pub fn leading(&self, group: GroupId) -> Option<&Raft> {
         self.raft(group, self.leader_of(group)?)
     }
 
-    /// A server is asked to hand leadership of the first group over, to that voter or to the best one (RAFT-7).
+    /// Asks a server to transfer leadership of the first group to `to`, or to the best candidate (RAFT-7).
     pub fn transfer(&mut self, node: NodeId, to: Option<NodeId>) -> Checked {
         self.transfer_in(self.first_group(), node, to)
     }
 
-    /// A server is asked to change the members of the first group (RAFT-22).
+    /// Asks a server to change the first group's membership (RAFT-22).
     pub fn change_members(&mut self, node: NodeId, wanted: Members) -> Checked {
         self.change_members_in(self.first_group(), node, wanted)
     }
 
-    /// A server dies: what it had not synced may be lost. `noticed` says whether the others see its
-    /// connections close, as they do when a process dies but not when a machine does.
+    /// Crashes a server, which may lose unsynced writes. If `noticed` is true, peers see its connections close, as
+    /// after a process crash. Otherwise it goes silent, as after a machine failure.
     pub fn crash(&mut self, id: NodeId, noticed: bool) {
         self.scene.note(|| Happening::Crashed { node: id, noticed });
         let others = self.ids();
@@ -326,7 +325,7 @@ impl Cluster {
             disk.crash();
         }
         let real = machine.disk.is_some();
-        // What the real storage had not vouched for may be found all the same.
+        // With the real storage, unconfirmed writes may still turn up in recovery.
         let crashed = |store: &mut MemoryStore| {
             if real { CrashFate::default() } else { store.crash() }
         };
@@ -347,21 +346,21 @@ impl Cluster {
         }
     }
 
-    /// A server that is up dies in the middle of the next write that it begins, unnoticed by the others.
+    /// Makes a running server crash silently during its next write.
     pub fn crash_in_write(&mut self, id: NodeId) {
         if let Some(machine) = self.scene.machines.get_mut(id) {
             machine.doomed = machine.is_up;
         }
     }
 
-    /// From here on no server dies in its next write.
+    /// Cancels all pending mid-write crashes.
     pub fn pardon(&mut self) {
         for machine in self.scene.machines.values_mut() {
             (machine.doomed, machine.dies_in_write) = (false, None);
         }
     }
 
-    /// A server that is down starts again from its disk.
+    /// Restarts a server from its disk if it is down.
     pub fn restart(&mut self, id: NodeId) {
         if self.scene.machines.get(id).is_some_and(|machine| !machine.is_up) {
             self.scene.note(|| Happening::Restarted { node: id });
@@ -369,20 +368,20 @@ impl Cluster {
         }
     }
 
-    /// The newest entries of the first group of a server that is down are gone from its disk, though they were durable; `noticed`
-    /// says whether the disk knows that something is gone. For worlds without the real storage: that one has its own ways to lose.
+    /// Deletes the first group's latest durable entries on a server that is down. `noticed` controls whether recovery
+    /// detects the loss. This is for in-memory stores; the real storage has its own fault injection.
     pub fn forget(&mut self, id: NodeId, entries: usize, noticed: bool) {
         if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.stores[0].forget(entries, noticed);
         }
     }
 
-    /// Whether a server's build knows groups that are younger than the cluster.
+    /// Whether a server's build supports groups added after the cluster was created.
     pub fn is_upgraded(&self, id: NodeId) -> bool {
         self.scene.machines.get(id).is_some_and(|machine| machine.is_upgraded)
     }
 
-    /// A server that is down gets a build that knows groups which are younger than the cluster. Until then it hosts none.
+    /// Upgrades a server that is down, so that it can host groups added after the cluster was created.
     pub fn upgrade(&mut self, id: NodeId) {
         self.say(Some(id), || "gets the new build".to_string());
         if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
@@ -390,8 +389,8 @@ impl Cluster {
         }
     }
 
-    /// A server that is down gets empty disks, and waits to be added: another one under the same id. Only one that
-    /// [has left](Self::has_left) may be replaced.
+    /// Replaces a server that is down with an empty one of the same id, which waits to be added. The old server must
+    /// [have left](Self::has_left).
     pub fn replace(&mut self, id: NodeId) {
         self.say(Some(id), || "gets an empty disk".to_string());
         if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
@@ -400,7 +399,7 @@ impl Cluster {
         }
     }
 
-    /// A server stops (SIGSTOP) for a while: what arrives meanwhile waits.
+    /// Pauses a server, like SIGSTOP. Incoming events are queued until it resumes.
     pub fn pause(&mut self, id: NodeId, duration: Duration) {
         let until = self.scene.now + duration;
         self.scene.note(|| Happening::Stopped { node: id, until });
@@ -409,48 +408,48 @@ impl Cluster {
         }
     }
 
-    /// From here on a server's disk is this fast.
+    /// Sets a server's disk latency.
     pub fn make_disk(&mut self, id: NodeId, options: StoreOptions) {
         if let Some(machine) = self.scene.machines.get_mut(id) {
             machine.stores.iter_mut().for_each(|store| store.options = options);
         }
     }
 
-    /// From here on all disks are this fast.
+    /// Sets the latency of all disks.
     pub fn make_disks(&mut self, options: StoreOptions) {
         self.ids().into_iter().for_each(|id| self.make_disk(id, options));
     }
 
-    /// From here on the network is this bad; links that are cut stay so.
+    /// Sets the network's delays and fault rates. Cut links stay cut.
     pub fn make_network(&mut self, options: NetworkOptions) {
         self.scene.network.options = options;
     }
 
-    /// The network: what happened on it, and which mishaps are left out.
+    /// The network, for recording and filtering message faults.
     pub fn network(&mut self) -> &mut Network {
         &mut self.scene.network
     }
 
-    /// Nothing gets from `from` to `to` any more; the other direction is left as it is.
+    /// Cuts the link from `from` to `to`, leaving the reverse direction unchanged.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         self.scene.note(|| Happening::Link { from, to, cut: true });
         self.scene.network.cut_one_way(from, to);
     }
 
-    /// Two servers no longer hear each other.
+    /// Cuts the link between two servers in both directions.
     pub fn cut(&mut self, a: NodeId, b: NodeId) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
     }
 
-    /// Nobody hears this server, and it hears nobody.
+    /// Cuts all links to and from a server.
     pub fn isolate(&mut self, id: NodeId) {
         for other in self.ids().into_iter().filter(|other| *other != id) {
             self.cut(id, other);
         }
     }
 
-    /// Two servers hear each other again.
+    /// Restores the link between two servers.
     pub fn join(&mut self, a: NodeId, b: NodeId) {
         for (from, to) in [(a, b), (b, a)] {
             self.scene.note(|| Happening::Link { from, to, cut: false });
@@ -458,13 +457,13 @@ impl Cluster {
         self.scene.network.join(a, b);
     }
 
-    /// Every link works again.
+    /// Restores all links.
     pub fn heal(&mut self) {
         self.scene.note(|| Happening::Healed);
         self.scene.network.heal();
     }
 
-    /// Links, messages and disks are well from here on. Servers that are down stay so.
+    /// Ends all network and disk faults. Servers that are down stay down.
     pub fn stop_faults(&mut self) {
         self.pardon();
         self.heal();
@@ -473,7 +472,7 @@ impl Cluster {
         self.make_disks_fail(DiskFaults::default());
     }
 
-    /// Puts the scenario's own words into the trace.
+    /// Adds a scenario's annotation to the trace.
     pub fn say(&mut self, node: Option<NodeId>, text: impl FnOnce() -> String) {
         self.scene.note(|| Happening::Said { node, text: text() });
     }

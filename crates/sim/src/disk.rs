@@ -1,14 +1,14 @@
-//! A disk in memory that does to files what disks do: forgets what was not synced, sector by sector and in any
-//! order; tears sectors; fails syncs and keeps quiet about it afterwards; fills up; loses names; rots.
+//! An in-memory disk with realistic faults: lost and reordered unsynced sectors, torn writes, failed syncs that are
+//! reported only once, lack of space, lost directory entries and bit rot.
 //!
-//! Two lanes carry operations out, as the threads of `server` do, each in the order of submission; the driver
-//! says when.
+//! Two lanes model the disk threads of `server`. Each runs its operations in submission order, at times chosen by the
+//! driver.
 //!
-//! What a reader sees is the *cache*. A sync makes a file's sectors durable; until then each sector may, at a crash, be
-//! found with any content that it had since the last sync, or torn between two of them. Names are durable once a
-//! rename was carried out, or a file of a size made; until then each change of a name may be lost, apart from the others.
+//! Reads see the *cache*, and a sync makes a file's sectors durable. After a crash, an unsynced sector can hold any of
+//! its contents since the last sync, or a torn mix of two. Directory changes become durable with the next rename or
+//! preallocated create. Until then, each can be lost independently.
 //!
-//! Not here: latency, which is the driver's; and lies (a disk that vouches for what it did not write).
+//! The driver adds latency. Disks that falsely report a successful sync are not modelled.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,23 +19,23 @@ use bytes::Bytes;
 use quorate_contracts::Random;
 use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 
-/// What a disk writes as one.
+/// The disk's write unit.
 pub const SECTOR_BYTES: usize = 512;
 
-/// How a batch of the log begins (`docs/storage.md`), and at multiples of what.
+/// The magic number and alignment of a log batch (`docs/storage.md`).
 const BATCH_MAGIC: &[u8] = b"QBCH";
 const BATCH_BLOCK_BYTES: u64 = 64;
 
-/// How bad a disk is. Rates are chances in a million.
+/// Disk fault settings. Rates are in parts per million.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DiskFaults {
-    /// A sector that a crash caught is half old and half new.
+    /// The chance that a crash leaves an unsynced sector partly written.
     pub torn_ppm: u32,
-    /// A sync, or a rename, fails: what it was to make durable may be or not, and no later sync will.
+    /// The chance that a sync or rename fails. Its data may or may not be durable, and later syncs do not retry it.
     pub sync_failure_ppm: u32,
-    /// A read that was submitted fails.
+    /// The chance that a submitted read fails.
     pub read_failure_ppm: u32,
-    /// What all files together may take.
+    /// The maximum total size of all files.
     pub capacity_bytes: u64,
 }
 
@@ -50,12 +50,12 @@ impl Default for DiskFaults {
     }
 }
 
-/// Who carries an operation out.
+/// The simulated thread that runs an operation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
-    /// Writes of the log.
+    /// Log writes.
     Log,
-    /// What the log need not wait for.
+    /// Background work that must not block the log.
     Aside,
 }
 
@@ -71,7 +71,7 @@ struct State {
     next_file: FileId,
     names: Names,
     durable_names: Names,
-    /// Changes of names since the last sync of the directory.
+    /// Directory changes since the last directory sync.
     changes: Vec<NameChange>,
     lanes: BTreeMap<Lane, VecDeque<(Ticket, Operation)>>,
 }
@@ -95,7 +95,7 @@ struct File {
     durable_bytes: u64,
     cache: Sectors,
     durable: Sectors,
-    /// What each sector was written with since the last sync, oldest first.
+    /// Each sector's contents since the last sync, oldest first.
     dirty: BTreeMap<u64, Vec<Sector>>,
 }
 
@@ -114,47 +114,47 @@ impl SimDisk {
         })))
     }
 
-    /// A disk of its own with the same content and the same operations waiting.
+    /// Creates an independent copy, including pending operations.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 
-    /// From here on it is this bad.
+    /// Changes the fault settings.
     pub fn set_faults(&self, faults: DiskFaults) {
         self.0.borrow_mut().faults = faults;
     }
 
-    /// From here on its files may take so many bytes together. What they take already they keep.
+    /// Changes the capacity. Existing files are unaffected.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.borrow_mut().faults.capacity_bytes = bytes;
     }
 
-    /// What its files take together.
+    /// The total size of all files.
     pub fn used_bytes(&self) -> u64 {
         self.0.borrow().used_bytes()
     }
 
-    /// The operation that a lane carries out next.
+    /// A lane's next operation.
     pub fn next(&self, lane: Lane) -> Option<Operation> {
         let state = self.0.borrow();
         state.lanes.get(&lane)?.front().map(|(_, operation)| operation.clone())
     }
 
-    /// Carries out what a lane has next.
+    /// Runs a lane's next operation.
     pub fn carry_out(&self, lane: Lane) -> Option<Completion> {
         let state = &mut *self.0.borrow_mut();
         let (ticket, operation) = state.lanes.get_mut(&lane)?.pop_front()?;
         Some(Completion { ticket, result: state.carry_out(&operation) })
     }
 
-    /// The process dies, and the power stays. Each lane may have begun what it had next; all that was written is there to be
-    /// read, synced or not.
+    /// Simulates a process crash without power loss. Each lane may have started its next operation. All written data
+    /// stays readable, even if unsynced.
     pub fn kill(&self) {
         self.0.borrow_mut().stop();
     }
 
-    /// The power goes, and the process with it: what was not synced is there or not, sector by sector.
+    /// Simulates a power loss. Each unsynced sector survives or is lost independently.
     pub fn crash(&self) {
         let state = &mut *self.0.borrow_mut();
         state.stop();
@@ -163,8 +163,8 @@ impl SimDisk {
         files.values_mut().for_each(|file| file.crash(random, faults.torn_ppm));
     }
 
-    /// The power goes while the log's next write is under way: of its sectors, exactly these made it, counted
-    /// from its first. Everything else that was not synced is lost.
+    /// Simulates a power loss during the next log write. `survives` selects the sectors that reach the disk, by index
+    /// within the write. All other unsynced data is lost.
     pub fn crash_within_write(&self, survives: impl Fn(usize) -> bool) {
         let state = &mut *self.0.borrow_mut();
         let next = state.lanes.get_mut(&Lane::Log).and_then(VecDeque::pop_front);
@@ -180,13 +180,13 @@ impl SimDisk {
         }
     }
 
-    /// A bit rots. Returns whether the file is that long.
+    /// Flips a bit. Returns false if the offset is outside the file.
     pub fn rot(&self, name: &str, byte: u64, bit: u8) -> bool {
         let state = &mut *self.0.borrow_mut();
         state.file(name).is_some_and(|file| file.rot(byte, bit))
     }
 
-    /// Where each batch of the log begins, by file, in order: what may rot.
+    /// The offsets of the log batches in each file, used to choose targets for bit rot.
     pub fn batches(&self) -> Vec<(String, Vec<u64>)> {
         let state = &mut *self.0.borrow_mut();
         let names = state.names.keys().filter(|name| name.ends_with(".log")).cloned();
@@ -204,7 +204,7 @@ impl SimDisk {
         files.into_iter().map(read).collect()
     }
 
-    /// Two files change their names.
+    /// Swaps the names of two files.
     pub fn swap(&self, one: &str, other: &str) {
         let state = &mut *self.0.borrow_mut();
         for names in [&mut state.names, &mut state.durable_names] {
@@ -215,7 +215,7 @@ impl SimDisk {
         }
     }
 
-    /// A file is gone.
+    /// Deletes a file.
     pub fn lose_file(&self, name: &str) {
         let state = &mut *self.0.borrow_mut();
         state.names.remove(name);
@@ -299,7 +299,7 @@ impl State {
         Ok(Bytes::new())
     }
 
-    /// Nobody carries anything out any more.
+    /// Stops both lanes and discards their queues.
     fn stop(&mut self) {
         for (_, mut lane) in std::mem::take(&mut self.lanes) {
             if let Some((_, operation)) = lane.pop_front()
@@ -310,9 +310,9 @@ impl State {
         }
     }
 
-    /// An operation that a crash catches: nothing of it is synced.
+    /// Runs an operation that a crash interrupts before it is synced.
     fn begin(&mut self, operation: &Operation) {
-        // What comes of it is told to nobody.
+        // The process has crashed, so the result is discarded.
         let _ = match operation {
             Operation::Create { name, bytes, .. } => self.create(name, *bytes),
             Operation::Write { name, offset, data, .. } => self.write(name, *offset, data),
@@ -376,7 +376,7 @@ impl State {
         let Some(file) = self.file(name) else { return failed };
         match failed {
             Ok(()) => file.sync(),
-            // The kernel keeps the new content in its cache, and calls it clean.
+            // The kernel keeps the new content in its cache and marks it clean.
             Err(_) => file.settle(&mut random, torn_ppm),
         }
         failed
@@ -408,7 +408,7 @@ impl State {
         self.drop_nameless();
     }
 
-    /// Each change of a name since the last sync of the directory made it or did not.
+    /// Randomly keeps or discards each unsynced directory change.
     fn forget_names(&mut self) {
         for change in std::mem::take(&mut self.changes) {
             if self.random.chance_ppm(500_000) {
@@ -482,7 +482,7 @@ impl File {
         self.durable_bytes = self.bytes;
     }
 
-    /// Each dirty sector ends up with some content that it had, or torn between two of them.
+    /// Resolves each dirty sector to one of its past contents, or to a torn mix of two.
     fn settle(&mut self, random: &mut Random, torn_ppm: u32) {
         for (sector, mut contents) in std::mem::take(&mut self.dirty) {
             let old = self.durable.get(&sector).copied().unwrap_or([0; SECTOR_BYTES]);
@@ -505,7 +505,7 @@ impl File {
         self.lose();
     }
 
-    /// What was not synced is gone.
+    /// Discards unsynced data.
     fn lose(&mut self) {
         self.dirty.clear();
         self.bytes = self.durable_bytes;
@@ -514,7 +514,7 @@ impl File {
         self.cache = self.durable.clone();
     }
 
-    /// Of what was written since the last sync, these sectors are kept, counted from `first`.
+    /// Keeps the unsynced sectors selected by `survives`, indexed from `first`.
     fn keep(&mut self, first: u64, survives: impl Fn(usize) -> bool) {
         for (sector, mut contents) in std::mem::take(&mut self.dirty) {
             if survives((sector - first) as usize) {

@@ -1,8 +1,8 @@
-//! The real storage on a simulated disk, shared by all groups of a server: what the storage submits is carried out
-//! lane by lane, each operation after a while.
+//! Runs the real storage on a simulated disk, shared by all of a server's groups. Each lane completes its operations
+//! after a simulated delay.
 //!
-//! Beside it the server keeps a `MemoryStore` for each group, as a god's view: records go there when the storage vouches for them,
-//! and a restart must find exactly those, or more of what was queued.
+//! A `MemoryStore` per group serves as an oracle and receives each record that the storage reports as durable. Recovery
+//! must find all those records, and may also find some that were still queued.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ use crate::harm::Harm;
 use crate::scene::Scene;
 use crate::{DiskFaults, Lane, SimDisk, Situation, Violation};
 
-/// How the disks under the real storage are.
+/// Settings for the real storage and its simulated disk.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskOptions {
-    /// What they do to files.
+    /// The disk's faults.
     pub faults: DiskFaults,
     /// How the log is laid out.
     pub storage: StorageOptions,
@@ -40,7 +40,7 @@ impl Default for DiskOptions {
     }
 }
 
-/// One server's disk, and the storage on it while the process lives.
+/// A server's disk, and its storage while the process is running.
 #[derive(Debug)]
 pub(crate) struct DiskStore {
     pub(crate) disk: SimDisk,
@@ -48,11 +48,11 @@ pub(crate) struct DiskStore {
     options: DiskOptions,
     random: Random,
     pub(crate) storage: Option<Storage<SimDisk>>,
-    /// Lanes that carry something out.
+    /// The lanes with an operation in progress.
     busy: BTreeSet<Lane>,
     wake_at: Option<Time>,
     pub(crate) news: Vec<StorageEvent>,
-    /// What was done to its files. It may still be so; whether the server lacks anything, it knows itself.
+    /// The damage injected so far. Only the server knows whether it has been repaired.
     pub(crate) harms: Vec<Harm>,
 }
 
@@ -73,14 +73,14 @@ impl DiskStore {
         }
     }
 
-    /// Another disk, with nothing on it, in another life of the server's id.
+    /// Replaces the disk with an empty one that has a new incarnation.
     pub(crate) fn replace(&mut self) {
         let (node, Incarnation(life)) = (self.identity.node, self.identity.incarnation);
         *self = Self::new(node, self.options, self.random.derive("replaced"));
         self.identity.incarnation = Incarnation(life + 1_000);
     }
 
-    /// What a start finds of each group.
+    /// Opens the storage and returns each group's recovered state.
     pub(crate) fn open(&mut self) -> Result<BTreeMap<GroupId, Recovered>, OpenError> {
         let options = self.options.storage;
         let (storage, found) = Storage::open(self.disk.clone(), self.identity, options)?;
@@ -88,7 +88,7 @@ impl DiskStore {
         Ok(found)
     }
 
-    /// The process dies, and the power with it.
+    /// Simulates a power loss.
     pub(crate) fn crash(&mut self) {
         self.storage = None;
         self.disk.crash();
@@ -99,7 +99,7 @@ impl DiskStore {
 }
 
 impl Scene {
-    /// The end of a step: the storage begins what is due, and each idle lane its next operation.
+    /// At the end of a step, flushes the storage and starts the next operation on each idle lane.
     pub(crate) fn flush_disk(&mut self, id: NodeId) {
         let Self { now, queue, machines, .. } = self;
         let now = *now;
@@ -140,7 +140,7 @@ impl Scene {
         }
     }
 
-    /// What the storage says is noted, before the server hears of it.
+    /// Records a storage event before it is delivered to the server.
     fn note_storage(&mut self, id: NodeId, event: &StorageEvent) {
         match event {
             StorageEvent::Persisted { group, mark } => {
@@ -166,23 +166,23 @@ impl Scene {
 }
 
 impl Cluster {
-    /// A server's disk, if the real storage is under its servers.
+    /// A server's simulated disk, if the cluster uses the real storage.
     pub fn disk(&self, id: NodeId) -> Option<&SimDisk> {
         Some(&self.scene.machines.get(id)?.disk.as_ref()?.disk)
     }
 
-    /// Why a server that was to start did not.
+    /// Why a server refused to start.
     pub fn refusal(&self, id: NodeId) -> Option<&str> {
         self.scene.machines.get(id)?.refusal.as_deref()
     }
 
-    /// From here on all real disks are this bad.
+    /// Sets the faults of all disks under the real storage.
     pub fn make_disks_fail(&mut self, faults: DiskFaults) {
         let disks = self.scene.machines.values().filter_map(|machine| machine.disk.as_ref());
         disks.for_each(|disk| disk.disk.set_faults(faults));
     }
 
-    /// A lane has carried out an operation, or the storage wants to be woken.
+    /// Handles a completed disk operation or a storage timer.
     pub(crate) fn disk_event(&mut self, id: NodeId, lane: Option<Lane>) -> Checked {
         let now = self.scene.now;
         let machine = self.scene.machines.get_mut(id);
@@ -200,7 +200,7 @@ impl Cluster {
         for event in std::mem::take(&mut disk.news) {
             self.scene.note_storage(id, &event);
             if let StorageEvent::Failed { .. } = event {
-                // As in `server`: the process ends.
+                // The process exits, as it does in `server`.
                 self.crash(id, true);
             } else {
                 self.tell_news(id, event)?;
@@ -210,7 +210,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A start on the real storage. What was vouched for is there, or is known to be damaged.
+    /// Starts a server on the real storage. All durable data must be present or reported as damaged.
     pub(crate) fn start_from_disk(&mut self, id: NodeId) {
         let Some(machine) = self.scene.machines.get_mut(id) else { return };
         let Some(disk) = &mut machine.disk else { return };

@@ -1,5 +1,5 @@
-//! How a cluster is driven: one queue of events in virtual time. Each event is told to a server's `quorate_node::Node`, which
-//! keeps the rules of `contracts::Process` here as it does in production.
+//! The cluster's event loop, with a single queue in virtual time. Events go to each server's `quorate_node::Node`,
+//! which enforces the rules of `contracts::Process` as in production.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::group::AnyGroup;
 use crate::scene::Scene;
 use crate::{Happening, Lane, Situation, Violation};
 
-/// A server that finds work for ever without time passing has a deadline that it never serves.
+/// Detects livelock: this many events at one instant mean that a server never clears its deadline.
 const EVENTS_AT_ONE_INSTANT_MAX: u64 = 100_000;
 
-/// What is going to happen.
+/// A scheduled event.
 pub(crate) enum Event {
     /// A group's message arrives.
     Deliver { to: NodeId, from: NodeId, group: GroupId, number: u64, message: Bytes },
@@ -25,17 +25,17 @@ pub(crate) enum Event {
     Lost { to: NodeId, member: NodeId },
     /// A deadline, or the end of a batch.
     Wake { node: NodeId, life: u64 },
-    /// The write in flight of a group's disk is durable.
+    /// A group's in-flight write becomes durable.
     Synced { node: NodeId, life: u64, group: usize },
     /// A server dies in the middle of a write.
     Die { node: NodeId, life: u64 },
-    /// A second has passed by a server's clock on the wall.
+    /// A server receives its once-per-second wall-clock update.
     Clock { node: NodeId, life: u64 },
-    /// A server looks whether it hears the others.
+    /// A server checks its connections for silence.
     Look { node: NodeId, life: u64 },
-    /// A lane of the real storage's disk has carried out an operation, or the storage wants to be woken.
+    /// A disk operation completes or a timer fires in the real storage.
     Disk { node: NodeId, life: u64, lane: Option<Lane> },
-    /// A group's disk read something, or did something to a snapshot file.
+    /// A group's store completes a read or snapshot operation.
     FromDisk { node: NodeId, life: u64, group: usize, news: DiskNews },
 }
 
@@ -62,7 +62,7 @@ impl Event {
 pub(crate) type Checked = Result<(), Violation>;
 
 impl Cluster {
-    /// A server is asked to hand leadership of a group over, to that voter or to the best one (RAFT-7). What comes of it is in
+    /// Asks a server to transfer a group's leadership to `to`, or to the best candidate (RAFT-7). The result appears in
     /// the trace.
     pub fn transfer_in(&mut self, group: GroupId, node: NodeId, to: Option<NodeId>) -> Checked {
         if self.is_awake(node) {
@@ -73,7 +73,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A server is asked to change the members of a group (RAFT-22). What comes of it is in the trace.
+    /// Asks a server to change a group's membership (RAFT-22). The result appears in the trace.
     pub fn change_members_in(&mut self, group: GroupId, node: NodeId, wanted: Members) -> Checked {
         if self.is_awake(node) {
             return self.tell(node, group, Told::ChangeMembers(wanted));
@@ -81,19 +81,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets everything happen that is due by `until`.
+    /// Runs all events due by `until`.
     pub fn run_until(&mut self, until: Time) -> Checked {
         while self.happen_next(until)? {}
         self.scene.now = self.scene.now.max(until);
         Ok(())
     }
 
-    /// Lets the next `duration` happen.
+    /// Advances the simulation by `duration`.
     pub fn run_for(&mut self, duration: Duration) -> Checked {
         self.run_until(self.scene.now + duration)
     }
 
-    /// The next event, if it is due by `until`.
+    /// Runs the next event if it is due by `until`.
     pub(crate) fn happen_next(&mut self, until: Time) -> Result<bool, Violation> {
         self.no_violation()?;
         let Some((at, event)) = self.scene.queue.pop_until(until) else { return Ok(false) };
@@ -115,7 +115,7 @@ impl Cluster {
         }
     }
 
-    /// What was seen not to hold ends the run.
+    /// Fails the run if a violation has been recorded.
     fn no_violation(&mut self) -> Checked {
         let Some(violation) = self.scene.violation.take() else { return Ok(()) };
         self.scene.note(|| Happening::Violated { text: violation.to_string() });
@@ -131,7 +131,7 @@ impl Cluster {
             return Ok(());
         }
         if let Event::Wake { .. } = event {
-            // An earlier deadline took its place: that one has a wake-up of its own.
+            // An earlier deadline superseded this one and has its own wake-up.
             if target.wake_at != Some(now) {
                 return Ok(());
             }
@@ -186,7 +186,7 @@ impl Cluster {
         })
     }
 
-    /// The time of day is true time since 2001, plus what the server's clock is off by.
+    /// Delivers the wall-clock time, which starts in 2001 and includes the server's clock error.
     fn wall_clock(&mut self, id: NodeId) -> Checked {
         const BEGAN_UNIX_MS: i64 = 1_000_000_000_000;
         let now = self.scene.now;
@@ -217,22 +217,22 @@ impl Cluster {
         self.tell(id, self.scene.groups[place].0, Told::Persisted(mark))
     }
 
-    /// Tells a group of a server something.
+    /// Delivers an event to one group on a server.
     pub(crate) fn tell(&mut self, id: NodeId, group: GroupId, event: Told) -> Checked {
         self.act(id, |node, now, scene| node.step(now, group, event, scene))
     }
 
-    /// Tells all groups of a server the same.
+    /// Delivers an event to all groups on a server.
     pub(crate) fn tell_all(&mut self, id: NodeId, event: impl Fn() -> Told) -> Checked {
         self.act(id, |node, now, scene| node.step_all(now, event, scene))
     }
 
-    /// Tells the groups of a server what their log has to say.
+    /// Delivers a storage event to a server's groups.
     pub(crate) fn tell_news(&mut self, id: NodeId, event: StorageEvent) -> Checked {
         self.act(id, |node, now, scene| node.tell(now, event, scene))
     }
 
-    /// One input of a server that is up, what follows from it, and the checks. Time is what the server's clock shows.
+    /// Processes one input on a running server, using its local clock, and runs the checks.
     pub(crate) fn act(
         &mut self,
         id: NodeId,
@@ -266,7 +266,7 @@ impl Cluster {
 }
 
 impl Scene {
-    /// The end of a step: what is queued is written.
+    /// Starts writing the queued records at the end of a step.
     fn flush(&mut self, id: NodeId) {
         if self.options.disk.is_some() {
             return self.flush_disk(id);

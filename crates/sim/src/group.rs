@@ -1,4 +1,4 @@
-//! A group as the simulated world hosts it: the same `quorate_node::Group` that ships, with clients that are the scenario.
+//! Hosts the production `quorate_node::Group` in the simulator, with the scenario acting as its clients.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -14,10 +14,10 @@ use crate::members::Listed;
 use crate::scene::Scene;
 use crate::watching::Checks;
 
-/// What services told their clients, and where.
+/// Replies to clients, each with the server that sent it.
 type Replies<R> = Rc<RefCell<Vec<(NodeId, R)>>>;
 
-/// Names a group of a cluster, and knows its service.
+/// A typed handle to a group and its service.
 pub struct Handle<S: Service> {
     pub(crate) id: GroupId,
     replies: Replies<S::Reply>,
@@ -25,12 +25,12 @@ pub struct Handle<S: Service> {
 }
 
 impl<S: Service> Handle<S> {
-    /// What the service told its clients since the last time.
+    /// Takes the replies sent since the last call.
     pub fn take_replies(&self) -> Vec<(NodeId, S::Reply)> {
         self.replies.take()
     }
 
-    /// Whether clients were told anything since the last time.
+    /// Whether any replies are waiting to be taken.
     pub(crate) fn has_replies(&self) -> bool {
         !self.replies.borrow().is_empty()
     }
@@ -48,7 +48,7 @@ pub(crate) struct Clients<S: Service> {
     replies: Replies<S::Reply>,
 }
 
-/// The scenario hands requests in by itself.
+/// The scenario submits requests directly, so this front produces none.
 impl<S: Service> Front<S> for Clients<S> {
     fn requests(&mut self, _: &mut Vec<S::Request>) {}
 
@@ -59,7 +59,7 @@ impl<S: Service> Front<S> for Clients<S> {
 
 pub(crate) type Simulated<S> = Group<S, Clients<S>, Checks>;
 
-/// A group of whatever service.
+/// A group with its service type erased.
 pub(crate) trait AnyGroup: Hosted<Scene> + Any {
     fn raft(&self) -> &Raft;
 }
@@ -70,19 +70,19 @@ impl<S: Service + 'static> AnyGroup for Simulated<S> {
     }
 }
 
-/// The group, if it has this service.
+/// Downcasts a group to the given service.
 pub(crate) fn of_service<S: Service + 'static>(group: &dyn AnyGroup) -> Option<&Simulated<S>> {
     (group as &dyn Any).downcast_ref()
 }
 
-/// The same, to be changed.
+/// Mutably downcasts a group to the given service.
 pub(crate) fn of_service_mut<S: Service + 'static>(
     group: &mut dyn AnyGroup,
 ) -> Option<&mut Simulated<S>> {
     (group as &mut dyn Any).downcast_mut()
 }
 
-/// What a server starts a group from.
+/// The inputs for starting a group on a server.
 pub(crate) struct Start {
     pub(crate) config: Config,
     pub(crate) recovered: Recovered,
@@ -91,7 +91,7 @@ pub(crate) struct Start {
 
 type Make = Box<dyn FnMut(Start, &mut Scene) -> Box<dyn AnyGroup>>;
 
-/// The groups of a cluster that is about to begin.
+/// The group definitions for a new cluster.
 #[derive(Default)]
 pub struct Groups {
     pub(crate) made: Vec<(GroupId, Make)>,
@@ -99,8 +99,8 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Adds the system group, which holds the list of members: all groups follow it. The cluster hears its replies;
-    /// [`Cluster::take_changes`](crate::Cluster::take_changes) has what came of changes.
+    /// Adds the system group, whose member list all groups follow. The cluster consumes its replies;
+    /// [`Cluster::take_changes`](crate::Cluster::take_changes) returns the results of changes.
     pub fn add_registry(&mut self, founders: List) -> Handle<Registrar> {
         let base = founders.clone();
         let group = self.add(GroupId::SYSTEM, move |node, seed| {
@@ -111,7 +111,7 @@ impl Groups {
         group
     }
 
-    /// Adds a group. `make` gives the empty machine and the service of a server, with a seed of its own.
+    /// Adds a group. `make` builds a server's empty state machine and service from its id and a seed.
     pub fn add<S: Service + 'static>(
         &mut self,
         id: GroupId,

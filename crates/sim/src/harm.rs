@@ -1,5 +1,5 @@
-//! What happens to the files of a server that is down: a bit rots, a snapshot or a segment is lost. Only where the others can mend it, and
-//! at one server at a time: else what is lost would be bad luck and no bug.
+//! Injects bit rot and file loss into servers that are down. Only repairable damage is injected, on one server at a
+//! time, so any data loss indicates a bug.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use crate::Situation;
 use crate::cluster::Cluster;
 use crate::disk_store::DiskStore;
 
-/// What was done to a server's files while it was down.
+/// Damage injected while a server was down.
 #[derive(Debug)]
 pub(crate) enum Harm {
-    /// This bit of this byte of this file rotted.
+    /// A flipped bit, given as file, byte offset and bit.
     Rot(String, u64, u8),
-    /// A file is gone.
+    /// A deleted file.
     Lost,
 }
 
 impl DiskStore {
-    /// A bit of the log rots, somewhere in a batch that is known to have been durable. Returns whether there is one.
+    /// Flips a bit in a log batch that is provably durable. Returns false if there is no such batch.
     fn rot(&mut self, pick: u64) -> bool {
         let mut random = Random::new(pick);
         let batches = self.proven_batches();
@@ -33,8 +33,8 @@ impl DiskStore {
         true
     }
 
-    /// The batches of which something that was written later says that they were durable, so that damage to them is known
-    /// for what it is, and not taken for a tear: file, begin and end. A file's first one begins with its header.
+    /// The file, start and end of each batch that a later write proves durable. Recovery cannot mistake damage to these
+    /// for a torn write. A file's first batch includes its header.
     fn proven_batches(&self) -> Vec<(String, u64, u64)> {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return Vec::new() };
         let begins: BTreeMap<String, Vec<u64>> = self.disk.batches().into_iter().collect();
@@ -54,7 +54,7 @@ impl DiskStore {
         proven
     }
 
-    /// The newest snapshot is gone. Returns whether there was one.
+    /// Deletes the latest snapshot. Returns false if there is none.
     fn lose_snapshot(&mut self) -> bool {
         let index = |name: &str| name.strip_suffix(".snap")?.split('-').nth(2)?.parse::<u64>().ok();
         let files = self.disk.list().unwrap_or_default().into_iter().map(|file| file.name);
@@ -65,8 +65,8 @@ impl DiskStore {
         true
     }
 
-    /// A segment that the log needs is gone, but not the newest: that one alone knows the newest term and vote. Returns whether
-    /// there was one.
+    /// Deletes a segment that the log needs, or returns false if there is none. The newest is spared, because only it
+    /// has the latest term and vote.
     fn lose_segment(&mut self, pick: u64) -> bool {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return false };
         let older = found.segments.len().saturating_sub(1);
@@ -77,7 +77,7 @@ impl DiskStore {
         true
     }
 
-    /// The bits that rotted read as they did again.
+    /// Restores all flipped bits.
     pub(crate) fn unrot(&mut self) {
         for harm in &self.harms {
             if let Harm::Rot(file, byte, bit) = harm {
@@ -89,18 +89,20 @@ impl DiskStore {
 }
 
 impl Cluster {
-    /// A bit rots in the log of a server that is down, if the others can mend it: at most one server at a time lacks
-    /// something, else what is lost would be bad luck and no bug. Returns whether one did.
+    /// Flips a bit in the log of a server that is down, if its peers can repair it. Only one server is damaged at a
+    /// time. Returns whether a bit was flipped.
     pub fn rot_log(&mut self, id: NodeId, pick: u64) -> bool {
         self.harm_disk(id, Situation::LogRotted, |disk| disk.rot(pick))
     }
 
-    /// The newest snapshot of a server that is down is gone, if the others can mend that. Returns whether one is.
+    /// Deletes the latest snapshot of a server that is down, if its peers can repair the loss. Returns whether one was
+    /// deleted.
     pub fn lose_snapshot(&mut self, id: NodeId) -> bool {
         self.harm_disk(id, Situation::SnapshotLost, DiskStore::lose_snapshot)
     }
 
-    /// An older segment of a server that is down is gone, if the others can mend that. Returns whether one is.
+    /// Deletes an older segment of a server that is down, if its peers can repair the loss. Returns whether one was
+    /// deleted.
     pub fn lose_segment(&mut self, id: NodeId, pick: u64) -> bool {
         self.harm_disk(id, Situation::SegmentLost, |disk| disk.lose_segment(pick))
     }
@@ -126,7 +128,7 @@ impl Cluster {
         harmed
     }
 
-    /// Whether some server may lack what its disk lost.
+    /// Whether any server may have unrepaired damage.
     pub fn lacks_something(&self) -> bool {
         self.scene.machines.iter().any(|(id, machine)| {
             let node = self.nodes.get(id).and_then(Option::as_ref);
@@ -135,8 +137,7 @@ impl Cluster {
         })
     }
 
-    /// Whether a majority of every group stays without this server, whatever becomes of a change of members that is under way,
-    /// until the next one: its vote is not needed to elect somebody.
+    /// Whether every group can elect a leader without this server, regardless of how a pending membership change ends.
     pub fn does_without(&self, id: NodeId) -> bool {
         self.leaders_agree(|raft| {
             let members = raft.membership();
@@ -146,14 +147,14 @@ impl Cluster {
         })
     }
 
-    /// Whether this server was removed from every group, and that is committed. Others may not know it yet.
+    /// Whether this server's removal is committed in every group. Some members may not know this yet.
     pub fn has_left(&self, id: NodeId) -> bool {
         self.leaders_agree(|raft| {
             raft.has_settled_membership() && !raft.membership().everyone().contains(&id)
         })
     }
 
-    /// Whether every group has an undisputed leader that says so.
+    /// Whether every group has an undisputed leader that satisfies the predicate.
     fn leaders_agree(&self, says: impl Fn(&Raft) -> bool) -> bool {
         let has_begun = |group: &GroupId| {
             group.begins_with_cluster() || self.rafts(*group).any(Raft::has_begun)
@@ -162,8 +163,8 @@ impl Cluster {
         groups.all(|group| self.undisputed_leader(group).is_some_and(&says))
     }
 
-    /// The leader of a group, if nobody has heard of a later term, and it has committed something in its own: who leads an older
-    /// one may not know of the newest members.
+    /// A group's leader, if it has the highest term and has committed an entry in that term. A stale leader may not
+    /// know the latest membership.
     fn undisputed_leader(&self, group: GroupId) -> Option<&Raft> {
         let (raft, place) = (self.raft(group, self.leader_of(group)?)?, self.scene.place(group));
         let is_newest = self.scene.machines.iter().all(|(id, machine)| {
@@ -173,7 +174,7 @@ impl Cluster {
         (is_newest && raft.term_at(raft.commit()) == Some(raft.term())).then_some(raft)
     }
 
-    /// Servers that did not start for bits that rotted: an operator puts the files back.
+    /// Repairs the bit rot on servers that refused to start, as an operator would by restoring their files.
     pub fn restore_refused(&mut self) {
         let machines = self.scene.machines.values_mut();
         for machine in machines.filter(|machine| machine.refusal.is_some()) {

@@ -1,4 +1,4 @@
-//! Writes flat JSON objects: all that a trace line needs. Reading JSON, and anything nested, is not here.
+//! A minimal writer for the flat JSON objects in a trace. It does not parse JSON or nest objects.
 
 use quorate_contracts::EntryId;
 use std::fmt::Write;
@@ -26,7 +26,7 @@ impl Object {
         self
     }
 
-    /// A value that needs no escapes.
+    /// Writes a string that needs no escaping.
     pub(crate) fn word(&mut self, key: &str, value: &str) -> &mut Self {
         let _ = write!(self.key(key), "\"{value}\"");
         self
@@ -54,7 +54,7 @@ impl Object {
         self
     }
 
-    /// Index and term.
+    /// Writes an entry id as index and term.
     pub(crate) fn entry(&mut self, key: &str, id: EntryId) -> &mut Self {
         self.numbers(key, [id.index.0, id.term.0].into_iter())
     }

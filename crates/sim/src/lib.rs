@@ -1,12 +1,11 @@
-//! The simulated world: virtual time, a lossy network, disks that forget what was not synced, and
-//! servers that crash, pause and keep bad clocks.
+//! A deterministic simulator with virtual time, a lossy network, disks that lose unsynced writes, and servers that
+//! crash, pause and have drifting clocks.
 //!
-//! One seed makes all choices; each part draws from a stream of its own, so that adding a fault
-//! does not reshuffle the rest. The servers are `raft::Replica`s, exactly as they ship; [`World`] is
-//! their driver, and keeps the rules of `contracts::Process` as `server` does. After each step
-//! [`Safety`] checks Raft's five properties (Figure 3).
+//! A single seed determines the whole run. Each component has its own random stream, so adding a fault does not affect
+//! the others. The servers are production `raft::Replica`s, and [`World`] drives them by the same `contracts::Process`
+//! rules as `server`. After each step, [`Safety`] checks Raft's five properties (Figure 3).
 //!
-//! Not here: workloads, models and the choice of faults. Those are in `scenarios`.
+//! Workloads, models and fault schedules are in `scenarios`.
 
 mod clock;
 mod cluster;

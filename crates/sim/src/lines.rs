@@ -1,8 +1,8 @@
-//! What a server is told of its connections when groups may sleep (RAFT-23): the driver owes it the loss of a member that it has
-//! not heard for an election timeout, whatever the group says meanwhile (`quorate_raft`, module `hibernate`). Signs of life
-//! are not sent here; whether one would have come is known.
+//! Failure detection for hibernating groups (RAFT-23). The driver must report a member as lost after an election
+//! timeout of silence, regardless of group traffic (`quorate_raft`, module `hibernate`). The simulator sends no
+//! keep-alives; it computes whether they would arrive.
 //!
-//! Without sleep none of this happens: elections then rest on Raft's own timers alone.
+//! This module is inactive without hibernation, when elections rely only on Raft's timers.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use crate::Situation;
 use crate::cluster::Cluster;
 use crate::drive::{Checked, Event};
 
-/// Looks in the time after which silence is a loss.
+/// The number of checks per silence timeout.
 const LOOKS: u32 = 4;
 
 impl Cluster {
-    /// The connection between two servers breaks, and both are told: a reset, not a silence.
+    /// Resets the connection between two servers and notifies both.
     pub fn hang_up(&mut self, a: NodeId, b: NodeId) {
         let at = self.scene.now + self.scene.options.network.replies.delay_max;
         for (to, member) in [(a, b), (b, a)] {
@@ -25,7 +25,7 @@ impl Cluster {
         }
     }
 
-    /// A server that has just started looks at its connections from here on.
+    /// Starts periodic connection checks on a newly started server.
     pub(crate) fn begin_looking(&mut self, id: NodeId) {
         if let Some(machine) = self.scene.machines.get_mut(id)
             && self.scene.options.timing.hibernate_after.is_some()
@@ -35,7 +35,7 @@ impl Cluster {
         }
     }
 
-    /// Counts looks rather than time, as `server` does: a process that was stopped finds one due, not all of them.
+    /// Checks for silent members. Like `server`, it counts checks rather than time, so a long pause counts only once.
     pub(crate) fn look(&mut self, id: NodeId) -> Checked {
         let every = self.scene.options.timing.election_min / LOOKS;
         let heard: BTreeMap<NodeId, bool> = self.others_heard_by(id);
@@ -61,7 +61,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whose signs of life would have reached this server.
+    /// For each peer, whether its keep-alives would reach this server.
     fn others_heard_by(&self, id: NodeId) -> BTreeMap<NodeId, bool> {
         let others = self.scene.machines.iter().filter(|(other, _)| *other != id);
         let heard = others.map(|(other, machine)| {

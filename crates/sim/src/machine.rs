@@ -1,4 +1,4 @@
-//! What stays of a simulated server when its process dies: its disks, its clock, and which server of its id it is.
+//! The state of a simulated server that outlives its process: disks, clock and incarnation.
 
 use std::collections::BTreeMap;
 
@@ -11,40 +11,40 @@ use crate::{Clock, MemoryStore};
 
 /// One server, up or down.
 pub(crate) struct Machine {
-    /// Each group's disk, in the order of the cluster's groups. Under the real storage, what that has vouched for.
+    /// Each group's store, in group order. With the real storage, these mirror the records confirmed as durable.
     pub(crate) stores: Vec<MemoryStore>,
     /// The real storage, shared by all groups.
     pub(crate) disk: Option<DiskStore>,
-    /// Why it did not start.
+    /// Why the server refused to start.
     pub(crate) refusal: Option<String>,
     pub(crate) clock: Clock,
-    /// Which server of its id it is. By its configuration a founder belongs to the groups; others wait to be added.
+    /// Distinguishes successive servers with this id. Founders start as members, and others wait to be added.
     pub(crate) incarnation: Incarnation,
-    /// The disks of those that had its id before: what they acknowledged was durable.
+    /// The stores of earlier incarnations, whose acknowledgements still count as durable.
     before: BTreeMap<Incarnation, Vec<MemoryStore>>,
-    /// The newest list of members that it was told.
+    /// The latest member list that the server received.
     pub(crate) roster: Option<Roster>,
-    /// Whether its build knows groups that are younger than the cluster.
+    /// Whether its build supports groups added after the cluster was created.
     pub(crate) is_upgraded: bool,
     pub(crate) is_up: bool,
-    /// Counts the lives: what was scheduled for an earlier one is not delivered.
+    /// The process generation. Events scheduled for an earlier generation are dropped.
     pub(crate) life: u64,
-    /// When it wants to be woken, by its own clock.
+    /// The next deadline, in local time.
     pub(crate) due: Option<Time>,
-    /// A wake-up that is scheduled.
+    /// The time of the scheduled wake-up.
     pub(crate) wake_at: Option<Time>,
-    /// For how many looks each member was silent that was heard once.
+    /// For each member heard from before, the number of checks for which it has been silent.
     pub(crate) lines: BTreeMap<NodeId, u32>,
-    /// Stopped (SIGSTOP) until then.
+    /// The end of the current pause (SIGSTOP).
     pub(crate) paused_until: Time,
-    /// It dies in the middle of its next write.
+    /// Whether the server will crash during its next write.
     pub(crate) doomed: bool,
-    /// When it does, once the write has begun.
+    /// The time of that crash, set once the write starts.
     pub(crate) dies_in_write: Option<Time>,
 }
 
 impl Machine {
-    /// A server that has not been started yet, with empty disks for so many groups.
+    /// Creates an unstarted server with an empty store for each group.
     pub(crate) fn new(
         id: NodeId,
         groups: usize,
@@ -77,7 +77,7 @@ impl Machine {
         }
     }
 
-    /// Whether the server of this id that is meant stands for an entry of a group.
+    /// Whether the given incarnation of this server counts towards an entry's durability.
     pub(crate) fn stands_for(
         &self,
         group: usize,
@@ -88,7 +88,7 @@ impl Machine {
         known.unwrap_or(&self.stores)[group].stands_for(entry)
     }
 
-    /// Another server takes its place under the same id, with empty disks. It waits to be added.
+    /// Replaces the server with a new incarnation, which has empty disks and waits to be added.
     pub(crate) fn replace(&mut self) {
         let empty = self.stores.iter().map(MemoryStore::emptied).collect();
         self.before.insert(self.incarnation, std::mem::replace(&mut self.stores, empty));
@@ -97,7 +97,7 @@ impl Machine {
         self.roster = None;
     }
 
-    /// Whether it can be asked for something.
+    /// Whether the server is up and not paused.
     pub(crate) fn is_awake(&self, now: Time) -> bool {
         self.is_up && self.paused_until <= now
     }

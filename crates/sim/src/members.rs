@@ -1,5 +1,5 @@
-//! How the servers of a cluster follow the list of members that its system group holds: as those of `server` do, by
-//! `quorate_node::Following`. Connections are left out: everybody hears everybody, also those that left.
+//! Makes simulated servers follow the system group's member list, using `quorate_node::Following` as `server` does.
+//! Connection admission is not modelled, so removed servers can still communicate.
 
 use quorate_contracts::NodeId;
 use quorate_node::{Following, Taken};
@@ -11,14 +11,14 @@ use crate::cluster::Cluster;
 use crate::drive::Checked;
 use crate::group::Handle;
 
-/// The ticket of changes that servers ask for by themselves.
+/// The ticket for changes that servers initiate themselves.
 const UNASKED: Ticket = Ticket(u64::MAX);
 
-/// The system group, and what is known of the list outside it.
+/// The system group and the simulator's own membership records.
 pub(crate) struct Listed {
     group: Handle<Registrar>,
     founders: List,
-    /// What came of changes, and where it was told.
+    /// The results of changes, each with the server that reported it.
     outcomes: Vec<(NodeId, Result<Roster, NotChanged>)>,
 }
 
@@ -29,7 +29,7 @@ impl Listed {
 }
 
 impl Cluster {
-    /// What a server that starts knows of the list: what it remembers, or what it was configured with.
+    /// A starting server's member list: its saved list, or else the configured one.
     pub(crate) fn begin_following(&self, id: NodeId) -> Following {
         let remembered = self.scene.machines.get(id).and_then(|machine| machine.roster.clone());
         let members = || self.listed.as_ref().map(|listed| listed.founders.clone());
@@ -38,7 +38,7 @@ impl Cluster {
         Following::new(id, remembered.unwrap_or_else(configured))
     }
 
-    /// The newest list that a server knows, up or down.
+    /// The latest list that a server knows, even if it is down.
     pub fn roster(&self, id: NodeId) -> Roster {
         match self.nodes.get(id).and_then(Option::as_ref) {
             Some(node) => node.following().roster().clone(),
@@ -46,17 +46,17 @@ impl Cluster {
         }
     }
 
-    /// How far a server that is up sees its groups to be with the list that it knows.
+    /// A running server's view of its groups' progress towards the member list.
     pub fn standing(&self, id: NodeId) -> Option<Standing> {
         Some(self.nodes.get(id)?.as_ref()?.standing())
     }
 
-    /// What came of changes of the list since the last time, and where it was told.
+    /// Takes the results of membership changes, each with the server that reported it.
     pub fn take_changes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
         self.listed.as_mut().map(|listed| std::mem::take(&mut listed.outcomes)).unwrap_or_default()
     }
 
-    /// Passes on what the system group told its nodes.
+    /// Delivers the system group's replies to their nodes.
     pub(crate) fn hear_of_members(&mut self) -> Checked {
         let Some(listed) = self.listed.as_ref().filter(|listed| listed.group.has_replies()) else {
             return Ok(());
@@ -88,7 +88,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A server remembers a newer list, also after it dies.
+    /// Gives a server a newer list, which it keeps across crashes.
     fn take_roster(&mut self, id: NodeId, roster: Roster) -> Checked {
         self.act(id, |node, now, scene| {
             if node.take_roster(now, roster) != Taken::Known {
@@ -97,7 +97,7 @@ impl Cluster {
         })
     }
 
-    /// A server that hosts groups which have not begun tells the others so.
+    /// Lets a server announce the groups that it hosts but that have not started yet.
     pub(crate) fn announce(&mut self, id: NodeId) -> Checked {
         let (node, now) = (self.nodes.get(id).and_then(Option::as_ref), self.clock(id));
         if !node.is_some_and(|node| node.is_announcing(now)) {
@@ -115,7 +115,7 @@ impl Cluster {
         }
     }
 
-    /// A server looks how far its groups are, if it has anything to do about the list.
+    /// Lets a server check its groups' progress if it has membership work due.
     pub(crate) fn follow_list(&mut self, id: NodeId) -> Checked {
         let (node, now) = (self.nodes.get(id).and_then(Option::as_ref), self.clock(id));
         if !node.is_some_and(|node| node.following().is_due(now)) {

@@ -1,32 +1,31 @@
 //! Links between servers: delay, loss, duplication, reordering, and cuts in one direction or both.
 //!
-//! Each directed link draws from streams of its own, one for each kind of fault, and as much for a fault that is left out as for one
-//! that happens. So a message more or less on one link moves no other link's luck, another kind of fault reshuffles none of those
-//! that are on, and a fault that was drawn can be left out ([`Network::only`]) without changing what is drawn after it: that is
-//! what shrinking needs.
+//! Each directed link has a separate random stream per fault type, and suppressed faults consume the same random
+//! numbers as injected ones. Links and fault types are therefore independent. Shrinking relies on this to suppress a
+//! fault ([`Network::only`]) without changing later draws.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random};
 
-/// What happens to messages of one kind on their way.
+/// Delays and fault rates for one kind of message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Passage {
-    /// Shortest way from one server to another.
+    /// The minimum delay.
     pub delay_min: Duration,
-    /// Longest ordinary way; the delay of each message is drawn anew, so messages overtake each
-    /// other.
+    /// The maximum normal delay. Each message gets its own delay, so messages can be reordered.
     pub delay_max: Duration,
-    /// Messages that never arrive, in millionths.
+    /// The loss rate, in parts per million.
     pub loss_ppm: u32,
-    /// Messages that arrive twice, in millionths.
+    /// The duplication rate, in parts per million.
     pub duplicate_ppm: u32,
-    /// Messages that take much longer, in millionths.
+    /// The rate of long delays, in parts per million.
     pub late_ppm: u32,
-    /// How much longer at least.
+    /// The minimum extra delay of a late message.
     pub late_min: Duration,
-    /// How much longer at most. Shorter delays are more likely: a bound is drawn first, then the delay below it.
+    /// The limit on the random extra delay. Short delays are more likely, because the delay is drawn below a random
+    /// bound.
     pub late_max: Duration,
 }
 
@@ -55,17 +54,17 @@ impl Passage {
     };
 }
 
-/// How bad the network is: the paper's RPCs are pairs of messages here, and each half has its own troubles.
+/// Network settings. An RPC is a pair of messages, and each direction has its own faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NetworkOptions {
-    /// Messages that ask for something.
+    /// The settings for requests.
     pub requests: Passage,
-    /// Messages that answer.
+    /// The settings for replies.
     pub replies: Passage,
 }
 
 impl NetworkOptions {
-    /// Requests and answers fare alike.
+    /// Uses the same settings for requests and replies.
     pub const fn both(passage: Passage) -> Self {
         Self { requests: passage, replies: passage }
     }
@@ -73,8 +72,7 @@ impl NetworkOptions {
     /// The labs' network (`labrpc`) when it is reliable: no delay, no loss.
     pub const LABRPC: Self = Self::both(Passage::INSTANT);
 
-    /// The labs' network when it is unreliable: a request takes up to 26 ms, one in ten is lost, and so is one in ten
-    /// of the answers.
+    /// The labs' unreliable network: requests take up to 26 ms, and a tenth of requests and of replies are lost.
     pub const LABRPC_UNRELIABLE: Self = Self {
         requests: Passage {
             delay_max: Duration::from_millis(26),
@@ -96,31 +94,31 @@ impl NetworkOptions {
     };
 }
 
-/// What can befall a message besides its ordinary delay.
+/// A fault that affects a single message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Mishap {
-    /// It never arrives.
+    /// The message is dropped.
     Lost,
-    /// It arrives twice.
+    /// The message is delivered twice.
     Doubled,
-    /// It takes much longer.
+    /// The message has a long delay.
     Late,
 }
 
-/// A mishap that befell one message: the `nth` that was sent from one server to another.
+/// A fault on the `nth` message sent over a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MessageFault {
     /// The sender.
     pub from: NodeId,
     /// The receiver.
     pub to: NodeId,
-    /// Which of the messages on this link, counted from 1.
+    /// The message's one-based number on this link.
     pub nth: u64,
-    /// What befell it.
+    /// The type of fault.
     pub mishap: Mishap,
 }
 
-/// What a link draws from.
+/// A link's random streams.
 #[derive(Clone, Debug)]
 struct Luck {
     delays: Random,
@@ -129,31 +127,31 @@ struct Luck {
     late: Random,
 }
 
-/// One direction between two servers.
+/// A directed link between two servers.
 #[derive(Debug)]
 struct Link {
     luck: Luck,
     sent: u64,
-    /// It carries nothing.
+    /// Whether the link drops all messages.
     cut: bool,
 }
 
-/// The network as it is now.
+/// The simulated network.
 #[derive(Debug)]
 pub struct Network {
-    /// How bad it is.
+    /// The current delays and fault rates.
     pub options: NetworkOptions,
     nodes: u64,
-    /// By sender, then by receiver.
+    /// Indexed by sender, then by receiver.
     links: Vec<Link>,
-    /// If set, only these mishaps happen.
+    /// If set, only these faults are injected.
     only: Option<BTreeSet<MessageFault>>,
-    /// The mishaps so far, if they are recorded.
+    /// The faults injected so far, if recording is enabled.
     recorded: Option<Vec<MessageFault>>,
 }
 
 impl Network {
-    /// A whole network between servers 1 to `nodes`; every link draws from a stream derived from this one.
+    /// Creates a fully connected network of servers 1 to `nodes`. Each link derives its streams from `random`.
     pub fn new(options: NetworkOptions, nodes: u64, random: &Random) -> Self {
         let link = |from: u64, to: u64| Link {
             luck: Luck::new(&random.derive(&format!("{from} to {to}"))),
@@ -164,44 +162,44 @@ impl Network {
         Self { options, nodes, links: links.collect(), only: None, recorded: None }
     }
 
-    /// From here on only these mishaps happen, of those that are drawn.
+    /// Suppresses all drawn faults except these.
     pub fn only(&mut self, faults: BTreeSet<MessageFault>) {
         self.only = Some(faults);
     }
 
-    /// From here on mishaps are recorded.
+    /// Starts recording faults.
     pub fn record(&mut self) {
         self.recorded.get_or_insert_default();
     }
 
-    /// The mishaps that were recorded.
+    /// The recorded faults.
     pub fn recorded(&self) -> &[MessageFault] {
         self.recorded.as_deref().unwrap_or_default()
     }
 
-    /// Nothing gets from `from` to `to` any more; the other direction is left as it is.
+    /// Cuts the link from `from` to `to`, leaving the reverse direction unchanged.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         self.link(from, to).cut = true;
     }
 
-    /// Two servers no longer hear each other.
+    /// Cuts the link between two servers in both directions.
     pub fn cut(&mut self, a: NodeId, b: NodeId) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
     }
 
-    /// Two servers hear each other again.
+    /// Restores the link between two servers.
     pub fn join(&mut self, a: NodeId, b: NodeId) {
         self.link(a, b).cut = false;
         self.link(b, a).cut = false;
     }
 
-    /// Every link works again.
+    /// Restores all links.
     pub fn heal(&mut self) {
         self.links.iter_mut().for_each(|link| link.cut = false);
     }
 
-    /// Whether anything gets from `from` to `to`.
+    /// Whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.links[self.place(from, to)].cut
     }
@@ -217,7 +215,7 @@ impl Network {
         &mut self.links[place]
     }
 
-    /// After how long a message arrives: not at all, once or twice.
+    /// Draws the delays of a message's zero, one or two deliveries.
     pub(crate) fn arrivals(
         &mut self,
         from: NodeId,
@@ -245,7 +243,7 @@ impl Network {
         [Some(first + late.unwrap_or_default()), doubled]
     }
 
-    /// Whether a mishap that was drawn happens.
+    /// Returns whether to inject a drawn fault, and records it if so.
     fn befalls(&mut self, fault: MessageFault) -> bool {
         let befalls = self.only.as_ref().is_none_or(|only| only.contains(&fault));
         if befalls && let Some(recorded) = &mut self.recorded {
@@ -292,7 +290,7 @@ mod tests {
         (0..count).map(|_| network.arrivals(A, B, true)).collect()
     }
 
-    /// Adding a fault must not reshuffle the rest (EXEMPLARS, topic 11).
+    /// Suppressing one fault must not change the others.
     #[test]
     fn a_mishap_left_out_changes_nothing_else() {
         let passage = Passage { loss_ppm: 300_000, duplicate_ppm: 300_000, ..Default::default() };
@@ -311,7 +309,7 @@ mod tests {
         }
     }
 
-    /// RAFT-25: seeds stay what they were when another kind of fault is turned on.
+    /// RAFT-25: enabling one fault type does not change a seed's other faults.
     #[test]
     fn one_kind_of_fault_does_not_reshuffle_another() {
         let lossy = Passage { loss_ppm: 300_000, ..Default::default() };
@@ -346,7 +344,7 @@ mod tests {
     }
 
     impl Network {
-        /// Messages on other links, which must not matter.
+        /// Sends unrelated traffic on other links.
         fn network_noise(&mut self) {
             for _ in 0..7 {
                 self.arrivals(B, A, true);

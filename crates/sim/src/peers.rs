@@ -1,8 +1,8 @@
-//! Servers that each run one process of any protocol, with records of its own: virtual time, clocks that drift and jump, a lossy network,
-//! pauses, and disks that forget what was not synced, are slow or full. For protocols other than Raft; groups of replicas are
-//! [`Cluster`](crate::Cluster)'s.
+//! A simulator for protocols other than Raft, with one process per server. It models virtual time, clock drift and
+//! jumps, a lossy network, pauses, and disks that are slow, full or lose unsynced writes. For Raft groups, use
+//! [`Cluster`](crate::Cluster).
 //!
-//! Processes that read entries back from their log are not driven here.
+//! Reading entries back from the log is not supported.
 
 mod disk;
 
@@ -21,10 +21,10 @@ use crate::queue::Queue;
 use crate::servers::Servers;
 use crate::{Clock, Network, NetworkOptions};
 
-/// Makes a server's process from what its disk holds.
+/// Builds a server's process from its disk content.
 type Make<P> = Box<dyn Fn(NodeId, &DiskContent<<P as Process>::Record>) -> P>;
 
-/// What is going to happen at a server. Events of a life that is over are left out.
+/// An event scheduled on a server. Events from an earlier process generation are dropped.
 enum Event<P: Process> {
     Deliver { from: NodeId, message: P::Message },
     Request { request: P::Request },
@@ -34,13 +34,13 @@ enum Event<P: Process> {
     Wake { life: u64 },
 }
 
-/// One server: its disk stays when the process dies.
+/// A server. Its disk survives process crashes.
 struct Peer<P: Process> {
     process: Option<Gated<P>>,
     life: u64,
     disk: Disk<P>,
     clock: Clock,
-    /// What happens once a server that stands still goes on; `None` if it runs.
+    /// The events queued during a pause, or `None` if the server is not paused.
     paused: Option<VecDeque<Event<P>>>,
     /// The earliest wake-up that is scheduled.
     wake_at: Option<Time>,
@@ -55,7 +55,7 @@ pub struct Peers<P: Process> {
     syncs: u64,
 }
 
-/// What the processes act on.
+/// The environment shared by the processes.
 struct World<P: Process> {
     at: NodeId,
     now: Time,
@@ -101,7 +101,7 @@ impl<P: Process> Peers<P>
 where
     P::Message: Clone,
 {
-    /// So many servers with empty disks. `make` gives a server's process from the records that its disk holds.
+    /// Creates `count` servers with empty disks. `make` builds a process from the records on its disk.
     pub fn new(
         seed: u64,
         count: u64,
@@ -111,7 +111,7 @@ where
         Self::with_files(seed, count, network, move |node, disk| make(node, &disk.records))
     }
 
-    /// The same for processes that keep snapshot files too.
+    /// Like `new`, for processes that also use snapshot files.
     pub fn with_files(
         seed: u64,
         count: u64,
@@ -144,22 +144,22 @@ where
         peers
     }
 
-    /// True time, which is what every server's clock shows unless it was set.
+    /// The true simulation time, which server clocks follow by default.
     pub fn now(&self) -> Time {
         self.world.now
     }
 
-    /// Steps of all servers.
+    /// The total number of steps on all servers.
     pub fn steps(&self) -> u64 {
         self.steps
     }
 
-    /// Messages that left a server.
+    /// The number of messages sent.
     pub fn messages(&self) -> u64 {
         self.world.sent
     }
 
-    /// Writes of records that disks have finished.
+    /// The number of completed disk writes for records.
     pub fn syncs(&self) -> u64 {
         self.syncs
     }
@@ -174,29 +174,29 @@ where
         self.peers.get(id).and_then(|peer| peer.process.as_ref()).map(Gated::process)
     }
 
-    /// What a server's disk holds.
+    /// The durable records on a server's disk.
     pub fn records(&self, id: NodeId) -> &[P::Record] {
         self.peers.get(id).map_or(&[], |peer| &peer.disk.content.records)
     }
 
-    /// What clients were told since the last time, and where.
+    /// Takes the replies sent since the last call, each with its server.
     pub fn take_replies(&mut self) -> Vec<(NodeId, P::Reply)> {
         std::mem::take(&mut self.world.replies)
     }
 
-    /// A client asks a server for something; nothing happens if it is down.
+    /// Submits a client request. It is dropped if the server is down.
     pub fn request(&mut self, id: NodeId, request: P::Request) {
         self.happen(id, Event::Request { request });
     }
 
-    /// A server dies. Of what it had not synced, any prefix may have made it to the disk.
+    /// Crashes a server. Any prefix of its unsynced records may survive.
     pub fn crash(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(id) else { return };
         peer.disk.crash(&mut self.world.disks);
         (peer.process, peer.life, peer.paused, peer.wake_at) = (None, peer.life + 1, None, None);
     }
 
-    /// A server that is down starts from its disk.
+    /// Restarts a server from its disk if it is down.
     pub fn restart(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.process.is_none()) else {
             return;
@@ -209,21 +209,21 @@ where
         self.settle(id);
     }
 
-    /// A server dies, and its disk is replaced by an empty one.
+    /// Crashes a server and replaces its disk with an empty one.
     pub fn replace_disk(&mut self, id: NodeId) {
         self.crash(id);
         let Some(peer) = self.peers.get_mut(id) else { return };
         peer.disk = Disk::new(Incarnation(peer.disk.content.incarnation.0 + 1));
     }
 
-    /// A server stands still: its messages wait, its clock goes on.
+    /// Pauses a server. Its messages are queued and its clock keeps running.
     pub fn pause(&mut self, id: NodeId) {
         if let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.process.is_some()) {
             peer.paused.get_or_insert_default();
         }
     }
 
-    /// A server that stands still goes on. It hears everything that has arrived before its timers fire.
+    /// Resumes a paused server. Queued messages are delivered before its timers fire.
     pub fn resume(&mut self, id: NodeId) {
         let waiting = self.peers.get_mut(id).and_then(|peer| peer.paused.take());
         let is_wake = |event: &Event<P>| matches!(event, Event::Wake { .. });
@@ -231,30 +231,30 @@ where
         others.into_iter().chain(wakes).for_each(|event| self.happen(id, event));
     }
 
-    /// A server's clock is this one.
+    /// Sets a server's clock.
     pub fn set_clock(&mut self, id: NodeId, clock: Clock) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.clock = clock);
         self.settle(id);
     }
 
-    /// A server's clock jumps ahead.
+    /// Moves a server's clock forward.
     pub fn jump_clock(&mut self, id: NodeId, by: Duration) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.clock.jump(by));
         self.settle(id);
     }
 
-    /// Every write of a server takes so much longer.
+    /// Adds latency to each of a server's writes.
     pub fn slow_disk(&mut self, id: NodeId, by: Duration) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.disk.slower_by = by);
     }
 
-    /// A server's disk is full, or has room again. Records wait for room; snapshots are given up.
+    /// Sets whether a server's disk is full. While it is, records wait and snapshots are cancelled.
     pub fn fill_disk(&mut self, id: NodeId, is_full: bool) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.disk.is_full = is_full);
         self.happen(id, Event::Room(if is_full { Room::Reserve } else { Room::Enough }));
     }
 
-    /// Lets everything happen that is due in the next `duration`.
+    /// Advances the simulation by `duration`.
     pub fn run_for(&mut self, duration: Duration) {
         let until = self.world.now + duration;
         while let Some((at, (id, event))) = self.world.queue.pop_until(until) {
@@ -284,7 +284,7 @@ where
         }
     }
 
-    /// The process is woken if the deadline for which that was scheduled is still its own.
+    /// Wakes a process if its deadline is still due.
     fn wake(&mut self, id: NodeId) {
         let now = self.world.now;
         let Some(peer) = self.peers.get_mut(id) else { return };
@@ -313,7 +313,7 @@ where
         self.settle(id);
     }
 
-    /// The end of a step: the disk begins the next write, and the process is woken when it wants to be.
+    /// At the end of a step, starts the next disk write and schedules the next wake-up.
     fn settle(&mut self, id: NodeId) {
         let World { now, queue, disks, persisted, files, .. } = &mut self.world;
         let Some(peer) = self.peers.get_mut(id) else { return };
@@ -335,7 +335,7 @@ where
 }
 
 impl<P: Process> Peer<P> {
-    /// The true time at which the process wants to be woken.
+    /// The process's next deadline, in true time.
     fn due(&self) -> Option<Time> {
         let deadline = self.process.as_ref().and_then(|process| process.process().deadline());
         deadline.map(|(at, _)| self.clock.global(at))

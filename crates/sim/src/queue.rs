@@ -1,27 +1,26 @@
-//! What will happen, in order of virtual time; what is due at the same instant happens in the order
-//! in which it was scheduled.
+//! The event queue, ordered by virtual time and then by insertion.
 //!
-//! Most of it is due at once, and then waits in line rather than in the heap; the heap holds small keys, not the events
-//! themselves, which are large.
+//! Most events are due immediately and use a FIFO queue instead of the heap. Events are large, so the heap stores only
+//! keys.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use quorate_contracts::Time;
 
-/// When something is due, and how many things were scheduled before it.
+/// An event's due time and sequence number.
 type Turn = (Time, u64);
 
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
-    /// Due when it was scheduled, so that it is in order as it is.
+    /// Events that were due immediately, which are already in order.
     soon: VecDeque<(Turn, E)>,
-    /// The turns of everything else, each with its place in `events`.
+    /// The keys of all other events, each with its index in `events`.
     later: BinaryHeap<Reverse<(Turn, usize)>>,
     events: Vec<Option<E>>,
     free: Vec<usize>,
     scheduled: u64,
-    /// When the newest event happened.
+    /// The time of the last event popped.
     now: Time,
 }
 
@@ -37,7 +36,7 @@ impl<E> Queue<E> {
         }
     }
 
-    /// Schedules an event, at the time of the newest one at the earliest.
+    /// Schedules an event. `at` must not be in the past.
     pub(crate) fn push(&mut self, at: Time, event: E) {
         assert!(at >= self.now, "{at} is over: it is {}", self.now);
         self.scheduled += 1;
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
     use quorate_contracts::Random;
 
-    /// Against the naive one: a list that is searched.
+    /// Compares the queue with a linearly searched list.
     #[test]
     fn events_come_by_time_and_then_as_they_were_scheduled() {
         let mut random = Random::new(1);

@@ -1,5 +1,5 @@
-//! Raft's five properties (Figure 3), checked after every step, and what follows from "durable before
-//! acknowledged". The checks look at what one step changed, so that they cost little.
+//! Checks Raft's five properties (Figure 3) and "durable before acknowledged" after every step. The checks are
+//! incremental, which keeps them cheap.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,12 +9,12 @@ use quorate_raft::{Body, Message, Replica};
 
 use crate::servers::Servers;
 
-/// A property does not hold.
+/// A violated property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The property, by the paper's name where it has one.
+    /// The property's name, taken from the paper where possible.
     pub property: &'static str,
-    /// What was seen, with the values.
+    /// A description with the observed values.
     pub what: String,
 }
 
@@ -25,24 +25,24 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Everything that the properties speak of, as a bystander who sees all servers knows it.
+/// A global view of all servers, used to check the safety properties.
 #[derive(Debug, Default)]
 pub struct Safety {
     leaders: BTreeMap<Term, NodeId>,
-    /// Every entry that any log ever held: the checksum of its data, and the entry before it.
+    /// Every entry ever written, with its checksum and predecessor.
     entries: BTreeMap<EntryId, (u32, EntryId)>,
     /// The committed entry at each index, and the term in which it was found committed.
     committed: Vec<(EntryId, Term)>,
-    /// The digest of the state after each index that anyone stopped at.
+    /// The state digest at each applied index observed so far.
     digests: Vec<Option<u64>>,
     views: Servers<View>,
-    /// Whom each server told in each term that it votes for it.
+    /// The vote that each server sent in each term.
     votes: BTreeMap<(NodeId, Term), NodeId>,
-    /// Terms in which somebody was elected.
+    /// The number of terms that had a leader.
     pub elections: u64,
 }
 
-/// What a server looked like after its last step.
+/// A server's state after its last step.
 #[derive(Clone, Copy, Debug, Default)]
 struct View {
     term: Term,
@@ -79,11 +79,11 @@ impl Safety {
         LogIndex(self.committed.len() as u64)
     }
 
-    /// A server started anew: it remembers what its disk does. **Log Matching**, of what it found there: each entry stands
-    /// behind the one that it was written behind.
+    /// Records a restart and checks **Log Matching** on the recovered log: each entry must follow its original
+    /// predecessor.
     pub fn started<S: Service>(&mut self, replica: &Replica<S>) -> Checked {
         let raft = replica.raft();
-        // The term may go back to the durable one; nothing that depended on more has left it.
+        // The term may fall back to the durable one, since no message depended on a higher term.
         self.views.set(raft.node(), View::of(replica));
         let mut previous = raft.base();
         for index in (previous.index.0 + 1..=raft.last().index.0).map(LogIndex) {
@@ -97,14 +97,14 @@ impl Safety {
         Ok(())
     }
 
-    /// A server was replaced by another one under the same id, which owes nobody what the old one said.
+    /// Clears a replaced server's history, because its successor is not bound by its votes.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.views.set(node, View::default());
         self.votes.retain(|(voter, _), _| *voter != node);
     }
 
-    /// **One vote a term** (section 5.2): what a server told one candidate, it tells no other, whether
-    /// it crashed in between or not. Asking for votes is voting for itself.
+    /// **One vote per term** (section 5.2): a server never votes for two candidates in a term, even across crashes.
+    /// Requesting votes counts as voting for itself.
     pub(crate) fn leaves(&mut self, from: NodeId, to: NodeId, message: &Message) -> Checked {
         let candidate = match message.body {
             Body::Vote { pre_vote: false, granted: true } => to,
@@ -119,9 +119,9 @@ impl Safety {
         violated("One vote a term", what)
     }
 
-    /// **Log Matching**: an entry is the same wherever it stands, and so is the one before it;
-    /// hence, by induction, are all before it. **Leader Completeness**, seen from below: nobody removes a
-    /// committed entry. Returns the terms of the first and the last entry that are removed, if any are.
+    /// Checks a write. **Log Matching**: an entry has the same data and predecessor in every log, and so by induction
+    /// the same prefix. **Leader Completeness**: no server removes a committed entry. Returns the terms of the first
+    /// and last entries removed, if any.
     pub fn writes<S: Service>(
         &mut self,
         replica: &Replica<S>,
@@ -146,7 +146,7 @@ impl Safety {
         Ok(removed)
     }
 
-    /// Walks back over what a server is about to remove.
+    /// Checks the entries that a server is about to truncate, from last to first.
     fn removes(&self, node: NodeId, from: LogIndex) -> Result<Option<(Term, Term)>, Violation> {
         let end = self.views.get(node).map_or(EntryId::ZERO, |view| view.last);
         let mut first = None;
@@ -163,8 +163,7 @@ impl Safety {
         Ok(first.map(|first| (first, end.term)))
     }
 
-    /// Looks at a server after its step. `durable_on_majority` is asked of each newly committed
-    /// entry.
+    /// Checks a server after a step. `durable_on_majority` is called for each newly committed entry.
     pub fn stepped<S: Service>(
         &mut self,
         replica: &Replica<S>,
@@ -200,8 +199,8 @@ impl Safety {
             return violated("Election Safety", what);
         }
         self.elections += 1;
-        // A server that was stopped while its votes came may win a term that is long over: it needs only
-        // what was committed in terms before its own.
+        // A server that was paused while its votes arrived can win an old term. It needs only the entries committed
+        // before that term.
         let earlier = self.committed.iter().rev().find(|(_, in_term)| *in_term < view.term);
         let Some((newest, _)) = earlier else { return Ok(()) };
         if raft.base().index >= newest.index || raft.term_at(newest.index) == Some(newest.term) {
@@ -211,8 +210,8 @@ impl Safety {
         violated("Leader Completeness", what)
     }
 
-    /// **State Machine Safety**, for what is committed: no index is committed twice differently. The first
-    /// to know must know it of a durable majority.
+    /// **State Machine Safety**: different entries are never committed at the same index. An entry must be durable on a
+    /// majority when it is first committed.
     fn commits<S: Service>(
         &mut self,
         replica: &Replica<S>,
@@ -222,8 +221,8 @@ impl Safety {
         let raft = replica.raft();
         let node = raft.node();
         let known = self.committed.len() as u64;
-        // An older part was compared when it was committed; only a server's own news need looking at,
-        // and its last entry stands for all before it (Log Matching).
+        // Older entries were checked when they were committed, so check only the new ones. By Log Matching, the last
+        // entry covers its prefix.
         for index in (known + 1..=commit.0).map(LogIndex) {
             let Some(term) = raft.term_at(index) else {
                 let what = format!("{node} commits {index}, which it does not have");
@@ -244,7 +243,7 @@ impl Safety {
         Ok(())
     }
 
-    /// **State Machine Safety**: whoever applied the same entries has the same state.
+    /// **State Machine Safety**: servers that applied the same entries have the same state.
     fn applies(&mut self, node: NodeId, applied: LogIndex, digest: u64) -> Checked {
         if applied > self.committed() {
             return violated(
@@ -275,7 +274,7 @@ fn leader_append_only<S: Service>(replica: &Replica<S>, before: &View, view: &Vi
     violated("Leader Append-Only", what)
 }
 
-/// Term, commit and applied index never go back while a server lives.
+/// The term, commit index and applied index never decrease while a process runs.
 fn nothing_goes_back(node: NodeId, before: &View, view: &View) -> Checked {
     for (name, was, is) in [
         ("term", before.term.0, view.term.0),

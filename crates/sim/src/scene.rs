@@ -1,4 +1,4 @@
-//! The environment of every simulated node: its disks, the network between them, and what will happen next.
+//! The environment of the simulated nodes: disks, network and event queue.
 
 use std::collections::BTreeMap;
 
@@ -22,67 +22,67 @@ use crate::{
     Violation,
 };
 
-/// Everything of a cluster but the processes themselves.
+/// All of a cluster's state except the processes.
 pub(crate) struct Scene {
     pub(crate) now: Time,
-    /// Whose step it is.
+    /// The server that is currently being stepped.
     pub(crate) at: NodeId,
     pub(crate) queue: Queue<Event>,
     pub(crate) machines: Servers<Machine>,
     pub(crate) network: Network,
     pub(crate) options: WorldOptions,
-    /// What a bystander knows of each group.
+    /// Each group's checker state.
     pub(crate) groups: Vec<(GroupId, Watched)>,
     pub(crate) traffic: Traffic,
     pub(crate) hash: TraceHash,
     pub(crate) trace: Vec<TraceEvent>,
-    /// How each server looked when the trace last told it.
+    /// Each server's last traced state.
     pub(crate) shown: BTreeMap<NodeId, NodeState>,
     pub(crate) messages: u64,
     pub(crate) events: u64,
-    /// The first property that was seen not to hold, until the run ends with it.
+    /// The first violation found, which will end the run.
     pub(crate) violation: Option<Violation>,
 }
 
 impl Scene {
-    /// Notes what a check came to.
+    /// Records the result of a check.
     pub(crate) fn checked(&mut self, outcome: Checked) {
         if let Err(violation) = outcome {
             self.violation.get_or_insert(violation);
         }
     }
 
-    /// The place of a group among the cluster's.
+    /// A group's index in the cluster.
     pub(crate) fn place(&self, group: GroupId) -> usize {
         let place = self.groups.iter().position(|(id, _)| *id == group);
         place.expect("messages and records are those of the cluster's groups")
     }
 
-    /// Situations that are no single group's are counted with the first one.
+    /// Counts a cluster-wide situation under the first group.
     pub(crate) fn reach(&mut self, situation: Situation) {
         self.groups[0].1.situations.reach(situation);
     }
 
-    /// Keeps what happened, if that is wanted.
+    /// Records an event if tracing is enabled.
     pub(crate) fn note(&mut self, what: impl FnOnce() -> Happening) {
         if self.options.trace {
             self.trace.push(TraceEvent { at: self.now, what: what() });
         }
     }
 
-    /// The same for what happens in a group: a trace is that of the first one.
+    /// Records a group's event. Only the first group is traced.
     pub(crate) fn note_of(&mut self, group: usize, what: impl FnOnce() -> Happening) {
         if group == 0 {
             self.note(what);
         }
     }
 
-    /// The machine whose step it is.
+    /// The machine that is currently being stepped.
     pub(crate) fn machine(&mut self) -> &mut Machine {
         self.machines.get_mut(self.at).expect("only a server that exists takes steps")
     }
 
-    /// **Durable before acknowledged**: nothing leaves a server before its write is on the disk.
+    /// **Durable before acknowledged**: no output is sent before the write it depends on is durable.
     fn check_gate(&mut self, group: usize, when: When) {
         let (id, durable) = (self.at, self.machine().stores[group].mark());
         if let When::Durable(mark) = when
@@ -93,7 +93,7 @@ impl Scene {
         }
     }
 
-    /// The disk answers after a while.
+    /// Runs a disk operation and schedules its response.
     fn ask_disk(&mut self, group: usize, work: impl FnOnce(&mut MemoryStore) -> Option<DiskNews>) {
         let (node, now) = (self.at, self.now);
         let machine = self.machine();

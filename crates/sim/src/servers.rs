@@ -1,5 +1,4 @@
-//! One value for each server. Ids count up from 1, so that a place in a list is found without a search: the driver looks a
-//! server up many times in every step.
+//! A map from server id to value. Ids start at 1 and index a vector, because the driver does many lookups per step.
 
 use quorate_contracts::NodeId;
 
@@ -13,7 +12,7 @@ impl<T> Default for Servers<T> {
 }
 
 impl<T> Servers<T> {
-    /// For servers 1 to `count`.
+    /// Creates values for servers 1 to `count`.
     pub(crate) fn new(count: u64, value: impl FnMut(NodeId) -> T) -> Self {
         Self((1..=count).map(NodeId).map(value).collect())
     }
@@ -40,7 +39,7 @@ impl<T> Servers<T> {
 }
 
 impl<T> Servers<T> {
-    /// Sets the value of a server that is known.
+    /// Sets the value of an existing server.
     pub(crate) fn put(&mut self, id: NodeId, value: T) {
         if let Some(known) = self.get_mut(id) {
             *known = value;
@@ -49,7 +48,7 @@ impl<T> Servers<T> {
 }
 
 impl<T: Clone + Default> Servers<T> {
-    /// Sets the value of a server that may be one more than are known.
+    /// Sets a server's value, growing the map if necessary.
     pub(crate) fn set(&mut self, id: NodeId, value: T) {
         let place = place(id);
         if place >= self.0.len() {
@@ -59,7 +58,7 @@ impl<T: Clone + Default> Servers<T> {
     }
 }
 
-/// No server has the id 0: its place is past every end.
+/// Converts an id to an index. The invalid id 0 wraps around and is always out of bounds.
 fn place(id: NodeId) -> usize {
     (id.0 as usize).wrapping_sub(1)
 }

@@ -1,6 +1,7 @@
-//! Situations worth having been in: a green simulator that never reached figure 8 proves little about it.
+//! Coverage counters for interesting situations. A passing run proves little about Figure 8 unless it reached that
+//! case.
 //!
-//! They are seen from outside, by looking at servers, messages and disks; the protocol knows nothing of them.
+//! Situations are detected by observing servers, messages and disks, without instrumenting the protocol.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +17,10 @@ macro_rules! situations {
         }
 
         impl Situation {
-            /// All of them.
+            /// All situations.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// What it is, in words.
+            /// A description of the situation.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)*
@@ -30,17 +31,17 @@ macro_rules! situations {
 }
 
 situations! {
-    /// Two candidates of one term, and no leader of it (section 5.2).
+    /// A term had two candidates and no leader (section 5.2).
     SplitVote: "a split vote ended its term without a leader",
-    /// Two servers lead, the older one not knowing that it is over.
+    /// A deposed leader still believed that it was the leader.
     TwoLeaders: "two servers led different terms at once",
     /// CheckQuorum (thesis, 6.2).
     LeaderWithoutMajority: "a leader stepped down for want of a majority",
-    /// Votes that came while a server was stopped.
+    /// The votes arrived while the server was paused.
     LateElection: "a server won a term that was over",
-    /// Figure 8: an entry of an earlier term stands on a majority and is not committed.
+    /// Figure 8: an entry from an earlier term is stored on a majority but is not committed.
     Figure8: "figure 8: an older entry on a majority, not committed",
-    /// Figure 8, what saves it.
+    /// The commit rule that makes Figure 8 safe.
     InheritedCommitted: "entries of an earlier term were committed with a leader's own",
     /// Section 5.3.
     EntryReplaced: "uncommitted entries were replaced",
@@ -60,7 +61,7 @@ situations! {
     ReadDuringTransfer: "a read was answered during a transfer",
     /// RAFT-21.
     ReadElsewhere: "a follower asked the leader for an index to read at",
-    /// RAFT-13: what a follower lacks is no longer in memory.
+    /// RAFT-13: a follower needed entries that had been evicted from memory.
     EntriesFromDisk: "entries were read back from the disk",
     /// RAFT-18.
     SnapshotFinished: "a snapshot was taken or received",
@@ -72,15 +73,15 @@ situations! {
     StaleSnapshot: "a stale snapshot arrived",
     /// RAFT-17.
     StartedFromSnapshot: "a server started from a snapshot",
-    /// RAFT-15: of a write in flight at a crash, nothing or not all made it.
+    /// RAFT-15: a crash lost some or all of an in-flight write.
     UnsyncedLost: "unsynced writes were lost in a crash",
-    /// RAFT-15: it made it, though nobody was told.
+    /// RAFT-15: an in-flight write survived a crash without being acknowledged.
     UnsyncedKept: "an unsynced write survived a crash",
-    /// The network doubled a message.
+    /// The network duplicated a message.
     Doubled: "a message arrived twice",
-    /// A message of a life that is over, or for one.
+    /// An event targeted a server that had crashed.
     ToTheDead: "a message came for a server that was down",
-    /// A stopped server got what had waited for it.
+    /// A paused server resumed and received its queued events.
     Resumed: "a stopped server went on with what had waited",
     /// RAFT-22.
     MembersChanged: "a change of members came about",
@@ -126,9 +127,9 @@ situations! {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Situations {
     counts: Vec<u64>,
-    /// Who campaigned in each of the last terms that nobody led, and for how many.
+    /// The number of candidates in each recent term without a leader.
     candidates: BTreeMap<Term, u32>,
-    /// Whom the last leader that stepped down had asked to lead.
+    /// The transfer target of the last leader that stepped down.
     heir: Option<NodeId>,
 }
 
@@ -139,7 +140,7 @@ impl Default for Situations {
     }
 }
 
-/// The parts of a server that a situation is made of, as they were after a step.
+/// The server state needed to detect situations, captured after a step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
     role: Option<RoleName>,
@@ -172,41 +173,41 @@ impl Seen {
         self.role == Some(RoleName::Leader)
     }
 
-    /// Whether two majorities had to agree.
+    /// Whether the server was in joint consensus.
     pub(crate) fn is_joint(&self) -> bool {
         self.joint
     }
 
-    /// Whether it leads a term that it did not lead before.
+    /// Whether the server has just become the leader of its term.
     pub(crate) fn leads_anew(&self, before: &Self) -> bool {
         self.leads() && !(before.leads() && before.term == self.term)
     }
 }
 
 impl Situations {
-    /// It was reached once more.
+    /// Counts one occurrence of a situation.
     pub fn reach(&mut self, situation: Situation) {
         self.counts[situation as usize] += 1;
     }
 
-    /// How often it was reached.
+    /// How often a situation was reached.
     pub fn count(&self, situation: Situation) -> u64 {
         self.counts[situation as usize]
     }
 
-    /// Those that never were.
+    /// The situations that were never reached.
     pub fn never(&self) -> impl Iterator<Item = Situation> {
         Situation::ALL.iter().copied().filter(|situation| self.count(*situation) == 0)
     }
 
-    /// Adds those of another run.
+    /// Adds the counts from another run.
     pub fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(&other.counts) {
             *count += more;
         }
     }
 
-    /// A message arrived at a server that is up.
+    /// Observes a message arriving at a running server.
     pub(crate) fn arrives<S: Service>(&mut self, at: &Raft, message: &ReplicaMessage<S::Message>) {
         let ReplicaMessage::Raft(message) = message else { return };
         match &message.body {
@@ -225,7 +226,7 @@ impl Situations {
         }
     }
 
-    /// A server made a step.
+    /// Observes a server's step.
     pub(crate) fn stepped(&mut self, before: &Seen, now: &Seen, raft: &Raft) {
         if now.role != before.role || now.term != before.term {
             self.role_changed(before, now, raft);
@@ -307,7 +308,7 @@ impl Situations {
         }
     }
 
-    /// Entries were removed from a server's log, from their first to their last.
+    /// Observes a truncation, given the terms of the first and last entries removed.
     pub(crate) fn removed(&mut self, first: Term, last: Term) {
         self.reach(Situation::EntryReplaced);
         if first != last {
@@ -315,7 +316,8 @@ impl Situations {
         }
     }
 
-    /// A leader stepped down that had asked another server to lead. That is no transfer yet: it may have lost its majority.
+    /// Observes a leader stepping down during a transfer. This alone does not prove success, because it may have lost
+    /// its majority.
     pub(crate) fn stepped_down_for(&mut self, heir: NodeId, leads: bool) {
         if leads {
             self.reach(Situation::TransferDone);
@@ -323,7 +325,7 @@ impl Situations {
         self.heir = Some(heir).filter(|_| !leads);
     }
 
-    /// A server was elected, while others lead these terms.
+    /// Observes an election, given the terms of the other current leaders.
     pub(crate) fn elected(&mut self, node: NodeId, term: Term, others: impl Iterator<Item = Term>) {
         if self.heir.take() == Some(node) {
             self.reach(Situation::TransferDone);

@@ -1,8 +1,8 @@
-//! A disk as the protocol sees it: records that become durable in order, and those still on their way
-//! when the server crashes, of which any prefix may have made it.
+//! An abstract disk on which records become durable in order. A crash keeps an arbitrary prefix of the in-flight
+//! records.
 //!
-//! It stands in for the storage crate where the protocol is what is tested, at a million events a second.
-//! Torn sectors, reordered writes and damage are `disk`'s, under the real storage.
+//! It replaces the storage crate in protocol tests, which then run at a million events per second. Torn sectors,
+//! reordering and corruption are modelled by `disk`, under the real storage.
 //!
 //! Invariant: a record is durable only after all records before it.
 
@@ -16,14 +16,14 @@ use quorate_contracts::{
     SnapshotInput, SnapshotMeta, SnapshotOutput, When, WriteMark,
 };
 
-/// How slow a disk is.
+/// Settings for an in-memory store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreOptions {
-    /// Shortest time of a write and its sync.
+    /// The minimum latency of a write and its sync.
     pub sync_min: Duration,
-    /// Longest.
+    /// The maximum latency of a write and its sync.
     pub sync_max: Duration,
-    /// Entries handed back in memory at a restart, at most; the others are read from the disk.
+    /// The maximum number of entries loaded into memory on restart. Older ones must be read from disk.
     pub tail_entries: usize,
 }
 
@@ -44,12 +44,12 @@ struct SnapshotFile {
     content: Vec<u8>,
 }
 
-/// What became of the records that were on their way at a crash.
+/// The fate of the records that were pending at a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct CrashFate {
-    /// Made it, though nobody was told.
+    /// The number that survived without being acknowledged.
     pub(crate) kept: usize,
-    /// Were lost.
+    /// The number that were lost.
     pub(crate) lost: usize,
 }
 
@@ -64,13 +64,13 @@ pub struct MemoryStore {
     entries: BTreeMap<LogIndex, Entry>,
     /// As in `Recovered`.
     lost: Option<LogIndex>,
-    /// Entries that were durable and are damaged or lost, which the server knows: it stands for them all the same, since it
-    /// helps nobody to lead without them. Its acknowledgement may be on its way still.
+    /// Once-durable entries that the server knows to be damaged or lost. They still count as durable, because it will
+    /// not help elect a leader that lacks them. Their acknowledgements may still be in flight.
     lacking: BTreeMap<LogIndex, EntryId>,
-    /// The same for everything up to here, which a lost snapshot covered.
+    /// Entries up to this index were in a lost snapshot and are treated like `lacking`.
     lacking_through: LogIndex,
     snapshot: Option<SnapshotFile>,
-    /// Being written; lost at a crash.
+    /// The snapshot being written, which a crash discards.
     unfinished: Option<SnapshotFile>,
     queued: VecDeque<(WriteMark, Record)>,
     /// Records of the write in flight; they are durable when it completes.
@@ -99,7 +99,7 @@ impl MemoryStore {
         }
     }
 
-    /// Another disk like this one, with nothing on it.
+    /// Creates an empty store with the same settings.
     pub(crate) fn emptied(&self) -> Self {
         Self::new(self.options, self.random.derive("emptied"))
     }
@@ -119,7 +119,7 @@ impl MemoryStore {
         Some(self.draw_latency())
     }
 
-    /// The write in flight is durable.
+    /// Completes the in-flight write.
     pub fn complete(&mut self) -> WriteMark {
         assert!(self.writing, "no write is in flight");
         self.writing = false;
@@ -129,7 +129,7 @@ impl MemoryStore {
         self.mark
     }
 
-    /// Everything queued up to `mark` is durable: the real storage says so.
+    /// Records that the real storage has made everything up to `mark` durable.
     pub(crate) fn vouched(&mut self, mark: WriteMark) {
         while self.queued.front().is_some_and(|(sent, _)| *sent <= mark) {
             if let Some((mark, record)) = self.queued.pop_front() {
@@ -138,13 +138,13 @@ impl MemoryStore {
         }
     }
 
-    /// The real storage finished a snapshot.
+    /// Records that the real storage finished a snapshot.
     pub(crate) fn snapshot_is(&mut self, meta: SnapshotMeta) {
         self.snapshot = Some(SnapshotFile { meta, content: Vec::new() });
     }
 
-    /// The real storage started and found this: what was vouched for, perhaps more of what was queued, and
-    /// nothing else; or it says what is damaged.
+    /// Checks the real storage's recovery. Apart from reported damage, it must contain all durable records, possibly
+    /// some queued ones, and nothing else.
     pub(crate) fn found(&mut self, found: &Recovered) {
         assert!(found.mark >= self.mark, "{} was vouched for, not found", self.mark);
         self.vouched(found.mark);
@@ -157,7 +157,7 @@ impl MemoryStore {
         if self.snapshot.as_ref().map_or(LogIndex::ZERO, covered) < before {
             self.lacking_through = self.lacking_through.max(before);
         }
-        // Of damaged entries the disk holds nothing that would count.
+        // Damaged entries do not count as stored.
         let is_whole = |id: &EntryId| !found.damaged.contains(&id.index);
         let ids: Vec<EntryId> = ids_of(found).into_iter().filter(is_whole).collect();
         let expected = self.entries.values().map(|entry| entry.id).filter(is_whole);
@@ -184,7 +184,7 @@ impl MemoryStore {
         self.lacking.extend(held.into_iter().map(|(index, entry)| (index, entry.id)));
     }
 
-    /// How long a write takes.
+    /// Draws a write latency.
     pub fn draw_latency(&mut self) -> Duration {
         let (low, high) = (self.options.sync_min.as_nanos(), self.options.sync_max.as_nanos());
         Duration::from_nanos(self.random.between(low as u64, high as u64))
@@ -200,22 +200,22 @@ impl MemoryStore {
         self.hard_state
     }
 
-    /// Whether this entry is on the disk, or covered by what is.
+    /// Whether this entry is in the durable log or covered by a snapshot.
     pub fn holds(&self, id: EntryId) -> bool {
         id.index <= self.base.index
             || self.snapshot.as_ref().is_some_and(|file| id.index <= file.meta.last.index)
             || self.entries.get(&id.index).is_some_and(|entry| entry.id == id)
     }
 
-    /// Whether this entry is on the disk, or was, and the server knows that it is not: either way it helps nobody to lead
-    /// without it.
+    /// Whether this entry is durable, or was durable and is known to be lost. In both cases, the server will not help
+    /// elect a leader that lacks it.
     pub(crate) fn stands_for(&self, id: EntryId) -> bool {
         self.holds(id)
             || id.index <= self.lacking_through
             || self.lacking.get(&id.index) == Some(&id)
     }
 
-    /// Whether this entry is on the disk, or will be by the time that something marked `when` may leave.
+    /// Whether this entry will be durable by the time an output marked `when` is sent.
     pub(crate) fn holds_by(&self, id: EntryId, when: When) -> bool {
         if self.holds(id) {
             return true;
@@ -228,14 +228,14 @@ impl MemoryStore {
         })
     }
 
-    /// About how many bytes term, vote and log take: what the labs call the size of Raft's state.
+    /// The approximate size of the term, vote and log, which the labs call the Raft state size.
     pub fn state_bytes(&self) -> usize {
         const HARD_STATE: usize = 16;
         const ENTRY: usize = 8 + 8 + 1 + 4 + 4;
         HARD_STATE + self.entries.values().map(|entry| ENTRY + entry.data.len()).sum::<usize>()
     }
 
-    /// Entries from `from` to `to`, at least one if it is there, up to a size.
+    /// Reads entries from `from` to `to` within the size limit, returning at least one if it exists.
     pub fn read_log(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let wanted = self.entries.range(from..=to.max(from)).map(|(_, entry)| entry);
@@ -247,7 +247,7 @@ impl MemoryStore {
         fitting.cloned().collect()
     }
 
-    /// Work on a snapshot file; the answer, if there is one, comes after a write's time.
+    /// Runs a snapshot file operation. The driver delivers any response after a write latency.
     pub fn snapshot(&mut self, work: SnapshotOutput) -> Option<SnapshotInput> {
         match work {
             SnapshotOutput::Begin { meta } => {
@@ -289,7 +289,7 @@ impl MemoryStore {
         })
     }
 
-    /// The server dies: of the write in flight, any prefix of the records may have made it.
+    /// Simulates a crash, keeping a random prefix of the in-flight records.
     pub(crate) fn crash(&mut self) -> CrashFate {
         let kept = self.random.below(self.in_flight.len() as u64 + 1) as usize;
         let lost = self.in_flight.len() + self.queued.len() - kept;
@@ -302,7 +302,7 @@ impl MemoryStore {
         CrashFate { kept, lost }
     }
 
-    /// What a restart finds. The log gives way to a newer snapshot that it does not lead up to.
+    /// Returns the state for a restart. The log is discarded if it does not connect to a newer snapshot.
     pub fn recover(&mut self) -> Recovered {
         if let Some(last) = self.snapshot.as_ref().map(|file| file.meta.last)
             && !self.log_holds(last)
@@ -333,7 +333,7 @@ impl MemoryStore {
         }
     }
 
-    /// The newest entries are gone, though they were durable. Whether the disk knows it is up to the scenario.
+    /// Deletes the latest durable entries. `noticed` controls whether recovery reports the loss.
     pub(crate) fn forget(&mut self, entries: usize, noticed: bool) {
         let first = self.entries.keys().rev().take(entries).last().copied();
         let Some(first) = first else { return };
@@ -373,7 +373,7 @@ impl MemoryStore {
     }
 }
 
-/// The entries of the log that was found.
+/// The ids of the recovered log's entries.
 fn ids_of(found: &Recovered) -> Vec<EntryId> {
     let ends = found.term_starts.iter().skip(1).map(|start| start.index.0);
     let ends = ends.chain([found.last.index.0 + 1]);

@@ -1,5 +1,5 @@
-//! What happened: as a running hash, so that two runs can be compared, and on request as events that a
-//! person can read and a viewer can play (`docs/trace.md`).
+//! Run traces. A running hash allows runs to be compared, and an optional event list can be read or played in a viewer
+//! (`docs/trace.md`).
 
 use std::fmt;
 
@@ -19,12 +19,12 @@ impl Default for TraceHash {
 }
 
 impl TraceHash {
-    /// Mixes the hash of another run in.
+    /// Mixes in another run's hash.
     pub fn combine(&mut self, other: Self) {
         self.mix(other.0);
     }
 
-    /// Mixes a number in.
+    /// Mixes in a number.
     pub fn mix(&mut self, value: u64) {
         self.0 = (self.0 ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
     }
@@ -37,25 +37,25 @@ impl fmt::Display for TraceHash {
     }
 }
 
-/// Something that happened, and when in true time.
+/// A timestamped trace event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TraceEvent {
-    /// When.
+    /// The true time of the event.
     pub at: Time,
-    /// What.
+    /// The event.
     pub what: Happening,
 }
 
-/// What happened.
+/// The content of a trace event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Happening {
-    /// A server looks like this from here on.
+    /// A server's state changed.
     State(NodeState),
     /// A server handed a record to its disk.
     Wrote {
-        /// Who.
+        /// The server.
         node: NodeId,
-        /// Under which mark.
+        /// The record's write mark.
         mark: WriteMark,
         /// Entries from here on were removed.
         truncated: Option<LogIndex>,
@@ -64,81 +64,81 @@ pub enum Happening {
     },
     /// Everything up to a mark is durable.
     Durable {
-        /// On whose disk.
+        /// The server.
         node: NodeId,
-        /// Up to which mark.
+        /// The highest durable mark.
         mark: WriteMark,
     },
-    /// A message left.
+    /// A message was sent.
     Sent {
-        /// Numbers the messages of the run.
+        /// The message's sequence number in the run.
         message: u64,
         /// Its sender.
         from: NodeId,
         /// Its receiver.
         to: NodeId,
-        /// The paper's name, with the term and what matters of the rest: `AppendEntries term 3 after 16@3 +1 commit 15`.
+        /// A summary that uses the paper's message names: `AppendEntries term 3 after 16@3 +1 commit 15`.
         about: String,
-        /// When it arrives: never, once or twice.
+        /// The times of its zero, one or two deliveries.
         arrives: Vec<Time>,
     },
     /// A message arrived at a server that is up.
     Arrived {
         /// Its number.
         message: u64,
-        /// Where.
+        /// The receiver.
         to: NodeId,
     },
     /// A server died.
     Crashed {
-        /// Which.
+        /// The server.
         node: NodeId,
-        /// The others see its connections close.
+        /// Whether peers see its connections close.
         noticed: bool,
     },
-    /// A server came back from its disk.
+    /// A server restarted from its disk.
     Restarted {
-        /// Which.
+        /// The server.
         node: NodeId,
     },
     /// A server was stopped (SIGSTOP).
     Stopped {
-        /// Which.
+        /// The server.
         node: NodeId,
-        /// Until when.
+        /// The end of the pause.
         until: Time,
     },
-    /// A link was cut in one direction, or works again.
+    /// One direction of a link was cut or restored.
     Link {
         /// The sender's end.
         from: NodeId,
         /// The receiver's end.
         to: NodeId,
-        /// Whether it carries nothing now.
+        /// Whether the link is cut.
         cut: bool,
     },
     /// All links work again.
     Healed,
-    /// The scenario did something that only it knows: a client's write, faults that end.
+    /// An annotation from the scenario, such as a client write or the end of faults.
     Said {
-        /// At which server, if at one.
+        /// The server involved, if any.
         node: Option<NodeId>,
-        /// What.
+        /// The annotation.
         text: String,
     },
-    /// A property was violated: the end of the run.
+    /// A property was violated, which ends the run.
     Violated {
-        /// Which, and how.
+        /// A description of the violation.
         text: String,
     },
 }
 
-/// A server as others see it.
+/// A server's observable state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeState {
-    /// Which server.
+    /// The server's id.
     pub node: NodeId,
-    /// What it is doing.
+    /// Its role.
     pub role: RoleName,
     /// Its term.
     pub term: Term,
@@ -161,8 +161,8 @@ pub struct NodeState {
 }
 
 impl Happening {
-    /// Whether it tells of a server's state or of a fault: what a short report shows. Messages and the disk's work are
-    /// left to the trace file.
+    /// Whether the event is a state change or fault, and so belongs in a short report. Messages and disk events appear
+    /// only in the trace file.
     pub fn is_headline(&self) -> bool {
         !matches!(
             self,
@@ -255,7 +255,7 @@ impl NodeState {
         }
         line.entry("base", self.base).entry("last", self.last).number("commit", self.commit.0);
         line.number("applied", self.applied.0).number("durable", self.durable.0);
-        // A number of 64 bits would lose its last digits in JavaScript.
+        // JavaScript would lose precision on a 64-bit number.
         line.text("digest", &format!("{:016x}", self.digest));
     }
 }
@@ -269,7 +269,7 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// `entries` as `17@3..19@3`, or what there is of them.
+/// Formats `entries` as a range such as `17@3..19@3`.
 fn range(f: &mut fmt::Formatter<'_>, entries: &[EntryId]) -> fmt::Result {
     match entries {
         [] => f.write_str("no entries"),

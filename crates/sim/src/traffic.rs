@@ -1,12 +1,12 @@
-//! What went over the network: counted where a scenario limits it (the labs' RPC counts and bytes; RAFT-14).
+//! Network statistics, for scenarios that limit RPC counts and bytes (RAFT-14).
 
 use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, Wire};
 use quorate_raft::ReplicaMessage;
 
-/// Messages and bytes of a run so far. The labs count a request when it reaches a server, and the bytes of
-/// every request that is sent and of every answer that arrives.
+/// Message and byte counts for a run. As in the labs, requests are counted on arrival, request bytes when sent, and
+/// reply bytes on arrival.
 #[derive(Clone, Debug, Default)]
 pub struct Traffic {
     requests_received: BTreeMap<NodeId, u64>,
@@ -20,7 +20,7 @@ impl Traffic {
         self.requests_received.get(&by).copied().unwrap_or(0)
     }
 
-    /// Messages sent under the paper's name for them (`Body::name`).
+    /// The number of messages sent with this name (`Body::name`).
     pub fn sent(&self, name: &str) -> u64 {
         self.sent.get(name).copied().unwrap_or(0)
     }
@@ -46,7 +46,7 @@ impl Traffic {
     }
 }
 
-/// Whether a message asks for something.
+/// Whether a message is a request.
 pub(crate) fn is_request<M>(message: &ReplicaMessage<M>) -> bool {
     match message {
         ReplicaMessage::Raft(message) => message.body.is_request(),
@@ -64,7 +64,7 @@ fn name<M>(message: &ReplicaMessage<M>) -> &'static str {
     }
 }
 
-/// What a message says, for a trace: `AppendEntries term 3 after 16@3 +1 commit 15`.
+/// Summarizes a message for the trace: `AppendEntries term 3 after 16@3 +1 commit 15`.
 pub(crate) fn describe<M>(message: &ReplicaMessage<M>) -> String {
     use quorate_raft::Body;
     let ReplicaMessage::Raft(raft) = message else { return name(message).to_string() };

@@ -1,5 +1,5 @@
-//! What a bystander checks of a group: Raft's properties after every step, "durable before acknowledged" with a god's view of the
-//! disks, and which situations a run has been in.
+//! Observes each group after every step. It checks Raft's properties, checks "durable before acknowledged" against the
+//! actual disk state, and counts situations.
 
 use quorate_contracts::{EntryId, HardState, LogIndex, NodeId, Record, Service, StateMachine};
 use quorate_contracts::{Time, When, WriteMark};
@@ -12,30 +12,30 @@ use crate::servers::Servers;
 use crate::situations::Seen;
 use crate::{Happening, NodeState, Safety, Situation, Situations, Violation};
 
-/// What is known of one group.
+/// The observer's state for one group.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     pub(crate) safety: Safety,
     pub(crate) situations: Situations,
-    /// How each server that is up looked after its last step.
+    /// Each running server's state after its last step.
     seen: Servers<Seen>,
-    /// Servers that are handing leadership over.
+    /// The servers with a leadership transfer in progress.
     transferring: Servers<bool>,
 }
 
 impl Watched {
-    /// A server died, or another one took its place.
+    /// Records that a server crashed or was replaced.
     pub(crate) fn gone(&mut self, id: NodeId) {
         self.seen.set(id, Seen::default());
         self.transferring.set(id, false);
     }
 
-    /// A server is asked to hand leadership over.
+    /// Records that a leadership transfer was requested.
     pub(crate) fn transfers(&mut self, id: NodeId) {
         self.transferring.set(id, true);
     }
 
-    /// A server answers another one's question for an index to read at.
+    /// Records that a server answered a read index request.
     pub(crate) fn answers_read(&mut self, from: NodeId) {
         if self.transferring.get(from) == Some(&true) {
             self.situations.reach(Situation::ReadDuringTransfer);
@@ -49,9 +49,8 @@ impl Watched {
         }
     }
 
-    /// **Durable before acknowledged**, for term and vote (RAFT-4, RAFT-15): what a message says of them is on the disk
-    /// when it leaves. A question what an election would come to, and an answer that encourages it, speak of a term that
-    /// has not begun. And **one vote a term**.
+    /// Checks **one vote per term**, and that a message's term and vote are **durable** when it is sent (RAFT-4,
+    /// RAFT-15). Pre-vote requests and grants are exempt, because they refer to a future term.
     pub(crate) fn sends(
         &mut self,
         from: NodeId,
@@ -77,7 +76,7 @@ impl Watched {
         Err(Violation { property: "Durable before acknowledged", what })
     }
 
-    /// How a server looks after a step.
+    /// Records a server's state after a step.
     fn observe<S: Service>(&mut self, id: NodeId, replica: &Replica<S>) {
         let now = Seen::of(replica.raft());
         let before = self.seen.get(id).copied().unwrap_or_default();
@@ -91,7 +90,7 @@ impl Watched {
 }
 
 impl Scene {
-    /// A server starts a group from what it found on its disk.
+    /// Records that a server started a group from its recovered state.
     pub(crate) fn started<S: Service>(&mut self, group: usize, replica: &Replica<S>) {
         let watched = &mut self.groups[group].1;
         watched.seen.set(replica.raft().node(), Seen::of(replica.raft()));
@@ -103,7 +102,7 @@ impl Scene {
         }
     }
 
-    /// Raft's properties, after a step.
+    /// Checks Raft's properties after a step.
     fn check<S: Service>(&mut self, group: usize, replica: &Replica<S>) {
         let raft = replica.raft();
         self.hash.mix(self.now.as_nanos() ^ self.at.0 << 56 ^ (group as u64) << 48);
@@ -121,7 +120,7 @@ impl Scene {
         self.checked(stepped);
     }
 
-    /// Notes how a server looks, if it looks different.
+    /// Adds a server's state to the trace if it has changed.
     fn note_state<S: Service>(&mut self, replica: &Replica<S>) {
         let state = state_of(replica);
         if self.shown.insert(state.node, state) != Some(state) {
@@ -147,9 +146,9 @@ fn state_of<S: Service>(replica: &Replica<S>) -> NodeState {
     }
 }
 
-/// Looks at one server's part of a group.
+/// A probe that checks one replica.
 pub(crate) struct Checks {
-    /// The group's place among the cluster's.
+    /// The group's index in the cluster.
     pub(crate) nth: usize,
 }
 
@@ -189,8 +188,8 @@ impl<S: Service> Probe<S, Scene> for Checks {
         });
     }
 
-    /// **Durable before acknowledged**: what a follower vouches for is on its disk by the time that the message may leave
-    /// (RAFT-15).
+    /// **Durable before acknowledged**: the entries that a follower acknowledges are durable by the time the message is
+    /// sent (RAFT-15).
     fn made(
         &mut self,
         replica: &Replica<S>,

@@ -1,4 +1,4 @@
-//! A cluster whose servers host one group: what most scenarios need.
+//! A single-group cluster, which is all that most scenarios need.
 
 use std::ops::{Deref, DerefMut};
 
@@ -13,7 +13,7 @@ use crate::group::{Groups, Handle, of_service, of_service_mut};
 /// The group that every server of a [`World`] has.
 const GROUP: GroupId = GroupId(1);
 
-/// A cluster with one group, whose service is known. Everything that is not about the service is [`Cluster`]'s.
+/// A cluster with one typed group. Operations that do not involve the service are on [`Cluster`].
 pub struct World<S: Service> {
     cluster: Cluster,
     group: Handle<S>,
@@ -34,8 +34,8 @@ impl<S: Service> DerefMut for World<S> {
 }
 
 impl<S: Service + 'static> World<S> {
-    /// A world of new servers with empty disks. `make` gives the empty machine and the service of a
-    /// server, with a seed of its own.
+    /// Creates servers with empty disks. `make` builds a server's empty state machine and service from its id and a
+    /// seed.
     pub fn new(
         seed: u64,
         options: WorldOptions,
@@ -51,39 +51,38 @@ impl<S: Service + 'static> World<S> {
         Self { cluster, group }
     }
 
-    /// The same cluster, seen from another of its groups: two workloads on the same servers take turns. Until it is given back, this
-    /// world has the other's cluster.
+    /// Swaps clusters with another world, so that two workloads can take turns on the same servers. Call it again to
+    /// swap back.
     pub fn lend<T: Service>(&mut self, to: &mut World<T>) {
         std::mem::swap(&mut self.cluster, &mut to.cluster);
     }
 
-    /// The leader of the newest term among those that are up.
+    /// The running leader with the highest term.
     pub fn leader(&self) -> Option<NodeId> {
         self.cluster.leader_of(self.group.id)
     }
 
-    /// A server that is up.
+    /// A server's replica, if it is up.
     pub fn replica(&self, id: NodeId) -> Option<&Replica<S>> {
         self.cluster.replica(&self.group, id)
     }
 
-    /// Those that are up.
+    /// All running replicas.
     pub fn up(&self) -> impl Iterator<Item = &Replica<S>> {
         self.ids().into_iter().filter_map(|id| self.replica(id))
     }
 
-    /// A client of a server that is up asks for something; false if it is down or stopped.
+    /// Submits a client request. Returns false if the server is down or paused.
     pub fn request(&mut self, node: NodeId, request: S::Request) -> Result<bool, Violation> {
         self.cluster.request(&self.group, node, request)
     }
 
-    /// What services told their clients since the last time.
+    /// Takes the replies sent since the last call.
     pub fn take_replies(&mut self) -> Vec<(NodeId, S::Reply)> {
         self.group.take_replies()
     }
 
-    /// As [`run_until`](Cluster::run_until), but no further than to the first thing that a client is told: for clients
-    /// that act on what they are told.
+    /// Like [`run_until`](Cluster::run_until), but stops at the first reply so that clients can react to it.
     pub fn run_until_told(&mut self, until: Time) -> Checked {
         while !self.group.has_replies() && self.cluster.happen_next(until)? {}
         if !self.group.has_replies() {
@@ -94,7 +93,7 @@ impl<S: Service + 'static> World<S> {
 }
 
 impl Cluster {
-    /// A group's replica, where it is up.
+    /// A group's replica on a server, if the server is up.
     pub fn replica<S: Service + 'static>(
         &self,
         group: &Handle<S>,
@@ -104,7 +103,7 @@ impl Cluster {
         of_service::<S>(hosted).map(|group| group.replica())
     }
 
-    /// A client of a server asks one of its services for something; false if the server is down or stopped, or does not have it.
+    /// Submits a client request to a service. Returns false if the server is down, paused or does not host the service.
     pub fn request<S: Service + 'static>(
         &mut self,
         group: &Handle<S>,

@@ -10,13 +10,13 @@ use quorate_contracts::{
     WriteMark,
 };
 
-/// The longest time that a write takes.
+/// The maximum write latency.
 const WRITE_MAX: Duration = Duration::from_millis(4);
 
-/// What a process finds when it starts.
+/// The durable state that a process starts from.
 #[derive(Debug)]
 pub struct DiskContent<R> {
-    /// Which disk of the server this is.
+    /// Identifies this disk among the server's successive disks.
     pub incarnation: Incarnation,
     /// Every durable record, oldest first.
     pub records: Vec<R>,
@@ -28,16 +28,16 @@ pub struct DiskContent<R> {
 
 pub(super) struct Disk<P: Process> {
     pub(super) content: DiskContent<P::Record>,
-    /// What the disk has not vouched for; the first `in_flight` of them are being written.
+    /// Records that are not yet durable. The first `in_flight` are being written.
     queued: VecDeque<(WriteMark, P::Record)>,
     in_flight: usize,
     /// The snapshot file that is being written.
     unfinished: Option<(SnapshotMeta, Vec<u8>)>,
-    /// Work on files is done in order.
+    /// When the queued file operations will finish. They run in order.
     files_busy_until: Time,
-    /// Every write takes so much longer.
+    /// Extra latency per write.
     pub(super) slower_by: Duration,
-    /// Nothing more fits.
+    /// Whether the disk is full.
     pub(super) is_full: bool,
 }
 
@@ -63,7 +63,7 @@ impl<P: Process> Disk<P> {
         Duration::from_nanos(random.between(1, WRITE_MAX.as_nanos() as u64)) + self.slower_by
     }
 
-    /// Everything that is queued is written at once, if the disk is free: how long that takes.
+    /// If the disk is available, starts writing all queued records and returns the latency.
     pub(super) fn begin_write(&mut self, random: &mut Random) -> Option<Duration> {
         if self.in_flight > 0 || self.queued.is_empty() || self.is_full {
             return None;
@@ -72,20 +72,20 @@ impl<P: Process> Disk<P> {
         Some(self.draw(random))
     }
 
-    /// When work on files that begins now is done.
+    /// Schedules a file operation and returns its completion time.
     pub(super) fn begin_file_work(&mut self, now: Time, random: &mut Random) -> Time {
         self.files_busy_until = self.files_busy_until.max(now) + self.draw(random);
         self.files_busy_until
     }
 
-    /// What was being written is durable.
+    /// Makes the in-flight records durable.
     pub(super) fn written(&mut self) -> WriteMark {
         let count = std::mem::take(&mut self.in_flight);
         self.make_durable(count);
         self.content.mark
     }
 
-    /// The server dies: any prefix of what was being written may have made it.
+    /// Simulates a crash, keeping a random prefix of the in-flight records.
     pub(super) fn crash(&mut self, random: &mut Random) {
         let kept = random.below(self.in_flight as u64 + 1) as usize;
         self.make_durable(kept);
@@ -100,7 +100,7 @@ impl<P: Process> Disk<P> {
         }
     }
 
-    /// Does work on snapshot files; the process is told what comes of it.
+    /// Runs a snapshot file operation and returns the response, if any.
     pub(super) fn work(&mut self, work: SnapshotOutput) -> Option<SnapshotInput> {
         if self.is_full && matches!(work, SnapshotOutput::Write { .. } | SnapshotOutput::Finish) {
             self.unfinished = None;

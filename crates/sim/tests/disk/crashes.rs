@@ -1,13 +1,13 @@
-//! The power goes, at any moment and with any part of what was not synced.
+//! Tests of power loss at arbitrary points, with arbitrary loss of unsynced data.
 
 use crate::node::{GROUPS, Node};
 use quorate_contracts::Random;
 use quorate_sim::{DiskFaults, Lane, SECTOR_BYTES};
 use quorate_storage::Operation;
 
-/// RAFT-16, exhaustively: for every write of a recorded run, a crash at every sector boundary, each sector
-/// missing alone, and each sector alone there. What was vouched for is always found, in a prefix of what was
-/// written; and the node that starts there writes on, and starts again.
+/// RAFT-16: for every write in a run, crash at each sector boundary, with each single sector missing, and with each
+/// single sector present. Recovery must find a prefix that includes all acknowledged records. The node must then be
+/// able to write and restart.
 #[test]
 fn a_crash_at_every_sector_boundary_of_a_run_keeps_what_was_vouched_for() {
     let mut node = Node::new(DiskFaults::default(), 1);
@@ -37,7 +37,7 @@ fn a_crash_at_every_sector_boundary_of_a_run_keeps_what_was_vouched_for() {
     assert!(crashes > 700, "{crashes} crashes in {writes} writes");
 }
 
-/// Crashes within the next write, in all ways that its sectors allow without being too many.
+/// Crashes during the next write, with a representative set of surviving sectors.
 fn crash_everywhere(node: &Node, sectors: usize) -> usize {
     let crash = |survives: &dyn Fn(usize) -> bool, what: &str| {
         let disk = node.disk.fork();
@@ -63,8 +63,8 @@ fn write_on(mut node: Node) {
     node.start(disk).expect("it starts again");
 }
 
-/// RAFT-15, RAFT-16, RAFT-17: many lives of a node, each ended by a crash at some moment: unsynced sectors lost,
-/// reordered and torn, names lost, snapshots on their way.
+/// RAFT-15, RAFT-16, RAFT-17: a node survives repeated crashes with lost, reordered and torn sectors, lost directory
+/// entries and unfinished snapshots.
 #[test]
 fn many_lives_lose_nothing_that_was_vouched_for() {
     for seed in 0..150 {
@@ -81,8 +81,8 @@ fn many_lives_lose_nothing_that_was_vouched_for() {
     }
 }
 
-/// RAFT-15, RAFT-16: a process is killed between a write and its sync, or ends since a sync failed, and starts again while the
-/// power stays. It vouches for what it finds, so that this must be on the disk, and not only in the system's memory.
+/// RAFT-15, RAFT-16: after a kill or a failed sync, a restarted process can find data that is only in the page cache.
+/// It treats recovered data as durable, so that data must survive a later power loss.
 #[test]
 fn what_a_start_finds_outlives_the_power() {
     let faults = DiskFaults { sync_failure_ppm: 20_000, ..DiskFaults::default() };
@@ -104,7 +104,7 @@ fn start_again(node: Node, when: &str) -> Node {
     node.start(disk).unwrap_or_else(|error| panic!("{when}: {error}"))
 }
 
-/// Some work, in some order.
+/// Runs a random sequence of operations.
 fn live(node: &mut Node, random: &mut Random) {
     for _ in 0..random.below(120) {
         let group = GROUPS[random.below(2) as usize];

@@ -1,4 +1,4 @@
-//! What was durable rots, or goes missing.
+//! Tests of corruption and loss of durable data.
 
 use crate::node::{GROUPS, IDENTITY, Node, OPTIONS};
 use quorate_contracts::{EntryKind, GroupId, Random, Recovered};
@@ -44,8 +44,8 @@ fn used(disk: &SimDisk, file: &FileInfo) -> u64 {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)
 }
 
-/// RAFT-16: a bit of each byte of the log rots, in the headers of segments and batches, in records and in the data of commands,
-/// memberships and no-ops: once the log was idle, each flip is noticed; nothing is dropped in silence.
+/// RAFT-16: once the log has been idle, a flipped bit in any byte is detected. This covers segment and batch headers,
+/// records, and the data of commands, memberships and no-ops.
 #[test]
 fn every_rotten_byte_of_an_idle_log_is_noticed() {
     let mut node = written();
@@ -59,7 +59,7 @@ fn every_rotten_byte_of_an_idle_log_is_noticed() {
     for (at, file) in files.iter().enumerate() {
         let mut end = used(&node.disk, file);
         if at + 1 == files.len() {
-            // The mark itself proves something, but nothing is lost with it.
+            // Skip the trailing idle marker, which contains no data that could be lost.
             end -= 300;
         }
         for byte in 0..end {
@@ -68,7 +68,7 @@ fn every_rotten_byte_of_an_idle_log_is_noticed() {
             let noticed = notices(&disk);
             assert!(noticed, "{} byte {byte} was not noticed", file.name);
             if let Some(found) = open(disk) {
-                // What rotted may be of no use any more, as an entry that was replaced.
+                // The damaged data may be obsolete, such as a replaced entry.
                 let told = found.values().any(|group| !group.is_whole());
                 assert!(told || found == good, "{} byte {byte}: gone in silence", file.name);
             }
@@ -76,7 +76,7 @@ fn every_rotten_byte_of_an_idle_log_is_noticed() {
     }
 }
 
-/// RAFT-16: in the last batch of a log that was not idle yet, and only there, rot may be taken for a tear.
+/// RAFT-16: corruption can be mistaken for a torn write only in the last batch, before the log goes idle.
 #[test]
 fn rot_is_taken_for_a_tear_in_the_last_batch_only() {
     let node = written();
@@ -99,8 +99,8 @@ fn rot_is_taken_for_a_tear_in_the_last_batch_only() {
     assert!(taken_for_a_tear.is_some(), "the last batch is the last");
 }
 
-/// RAFT-16: a segment that is missing is noticed: without the newest nothing starts, without an older one entries may be lost,
-/// and no term, vote or write mark. One in the place of another is refused.
+/// RAFT-16: a missing newest segment or swapped segments prevent startup. A missing older segment is detected and may
+/// lose entries, but never the term, vote or write mark.
 #[test]
 fn a_missing_or_swapped_segment_is_noticed() {
     let node = written();
@@ -113,7 +113,7 @@ fn a_missing_or_swapped_segment_is_noticed() {
         match open(disk) {
             None => assert_eq!(at + 1, files.len(), "without {}", file.name),
             Some(found) => {
-                // What was in it may have been replaced since.
+                // The segment's content may be obsolete.
                 let told = found.values().any(|group| !group.is_whole());
                 assert!(told || found == good, "without {}: gone in silence", file.name);
                 let kept = |group: &Recovered| (group.hard_state, group.mark);

@@ -1,11 +1,11 @@
-//! The disk fails, or is full.
+//! Tests of failing and full disks.
 
 use crate::node::{GROUPS, Node, OPTIONS, append};
 use quorate_contracts::Random;
 use quorate_sim::{DiskFaults, Lane};
 
-/// RAFT-15: a failed sync ends it: nothing is vouched for any more, whatever the page cache says; and what was
-/// vouched for before is found.
+/// RAFT-15: after a failed sync, nothing more is acknowledged, regardless of the page cache. All earlier acknowledged
+/// data is recovered.
 #[test]
 fn after_a_failed_sync_nothing_is_vouched_for_and_nothing_is_lost() {
     let (mut failed, faults) = (0, DiskFaults { sync_failure_ppm: 30_000, ..Default::default() });
@@ -30,7 +30,7 @@ fn after_a_failed_sync_nothing_is_vouched_for_and_nothing_is_lost() {
     assert!(failed > 100, "only {failed} of 200 disks failed");
 }
 
-/// A full disk: writes wait, nothing that was vouched for is lost, not by a crash either; with space they go on.
+/// On a full disk, writes wait until there is space. No acknowledged data is lost, even in a crash.
 #[test]
 fn a_full_disk_is_waited_out() {
     let full = DiskFaults { capacity_bytes: 40 << 10, ..DiskFaults::default() };
@@ -52,8 +52,7 @@ fn a_full_disk_is_waited_out() {
     assert_eq!(history.vouched, history.mark);
 }
 
-/// A disk slower than the log is patient: what cannot be done before it has answered has no deadline, or a driver would
-/// call again and again at the same instant.
+/// Work that is blocked on a slow disk must not set a deadline, or the driver would spin.
 #[test]
 fn no_deadline_has_passed_after_a_flush() {
     let mut node = Node::new(DiskFaults::default(), 1);
@@ -71,7 +70,7 @@ fn no_deadline_has_passed_after_a_flush() {
     }
 }
 
-/// A read that fails at run time stops the node rather than being taken for something else.
+/// A read error at run time stops the node.
 #[test]
 fn a_failed_read_ends_it() {
     let mut node = Node::new(DiskFaults::default(), 1);

@@ -1,4 +1,4 @@
-//! The disk fills up, at any moment and for however long.
+//! Tests in which the disk fills up at random times and for random periods.
 
 use quorate_contracts::{HardState, NodeId, Random, Record, Room, Term};
 use quorate_sim::{DiskFaults, Lane};
@@ -10,9 +10,9 @@ use crate::node::{GROUPS, Node, OPTIONS};
 const KEPT: StorageOptions =
     StorageOptions { segment_bytes: 48 << 10, reserve_bytes: 24 << 10, ..OPTIONS };
 
-/// RAFT-15, RAFT-16: others fill the disk, and make room again, at any moment, also while the node is down; it takes
-/// entries as long as it is told that it may. Nothing fails, nothing that was vouched for is lost, **term and vote are always
-/// written**, and once there is room everything is.
+/// RAFT-15, RAFT-16: other programs fill and free the disk at any time, even while the node is down. The node accepts
+/// entries while storage reports room. Nothing fails, no acknowledged data is lost, and **the term and vote are always
+/// written**. All writes complete once there is space.
 #[test]
 fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_always_takes_a_vote() {
     let (mut short, mut on_reserve, mut full_starts) = (0, 0, 0);
@@ -35,7 +35,7 @@ fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_always_takes_a_vote() {
             if files.iter().any(|file| file.name == "reserve") {
                 full_starts += 1;
             } else {
-                // A reserve is good for one start on a full disk.
+                // The reserve lasts for only one start on a full disk.
                 disk.set_capacity(u64::MAX);
             }
             node = node
@@ -81,7 +81,7 @@ fn work(node: &mut Node, random: &mut Random) {
     node.settle();
 }
 
-/// A vote in the next term is written, whatever room there is.
+/// Checks that a vote in the next term is written, regardless of free space.
 fn vote(node: &mut Node, when: &str) {
     for group in GROUPS {
         let term = Term(node.histories[&group].now.hard_state.term.0 + 1);

@@ -1,4 +1,4 @@
-//! The real storage on a disk that does everything disks do (RAFT-15, RAFT-16, RAFT-17).
+//! Tests of the real storage on a simulated faulty disk (RAFT-15, RAFT-16, RAFT-17).
 
 mod crashes;
 mod damage;

@@ -1,4 +1,4 @@
-//! One node's storage on a simulated disk, and a model of what it was given.
+//! A test fixture with one node's storage on a simulated disk, and a reference model.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(crate) const IDENTITY: Identity =
     Identity { cluster: ClusterId(1), node: NodeId(2), incarnation: Incarnation(3) };
 pub(crate) const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
 
-/// Small, so that segments follow each other quickly.
+/// Small sizes, so that segments roll over often.
 pub(crate) const OPTIONS: StorageOptions = StorageOptions {
     segment_bytes: 16 << 10,
     batch_bytes: 8 << 10,
@@ -28,7 +28,7 @@ pub(crate) const OPTIONS: StorageOptions = StorageOptions {
     alone: false,
 };
 
-/// One group as the storage was told of it.
+/// A group's expected state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Model {
     pub(crate) hard_state: HardState,
@@ -53,21 +53,21 @@ impl Model {
         self.entries.extend(record.entries.iter().map(|entry| (entry.id.index, entry.clone())));
     }
 
-    /// What recovery hands back, as a model again.
+    /// Converts recovered state to a model.
     fn of(found: &Recovered) -> Self {
         let entries = found.tail.iter().map(|entry| (entry.id.index, entry.clone())).collect();
         Self { hard_state: found.hard_state, base: found.base, entries }
     }
 }
 
-/// One group: how it stood after each record, and how far that was vouched for.
+/// A group's expected state after each record, and its durable mark.
 #[derive(Clone, Default)]
 pub(crate) struct History {
     after: BTreeMap<WriteMark, Model>,
     pub(crate) now: Model,
     pub(crate) mark: WriteMark,
     pub(crate) vouched: WriteMark,
-    /// The newest snapshot that was finished, and what is in it.
+    /// The last entry of the latest finished snapshot, which determines its content.
     snapshot: EntryId,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Node {
     pub(crate) histories: BTreeMap<GroupId, History>,
     pub(crate) events: Vec<StorageEvent>,
     pub(crate) now: Time,
-    /// What room it was told of.
+    /// The disk space that the storage last reported.
     pub(crate) room: Room,
     options: StorageOptions,
     /// Snapshots that wait for their next step, by group.
@@ -110,7 +110,7 @@ impl Node {
         self.storage.persist(group, history.mark, record);
     }
 
-    /// A record of whatever kind.
+    /// Persists a random record.
     pub(crate) fn persist_anything(&mut self, group: GroupId, random: &mut Random) {
         let history = &self.histories[&group];
         let (mut model, snapshot) = (history.now.clone(), history.snapshot);
@@ -130,7 +130,7 @@ impl Node {
         if last.index > begins_after && random.chance_ppm(150_000) {
             let from = LogIndex(random.between(begins_after.0 + 1, last.index.0));
             let before = from.prev().and_then(|index| model.entries.get(&index));
-            // What the snapshot covers is committed.
+            // Entries covered by the snapshot are committed and must not be truncated.
             if from > covered.index {
                 last = before.map_or(record.base.unwrap_or(model.base), |entry| entry.id);
                 record.truncate_from = Some(from);
@@ -155,11 +155,11 @@ impl Node {
         self.persist(group, record);
     }
 
-    /// Begins a snapshot up to what was vouched for.
+    /// Starts a snapshot of the durable entries.
     pub(crate) fn begin_snapshot(&mut self, group: GroupId) {
         let history = &self.histories[&group];
         let Some(durable) = history.after.get(&history.vouched) else { return };
-        // What is covered must stay: nothing that is committed is truncated later.
+        // Snapshot only entries that are still in the log, because committed entries are never truncated.
         let last = durable.last();
         let held = history.now.entries.get(&last.index).is_some_and(|entry| entry.id == last);
         if last.index <= history.snapshot.index || !held || self.taking.contains_key(&group) {
@@ -183,7 +183,7 @@ impl Node {
         self.take_events();
     }
 
-    /// Lets a lane carry out its next operation; false if there is none.
+    /// Runs a lane's next operation. Returns false if there is none.
     pub(crate) fn carry_out(&mut self, lane: Lane) -> bool {
         let Some(completion) = self.disk.carry_out(lane) else { return false };
         self.storage.complete(completion, &mut self.events);
@@ -191,13 +191,13 @@ impl Node {
         true
     }
 
-    /// Lets everything be carried out, and what follows from it.
+    /// Runs disk operations until none are left.
     pub(crate) fn settle(&mut self) {
         self.flush();
         while self.carry_out(Lane::Aside) || self.carry_out(Lane::Log) {}
     }
 
-    /// A log that is idle for long enough says so.
+    /// Waits long enough for the log to write its idle marker.
     pub(crate) fn rest(&mut self) {
         self.settle();
         self.now += OPTIONS.idle;
@@ -223,13 +223,12 @@ impl Node {
         }
     }
 
-    /// The node starts on this disk: everything that was vouched for must be there, as part of what it was
-    /// given.
+    /// Restarts on this disk and checks that recovery finds a prefix that includes all acknowledged records.
     pub(crate) fn start(self, disk: SimDisk) -> Result<Self, OpenError> {
         self.twin(disk)
     }
 
-    /// The same node, to be started on several disks.
+    /// Starts a copy of the node on the given disk.
     pub(crate) fn twin(&self, disk: SimDisk) -> Result<Self, OpenError> {
         let (storage, found) = Storage::open(disk.clone(), IDENTITY, self.options)?;
         let mut histories = self.histories.clone();
@@ -242,13 +241,13 @@ impl Node {
     }
 }
 
-/// What a snapshot up to an entry holds.
+/// The content of a snapshot that ends at `last`.
 fn content(last: EntryId) -> Bytes {
     format!("everything up to {last} ").repeat(40).into()
 }
 
 impl History {
-    /// What was found is how the group stood at some time, and not before it was vouched for.
+    /// Checks that the recovered state matches the model at or after the durable mark.
     fn check(&mut self, group: GroupId, found: &Recovered) {
         assert!(
             found.mark >= self.vouched,
@@ -261,7 +260,7 @@ impl History {
         if let Some((meta, _)) = &found.snapshot
             && found.base != expected.base
         {
-            // Nothing that a snapshot covers is needed from the log.
+            // The log does not need entries that the snapshot covers.
             assert_eq!(found.base, meta.last, "group {group}");
             expected.take(&Record { base: Some(meta.last), ..Record::default() });
         }
@@ -278,7 +277,7 @@ impl History {
     }
 }
 
-/// A leader's first words in a term: for scripts.
+/// Builds a record that appends entries in the given term.
 pub(crate) fn append(from: u64, to: u64, term: u64, size: usize) -> Record {
     let entry = |index| {
         let data = Bytes::from(format!("{index:>size$}"));
