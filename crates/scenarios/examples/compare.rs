@@ -1,4 +1,4 @@
-//! The same state machine and service on Raft and on a chain: `cargo run --example compare` prints the table of `docs/chain.md`.
+//! Compares the same service on Raft and on a chain. `cargo run --example compare` prints the table in `docs/chain.md`.
 #![allow(clippy::print_stdout, reason = "it is a program")]
 
 fn main() {

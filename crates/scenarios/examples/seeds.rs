@@ -1,8 +1,8 @@
-//! Seeds of a scenario without the rest of the binary: what `.ci/mutants` builds for each planted bug, in a fraction of
-//! the time that `quorate` takes.
+//! A standalone scenario runner. `.ci/mutants` builds it for each planted bug, because it compiles much faster than
+//! `quorate`.
 //!
-//! `seeds SCENARIO FIRST COUNT [SERVERS]`: runs until a seed fails; prints its report, without making it smaller, and exits
-//! with 1. The last argument is for `raft` only.
+//! `seeds SCENARIO FIRST COUNT [SERVERS]` runs until a seed fails, prints its report without shrinking, and exits with
+//! status 1. `SERVERS` applies only to `raft`.
 #![allow(clippy::print_stdout, reason = "it is a program")]
 
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! What the checker says of what clients were told, as a failure like any other.
+//! Runs the checker on client histories and converts violations to failures.
 
 use quorate_checker::models::{Kv, Txn};
 use quorate_checker::promises::{Broken, Kept, Promise, keeps, serializable};
@@ -6,11 +6,11 @@ use quorate_checker::{Answer, HistoryOf, Limits, Model, check};
 
 use crate::Failure;
 
-/// Steps of the model that the check of one run may take, so that a seed comes to the same answer everywhere. Beyond, the
-/// history counts for nothing: unique values, which most scenarios write, take no steps at all.
+/// The checker's step budget per run, which makes a seed's verdict the same on every machine. Histories that exceed it
+/// are ignored. Most scenarios write unique values, which need no search steps.
 const STEPS_MAX: u64 = 5_000_000;
 
-/// LIN-1, LIN-3: one order of all operations explains what clients were told.
+/// LIN-1, LIN-3: checks that the history is linearizable.
 pub(crate) fn linearizable<M: Model>(model: &M, history: &HistoryOf<M>) -> Result<(), Failure> {
     let verdict = check(model, history, &Limits::steps(STEPS_MAX));
     if verdict.answer != Answer::NotLinearizable {
@@ -23,7 +23,7 @@ pub(crate) fn linearizable<M: Model>(model: &M, history: &HistoryOf<M>) -> Resul
     Err(Failure::safety("linearizable", why.collect::<Vec<_>>().join("; ")))
 }
 
-/// LIN-5: what is promised to each client. Values are unique in these histories, so that it can be said.
+/// LIN-5: checks per-client guarantees. These are decidable because the histories use unique values.
 pub(crate) fn promised(
     model: &Kv,
     history: &HistoryOf<Kv>,
@@ -40,7 +40,7 @@ pub(crate) fn promised(
     Ok(())
 }
 
-/// LIN-5: transactions on several keys could have come one after the other, in an order that respects real time.
+/// LIN-5: checks that multi-key transactions are strictly serializable.
 pub(crate) fn strictly_serializable(history: &HistoryOf<Txn>) -> Result<(), Failure> {
     let promise = Promise::StrictSerializable;
     match serializable(history, promise, &Limits::steps(STEPS_MAX)) {

@@ -1,5 +1,5 @@
-//! The smallest service worth replicating: a list of values, each written once, in the order in which
-//! they were committed. It shows lost, doubled and reordered writes at a glance.
+//! A minimal replicated service: a list of unique values in commit order. It makes lost, duplicated and reordered
+//! writes easy to detect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -11,13 +11,12 @@ use quorate_contracts::{
     ServiceOutput, StateMachine, Time, WireReader,
 };
 
-/// A list that only grows, as the state of a machine: its digest, and snapshots of it in slices.
+/// An append-only list with a digest and incremental snapshots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Values {
     values: Vec<u64>,
     digest: u64,
-    /// A snapshot being taken: how many values it covers, and how many were written out. Values are
-    /// never changed, so that the list itself is its own copy.
+    /// The total and written value counts of a snapshot in progress. Values never change, so no copy is needed.
     snapshot: Option<(usize, usize)>,
 }
 
@@ -53,7 +52,7 @@ impl Values {
         Progress::Done
     }
 
-    /// More of what was written to a snapshot.
+    /// Reads the next slice of a snapshot.
     pub(crate) fn read(
         reader: &mut dyn Read,
         bytes: usize,
@@ -134,71 +133,71 @@ impl StateMachine for Ledger {
     }
 }
 
-/// What one server does for those who write and read. It proposes until it sees the value applied: the ledger
-/// takes a value once, so that proposing it twice is harmless. A read waits until the state here is up to date.
+/// The ledger's client-facing service. It retries each proposal until the value is applied, which is safe because the
+/// ledger ignores duplicates. Reads wait for a barrier.
 #[derive(Debug)]
 pub struct Clerk {
     node: NodeId,
     next: RequestId,
     pending: BTreeMap<RequestId, u64>,
-    /// The newest of them, as long as it was proposed only once.
+    /// The latest pending request, if it has been proposed only once.
     fresh: Option<RequestId>,
-    /// Reads that wait, by the barrier that they wait for.
+    /// Pending reads, keyed by barrier.
     reads: BTreeMap<RequestId, u64>,
     propose_again_at: Option<Time>,
-    /// Doubled each time: a cluster that is only slow must not drown in what it has already.
+    /// The retry delay. It doubles each time, so that retries do not overload a slow cluster.
     patience: Duration,
 }
 
-/// What a client asks.
+/// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ask {
-    /// Write this value, which nobody wrote before.
+    /// Writes a value, which must be unique.
     Write(u64),
-    /// How many values there are, and the newest one. The number tells the reads apart.
+    /// Reads the length and the last value. The argument identifies the read.
     Read(u64),
 }
 
-/// What it is told.
+/// A reply to a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// This value is written.
+    /// The value was written.
     Written {
         /// The value.
         value: u64,
-        /// How many values there were by then: it is one of them.
+        /// The ledger's length at that point, including this value.
         length: usize,
     },
-    /// Too many values wait, or the leader's disk is full: this one was not taken.
+    /// The write was rejected because too many are pending or the leader's disk is full.
     WriteRefused {
         /// The value.
         value: u64,
     },
-    /// What a read found.
+    /// The result of a read.
     Read {
-        /// As asked.
+        /// The read's id.
         read: u64,
         /// How many values there were.
         length: usize,
         /// The last of them.
         newest: Option<u64>,
     },
-    /// Nobody could say: nothing was read.
+    /// The read could not be confirmed by a leader.
     ReadRefused {
-        /// As asked.
+        /// The read's id.
         read: u64,
     },
 }
 
-/// Values of one clerk that may wait. Beyond, it refuses: what waits is proposed again and again, and a cluster that is
-/// offered more than it can take would drown in that.
+/// The maximum number of pending values per clerk. Without this backpressure, retries would overwhelm an overloaded
+/// cluster.
 const PENDING_MAX: usize = 50;
 
-/// Pending values are proposed again after this silence, at first.
+/// The initial retry delay for pending values.
 const PATIENCE: Duration = Duration::from_millis(700);
 
 impl Clerk {
-    /// A clerk of this server whose request ids begin at a number of this life's own.
+    /// Creates a clerk. `seed` keeps request ids unique across restarts.
     pub fn new(node: NodeId, seed: u64) -> Self {
         Self {
             node,
@@ -247,7 +246,7 @@ impl Clerk {
         self.patience = (2 * self.patience).min(16 * PATIENCE);
     }
 
-    /// Tells the writers of those pending values that are in the ledger.
+    /// Acknowledges the pending values that are already in the ledger.
     fn answer_known(&mut self, ledger: &Ledger, out: &mut Vec<ServiceOutput<Self>>) {
         let length = ledger.values().len();
         self.pending.retain(|_, value| {
@@ -262,7 +261,7 @@ impl Clerk {
 
 impl Service for Clerk {
     type Machine = Ledger;
-    /// Clerks have nothing to tell each other.
+    /// Clerks exchange no messages.
     type Message = Infallible;
     type Request = Ask;
     type Reply = Told;
@@ -287,7 +286,7 @@ impl Service for Clerk {
                     out.push(ServiceOutput::Reply(Told::Written { value, length }));
                 }
             }
-            // It never left this server; a copy of an older one may be anywhere.
+            // Only a first attempt is known never to have left this server. A retried one may be in another log.
             ServiceInput::Refused { id, reason: Refusal::NoRoom } if self.fresh == Some(id) => {
                 if let Some(value) = self.pending.remove(&id) {
                     out.push(ServiceOutput::Reply(Told::WriteRefused { value }));

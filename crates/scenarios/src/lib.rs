@@ -1,22 +1,22 @@
-//! Every system put into the simulated world, with a workload, faults and a model.
+//! Simulation scenarios for every system, each with a workload, faults and a model.
 //!
-//! | scenario | what it puts into the world |
+//! | scenario | what it simulates |
 //! | --- | --- |
-//! | [`raft`] | a [`ledger`] of unique values on three to seven servers, under every fault of the world |
-//! | [`roster`] | one list of members, and three groups that follow it through storms |
+//! | [`raft`] | a [`ledger`] of unique values on three to seven servers, under all faults |
+//! | [`roster`] | three groups that follow one member list under faults |
 //! | [`labs`] | every test of the MIT 6.824 Raft labs, under its own name |
-//! | [`zk`] | the coordination service, with clients whose promises are checked |
-//! | [`lessons`] | what users of other implementations were hit by |
-//! | [`kv`] | the key/value service: Clerks and watchers, under every fault of the world |
+//! | [`zk`] | the coordination service, with checks of its client guarantees |
+//! | [`lessons`] | bugs reported in other Raft implementations |
+//! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
-//! | [`views`] | the configuration service on its Raft group: nobody acts on a view that is over |
+//! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`together`] | the system group, coordination and key/value on the same servers, with one log for all |
 //! | [`kv::labs`] | every test of MIT 6.824 lab 3, under its own name |
 //!
-//! A run is a function of its seed. A failure comes to a [`Report`] with the line that replays it. A storm, whose seed draws
-//! everything that will be done before it is run ([`raft`], [`roster`], [`views`], [`zk`], [`kv`], [`together`]), is made as small as it gets first, if
-//! [`RunOptions::shrink_runs`] allow for it; the tests of the catalogues are short, and are reported as they are, and so are
-//! the storms of [`chain`].
+//! A run is fully determined by its seed. A failure produces a [`Report`] with a command that replays it. Scenarios
+//! that plan their faults in advance ([`raft`], [`roster`], [`views`], [`zk`], [`kv`], [`together`]) first shrink the
+//! failure, within the budget of [`RunOptions::shrink_runs`]. The short catalogue tests and [`chain`] runs are not
+//! shrunk.
 
 pub mod chain;
 mod judged;

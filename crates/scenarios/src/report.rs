@@ -1,4 +1,4 @@
-//! What a run came to: a summary for programs, a report for a tired person.
+//! Run results: a summary for programs and a readable failure report.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,12 +8,12 @@ use quorate_sim::{Cluster, Happening, Situations, TraceEvent, TraceHash, Violati
 /// How to run a seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RunOptions {
-    /// Keep everything that happens, for a trace file.
+    /// Whether to record a full trace.
     pub trace: bool,
-    /// Keep what clients asked and were told, for the checker.
+    /// Whether to keep the client history for the checker.
     pub history: bool,
-    /// How many runs may be spent on making a storm that fails smaller; 0 to report it as it is. The tests of the catalogues
-    /// are short, and always reported as they are.
+    /// The maximum number of runs to spend on shrinking a failure, or 0 to disable shrinking. Catalogue tests are short
+    /// and are never shrunk.
     pub shrink_runs: u32,
 }
 
@@ -25,12 +25,12 @@ pub trait Test: Sync {
     fn run(&self, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>>;
 }
 
-/// A run that found nothing wrong.
+/// The summary of a successful run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// The seed that made all its choices.
+    /// The run's seed.
     pub seed: u64,
-    /// Steps of all servers.
+    /// The total number of steps on all servers.
     pub events: u64,
     /// A hash of everything that happened.
     pub trace_hash: TraceHash,
@@ -42,14 +42,14 @@ pub struct Summary {
     pub committed: u64,
     /// Situations that were reached.
     pub situations: Situations,
-    /// Everything that happened, if it was kept.
+    /// The trace, if it was recorded.
     pub trace: Vec<TraceEvent>,
-    /// What clients asked and were told, if it was kept: JSON lines, as `quorate check` reads them.
+    /// The client history, if it was kept, as JSON lines for `quorate check`.
     pub history: Option<String>,
 }
 
 impl Summary {
-    /// What a world came to.
+    /// Summarizes a finished simulation.
     pub(crate) fn of(seed: u64, world: &Cluster) -> Self {
         Self {
             seed,
@@ -65,40 +65,40 @@ impl Summary {
     }
 }
 
-/// What kind of promise was broken.
+/// The category of a failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailureKind {
     /// Something happened that must never happen.
     Safety,
-    /// Something did not happen that must happen in the end.
+    /// Something that must eventually happen did not.
     Liveness,
     /// An assertion of the code itself failed.
     Panic,
 }
 
-/// What was wrong.
+/// A violated property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// Which kind of promise.
+    /// The failure's category.
     pub kind: FailureKind,
-    /// Which promise, by the paper's name where it has one.
+    /// The property's name, taken from the paper where possible.
     pub property: String,
-    /// How it was broken.
+    /// A description of the violation.
     pub what: String,
 }
 
 impl Failure {
-    /// Something that must never happen.
+    /// Creates a safety failure.
     pub(crate) fn safety(property: &str, what: String) -> Self {
         Self { kind: FailureKind::Safety, property: property.to_string(), what }
     }
 
-    /// Something that must happen in the end.
+    /// Creates a liveness failure.
     pub(crate) fn liveness(property: &str, what: String) -> Self {
         Self { kind: FailureKind::Liveness, property: property.to_string(), what }
     }
 
-    /// Whether another failure broke the same promise: what shrinking keeps.
+    /// Whether another failure violates the same property. Shrinking preserves this.
     pub(crate) fn is_alike(&self, other: &Self) -> bool {
         self.kind == other.kind && self.property == other.property
     }
@@ -110,12 +110,12 @@ impl From<Violation> for Failure {
     }
 }
 
-/// Runs something whose own assertions may fail: a panic is a failure like any other.
+/// Runs a closure and converts a panic to a failure.
 pub(crate) fn guarded(run: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
-        // What `assert_eq` puts around the message is left out.
+        // Strip the text that `assert_eq` adds around the message.
         let text = text.strip_prefix("assertion `left == right` failed: ").unwrap_or(text);
         let text = text.lines().next().unwrap_or(text);
         // `Leader Completeness: entry 7 is committed ...`: the assertion names its property first.
@@ -132,46 +132,46 @@ pub(crate) fn guarded(run: impl FnOnce() -> Result<(), Failure>) -> Result<(), F
     })
 }
 
-/// What is left of a failed run once it was made smaller.
+/// The result of shrinking a failed run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shrunk {
-    /// Deeds and mishaps before.
+    /// The number of actions and message faults before shrinking.
     pub before: usize,
-    /// Runs that it took.
+    /// The number of runs spent on shrinking.
     pub runs: u32,
-    /// Those that are left, in words.
+    /// Descriptions of the remaining actions and faults.
     pub deeds: Vec<String>,
 }
 
-/// A run that failed: what a person needs to look into it.
+/// The information needed to investigate a failed run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
     /// The scenario, as on the command line.
     pub scenario: String,
-    /// The seed that made all its choices.
+    /// The run's seed.
     pub seed: u64,
-    /// The commit that the sources are of, filled in by a program that knows it.
+    /// The source commit, if the caller knows it.
     pub commit: Option<String>,
-    /// What was wrong.
+    /// The violated property.
     pub failure: Failure,
-    /// The world's faults in words.
+    /// A description of the fault settings.
     pub setting: String,
-    /// True time at which it was seen, in milliseconds.
+    /// The true time of the failure, in milliseconds.
     pub at_ms: u64,
-    /// Steps of all servers until then.
+    /// The total number of steps before the failure.
     pub events: u64,
-    /// What is left of it, if it was made smaller: time, events and trace are then those of the smaller run.
+    /// The result of shrinking. If set, the time, events and trace describe the shrunk run.
     pub shrunk: Option<Shrunk>,
-    /// Everything that happened, if it was kept.
+    /// The trace, if it was recorded.
     pub trace: Vec<TraceEvent>,
-    /// What clients asked and were told, if it was kept, of the run before it was made smaller.
+    /// The client history of the original run, if it was kept.
     pub history: Option<String>,
-    /// Files that were written, filled in by who writes them.
+    /// The output files, filled in by the caller that writes them.
     pub files: Vec<String>,
 }
 
 impl Report {
-    /// A report on a world in which something was wrong.
+    /// Builds the report for a failed simulation.
     pub(crate) fn of(
         scenario: String,
         seed: u64,
@@ -201,7 +201,7 @@ impl Report {
     }
 }
 
-/// Lines of the trace that a report shows, and deeds.
+/// The maximum number of trace lines or actions shown in a report.
 const LINES_MAX: usize = 40;
 
 impl fmt::Display for Report {
@@ -241,7 +241,7 @@ impl fmt::Display for Report {
 mod tests {
     use super::*;
 
-    /// The same assertion has the same name in every run, whatever numbers it tells.
+    /// An assertion has the same name in every run, regardless of the numbers in its message.
     #[test]
     fn a_failed_assertion_is_named_without_its_numbers() {
         let named = |text: &'static str| {

@@ -1,5 +1,5 @@
-//! A storm that a seed draws before it is run: its weather, and everything that will be done. So a run that fails can be run
-//! again with less of it, until nothing more can be left out (`shrinking`).
+//! A script holds a run's fault settings and schedule, both drawn from the seed in advance. A failing run can therefore
+//! be replayed with parts removed (`shrinking`).
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::raft::weather::Weather;
 use crate::shrinking::shrink;
 use crate::{Failure, Report, RunOptions, Summary, guarded};
 
-/// What a run is made of.
+/// The complete input of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
     /// The scenario, as on the command line.
@@ -20,27 +20,27 @@ pub(crate) struct Script {
     pub(crate) seed: u64,
     pub(crate) weather: Weather,
     pub(crate) plan: Vec<Planned>,
-    /// If set, only these mishaps befall messages.
+    /// If set, only these message faults are injected.
     pub(crate) mishaps: Option<BTreeSet<MessageFault>>,
 }
 
-/// What a run keeps of what happens.
+/// Recording options for a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Keep {
-    /// Everything, for a trace file.
+    /// Whether to record a full trace.
     pub(crate) trace: bool,
-    /// The mishaps that befall messages.
+    /// Whether to record message faults.
     pub(crate) mishaps: bool,
 }
 
 impl Script {
-    /// What a seed draws for this weather.
+    /// Draws a script from a seed and fault settings.
     pub(crate) fn draw(name: String, seed: u64, weather: Weather) -> Self {
         let plan = plan::draw(&weather, &Random::new(seed), Time::ZERO + STORM);
         Self { name, seed, weather, plan, mishaps: None }
     }
 
-    /// Sees to it that only the script's mishaps befall the messages of a new world, and that they are kept if they are to be.
+    /// Configures a new world's network to filter and record message faults as requested.
     pub(crate) fn prepare(&self, keep: Keep, world: &mut Cluster) {
         if let Some(mishaps) = &self.mishaps {
             world.network().only(mishaps.clone());
@@ -53,21 +53,21 @@ impl Script {
 
 /// One run of a script.
 pub(crate) trait Scripted {
-    /// Faults, then calm, then what must hold.
+    /// Runs the fault phase, the recovery phase and the final checks.
     fn run(&mut self) -> Result<(), Failure>;
-    /// True time.
+    /// The true simulation time.
     fn now(&self) -> Time;
-    /// The mishaps that befell messages, if they were kept.
+    /// The recorded message faults.
     fn mishaps(&mut self) -> Vec<MessageFault>;
-    /// What clients asked and were told, where somebody writes it down.
+    /// The client history, if the scenario records one.
     fn history(&self) -> Option<String>;
-    /// What it came to, if nothing was wrong.
+    /// Summarizes a successful run.
     fn summary(&self) -> Summary;
-    /// What it came to, if something was.
+    /// Builds the report for a failed run.
     fn report(&self, failure: Failure) -> Report;
 }
 
-/// Runs a script. A failure is made smaller if `options` allow for the runs that it takes.
+/// Runs a script, shrinking any failure if `options` allows it.
 pub(crate) fn run<R: Scripted>(
     script: Script,
     options: &RunOptions,

@@ -1,10 +1,9 @@
-//! Delta debugging (Zeller and Hildebrandt, 2002): the smallest part of a list that still fails.
+//! Delta debugging (Zeller and Hildebrandt, 2002), which finds a minimal failing sublist.
 
-/// Leaves out as much of `items` as it can while `fails` says yes of the rest. `fails` answers `None` when it may
-/// not be asked any more.
+/// Removes as many items as possible while `fails` stays true. `fails` returns `None` when its budget is exhausted.
 ///
-/// The whole list is taken to fail. The result is 1-minimal, unless the asking ended early: leaving out any single
-/// item makes it pass.
+/// The full list is assumed to fail. Unless the budget runs out, the result is 1-minimal: removing any single item
+/// makes it pass.
 pub(crate) fn ddmin<T: Clone>(
     mut items: Vec<T>,
     mut fails: impl FnMut(&[T]) -> Option<bool>,

@@ -1,5 +1,5 @@
-//! Makes a run that failed smaller: fewer deeds, fewer mishaps of messages, calmer weather, and the same property
-//! violated. What is left is what a person looks at.
+//! Shrinks a failed run for debugging. It removes actions, message faults and fault types as long as the same property
+//! is violated.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use crate::script::{Keep, Script, Scripted};
 use crate::shrink::ddmin;
 use crate::{Failure, Report, Shrunk, guarded};
 
-/// A decision against the cluster: something done, or a mishap of one message.
+/// A removable part of a run: an action or a message fault.
 #[derive(Clone)]
 enum Decision {
     Deed(Planned),
     Mishap(MessageFault),
 }
 
-/// Runs a script that fails again and again, smaller each time, at most about `runs_max` times; reports on the
-/// smallest that fails the same way.
+/// Reruns ever smaller versions of a failing script, up to about `runs_max` times. Reports the smallest that fails in
+/// the same way.
 pub(crate) fn shrink<R: Scripted>(
     script: Script,
     failure: &Failure,
@@ -28,7 +28,7 @@ pub(crate) fn shrink<R: Scripted>(
     let mut run = make(script.clone(), Keep { mishaps: true, trace: false });
     let _ = guarded(|| run.run());
     let end = run.now();
-    // What comes after the end of a run that stopped short had no part in it.
+    // Actions scheduled after the failure cannot have caused it.
     let deeds = script.plan.iter().filter(|planned| planned.at <= end).cloned();
     let mut decisions: Vec<Decision> = deeds.map(Decision::Deed).collect();
     decisions.extend(run.mishaps().into_iter().map(Decision::Mishap));

@@ -1,8 +1,8 @@
-//! All groups of a node at once: the list of members, coordination and key/value on the same servers, with one log for all, under every
-//! fault. What each service promises is checked as in its own scenario ([`zk`], [`kv`]); what only several groups
-//! can get wrong shows there too: a segment that goes while another group needs it, a mark that vouches for another group's write.
+//! Runs the system group, coordination and key/value on the same servers and log, under all faults. Each service has
+//! the same checks as in its own scenario ([`zk`], [`kv`]). These also catch cross-group bugs, such as deleting a
+//! segment that another group needs or acknowledging another group's write.
 //!
-//! The real storage is under every server, on disks that tear, fail, rot and lose files.
+//! Every server uses the real storage, with torn writes, I/O errors, bit rot and lost files.
 
 use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_roster::{List, Member};
@@ -17,14 +17,14 @@ use crate::{Failure, Report, RunOptions, Summary, kv, zk};
 /// The scenario's name.
 pub const NAME: &str = "together";
 
-/// Runs one seed. A failure is made smaller if `options` allow for the runs that it takes.
+/// Runs one seed, shrinking any failure if `options` allows it.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let weather = Weather::draw(&mut Random::new(seed).derive("weather"));
     let weather = weather.without_ledger().with_room().on_real_storage();
     script::run(Script::draw(NAME.to_string(), seed, weather), options, Run::new)
 }
 
-/// Two workloads that take turns with one cluster. Between their turns the coordination service has it.
+/// Two workloads that take turns on one cluster. The coordination workload owns it between turns.
 struct Run {
     script: Script,
     coordination: zk::Run,
@@ -50,7 +50,7 @@ impl Run {
         }
     }
 
-    /// The workload of the keys has its turn.
+    /// Lends the cluster to the key/value workload for one turn.
     fn keys<T>(&mut self, turn: impl FnOnce(&mut kv::run::Run) -> T) -> T {
         self.coordination.world.lend(&mut self.keys.world);
         let outcome = turn(&mut self.keys);
@@ -114,7 +114,7 @@ fn founder(id: NodeId) -> Member {
 mod tests {
     use super::*;
 
-    /// RAFT-23: groups that share a log, connections and timers keep every promise that each of them keeps alone.
+    /// RAFT-23: groups keep all their guarantees when they share a log, connections and timers.
     #[test]
     fn all_groups_of_a_node_keep_their_promises() {
         for seed in 1..=10 {

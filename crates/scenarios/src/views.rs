@@ -1,10 +1,10 @@
-//! The configuration service on its real Raft group, under every fault (CR-5): nodes hold leases and act on views, while somebody changes the
-//! views all the time.
+//! The configuration service on a real Raft group, under all faults (CR-5). Nodes hold leases and act on views that
+//! change constantly.
 //!
-//! Demanded: once a view is settled, nobody acts on an older one in which it served, unless it still serves. In the end every node holds a
-//! lease, and all know the same view, settled.
+//! Once a view is settled, no node that has lost its role may act on an older view. At the end, every node must hold a
+//! lease and know the same settled view.
 //!
-//! Not here: what nodes do in a view; that is [`chain`](crate::chain)'s.
+//! The work that nodes do within a view is tested in [`chain`](crate::chain).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ const TICK: Duration = Duration::from_millis(5);
 /// How long recovery may take once faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(150);
 
-/// Runs one seed. A failure is made smaller if `options` allow for the runs that it takes.
+/// Runs one seed, shrinking any failure if `options` allows it.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
     script::run(Script::draw(NAME.to_string(), seed, weather), options, Run::new)
@@ -41,9 +41,9 @@ struct Run {
     world: World<Keeper>,
     terms: LeaseTerms,
     random: Random,
-    /// Chance per tick that somebody wants another view, in millionths.
+    /// The chance per tick of a view change, in parts per million.
     change_ppm: u32,
-    /// Each node's side of the lease, and the life of the node to which it belongs.
+    /// Each node's process generation and lease holder.
     holders: BTreeMap<NodeId, (u64, Holder)>,
 }
 
@@ -73,7 +73,8 @@ impl Run {
         Ok(())
     }
 
-    /// Every node asks for leases; nobody hears one that is down. One that has restarted holds none.
+    /// Sends each node's lease requests. Those of crashed nodes are dropped, and a restarted node begins without a
+    /// lease.
     fn renew(&mut self) -> Result<(), Failure> {
         for node in self.world.ids() {
             let (life, now) = (self.world.life(node), self.world.clock(node));
@@ -97,7 +98,7 @@ impl Run {
         }
     }
 
-    /// Now and then somebody wants others to serve.
+    /// Occasionally proposes a new set of serving nodes.
     fn change(&mut self) -> Result<(), Failure> {
         let ids = self.world.ids();
         let node = ids[self.random.below(ids.len() as u64) as usize];
@@ -122,7 +123,7 @@ impl Run {
         self.holders.get(&node).and_then(|(_, holder)| holder.views().get(VIEW))
     }
 
-    /// Whether the node may answer reads by the view that it knows.
+    /// Whether the node may serve reads under the view it knows.
     fn acts(&self, node: NodeId) -> bool {
         let serves = |view: &View| view.serving().any(|member| member.node == node);
         let holds = |(life, holder): &(u64, Holder)| {
@@ -148,7 +149,7 @@ impl Run {
         Ok(())
     }
 
-    /// Faults stop, and so do changes.
+    /// Stops faults and view changes, then waits for recovery.
     fn calm(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
         self.change_ppm = 0;
@@ -180,7 +181,7 @@ impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
         for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
-            // The group keeps its members: who follows a list of them is `roster`'s.
+            // The Raft membership stays fixed, because `roster` tests changes to it.
             if !matches!(deed, Deed::Members { .. } | Deed::Shrink { .. }) {
                 deed.harm(&mut self.world, &self.script.weather)?;
             }

@@ -1,5 +1,5 @@
-//! Three servers on the real storage, whose disks fill up: writes are refused or go to where there is room, reads and
-//! elections go on, and with room everything comes back by itself (RAFT-1, RAFT-15).
+//! Tests three servers on the real storage as their disks fill up. Writes are rejected or move to a server with space,
+//! while reads and elections continue. The cluster recovers automatically when space is freed (RAFT-1, RAFT-15).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn ask(world: &mut World<Clerk>, id: NodeId, ask: Ask) -> Vec<Told> {
     world.take_replies().into_iter().map(|(_, told)| told).collect()
 }
 
-/// Writes until this holds; the values that were acknowledged.
+/// Keeps writing until `done` returns true.
 fn write_until(
     world: &mut World<Clerk>,
     values: &mut u64,
@@ -69,7 +69,7 @@ fn refused(told: &[Told]) -> bool {
     told.iter().any(|told| matches!(told, Told::WriteRefused { .. }))
 }
 
-/// RAFT-7: the leader's disk alone is full. It hands over to one that has room, and nothing is refused.
+/// RAFT-7: if only the leader's disk is full, it transfers leadership to a server with space, and no write is rejected.
 #[test]
 fn a_leader_with_a_full_disk_hands_over_to_one_with_room() {
     let mut world = cluster(1);
@@ -92,8 +92,8 @@ fn a_leader_with_a_full_disk_hands_over_to_one_with_room() {
     assert!(world.up().all(|replica| replica.machine().values().len() as u64 == values));
 }
 
-/// RAFT-21: all disks are full. Writes are refused, at the leader and elsewhere; reads are answered, also after the leader died
-/// and another one was elected; with room on a majority, writes go on.
+/// RAFT-21: when all disks are full, every server rejects writes. Reads still work, even after a failover. Writes
+/// resume once a majority has space.
 #[test]
 fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     let mut world = cluster(2);
@@ -126,8 +126,8 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     assert!(told.iter().any(|told| matches!(told, Told::Written { .. })), "{told:?}");
 }
 
-/// Disks fill up and are emptied, servers die and come back: what was acknowledged is there, what was refused is not, and
-/// in the end everybody agrees.
+/// Disks fill and empty while servers crash and restart. Acknowledged writes survive, rejected writes never appear, and
+/// all servers converge.
 #[test]
 fn storms_of_full_disks_lose_nothing() {
     let (mut refusals, mut writes) = (0, 0);

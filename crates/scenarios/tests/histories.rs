@@ -1,4 +1,4 @@
-//! LIN-3: what clients saw in a simulated run is kept on demand, and can be read and judged again by anybody who has the file.
+//! LIN-3: a run's client history can be saved on request and checked again from the file.
 
 use quorate_checker::formats::{self, Guess};
 use quorate_checker::models::{Kv, Register, Spoken};
@@ -38,7 +38,7 @@ fn a_kept_history_is_judged_again() {
     }
 }
 
-/// The test of the test: a read that saw what nobody wrote is not explained.
+/// Tests the check itself: a read of a value that was never written must be rejected.
 #[test]
 fn a_spoiled_history_is_refused() {
     for (name, scenario) in SCENARIOS {
@@ -57,7 +57,7 @@ fn a_spoiled_history_is_refused() {
     }
 }
 
-/// Nobody pays for what was not asked for.
+/// Histories are not kept by default.
 #[test]
 fn histories_are_kept_on_demand_only() {
     let summary =

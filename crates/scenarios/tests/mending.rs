@@ -1,5 +1,5 @@
-//! Three servers on the real storage and simulated disks: what one of them loses to its disk comes back from the others, and
-//! until then it promises nothing that it cannot keep (RAFT-15, RAFT-16; FAST '18).
+//! Tests repair from peers, using three servers with the real storage on simulated disks. A damaged server must stay
+//! safe until it has recovered the lost data (RAFT-15, RAFT-16; FAST '18).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use quorate_scenarios::ledger::{Ask, Clerk, Ledger, Told};
 use quorate_sim::{DiskOptions, SimDisk, World, WorldOptions};
 use quorate_storage::Disk;
 
-/// Values that are found in a file by their bytes.
+/// Distinctive values that can be located in a file by their bytes.
 const FIRST_VALUE: u64 = 0xfeed_beef_cafe_0000;
 const VALUES: u64 = 20;
 
@@ -20,7 +20,7 @@ fn cluster(seed: u64, limits: Limits) -> World<Clerk> {
     World::new(seed, options, |node, seed| (Ledger::default(), Clerk::new(node, seed)))
 }
 
-/// Three servers that hold some values, durably, and have been idle for a while. Who leads, and the others.
+/// Returns an idle three-server cluster with some durable values, along with its leader and followers.
 fn with_values() -> (World<Clerk>, NodeId, [NodeId; 2]) {
     let mut world = cluster(7, Limits::default());
     run(&mut world, 3_000);
@@ -38,7 +38,7 @@ fn run(world: &mut World<Clerk>, millis: u64) {
     world.run_for(Duration::from_millis(millis)).expect("no property is violated");
 }
 
-/// The values that clients were told of since the last time.
+/// The values acknowledged since the last call.
 fn written(world: &mut World<Clerk>) -> impl Iterator<Item = u64> + use<> {
     world.take_replies().into_iter().filter_map(|(_, told)| match told {
         Told::Written { value, .. } => Some(value),
@@ -54,7 +54,7 @@ fn values(world: &World<Clerk>, id: NodeId) -> Vec<u64> {
     world.replica(id).map_or(Vec::new(), |replica| replica.machine().values().to_vec())
 }
 
-/// Where a value was written to in a server's log.
+/// The file and offset of a value in a server's log.
 fn place(disk: &SimDisk, value: u64) -> (String, u64) {
     for file in disk.list().expect("it lists") {
         let bytes = disk.read_at(&file.name, 0, file.bytes as usize).expect("it reads");
@@ -66,14 +66,14 @@ fn place(disk: &SimDisk, value: u64) -> (String, u64) {
     panic!("{value:x} is nowhere in the log")
 }
 
-/// A bit of the value's bytes rots.
+/// Flips a bit in a value's data.
 fn rot_data(world: &World<Clerk>, id: NodeId, value: u64) {
     let disk = world.disk(id).expect("it has a disk");
     let (file, byte) = place(disk, value);
     assert!(disk.rot(&file, byte + 3, 4));
 }
 
-/// A bit of the header of the value's batch rots.
+/// Flips a bit in the header of the batch that contains a value.
 fn rot_header(world: &World<Clerk>, id: NodeId, value: u64) {
     let disk = world.disk(id).expect("it has a disk");
     let (file, byte) = place(disk, value);
@@ -83,7 +83,7 @@ fn rot_header(world: &World<Clerk>, id: NodeId, value: u64) {
     assert!(disk.rot(&file, head + 9, 1));
 }
 
-/// Until it has got back what it lost, it does not lead.
+/// Runs until a server is repaired, checking that it does not lead before then.
 fn run_until_whole(world: &mut World<Clerk>, id: NodeId) {
     for _ in 0..1_000 {
         let whole = is_whole(world, id);
@@ -104,8 +104,8 @@ fn assert_all_agree(world: &mut World<Clerk>) {
     }
 }
 
-/// A committed entry of a follower rots while it is down. The leader, which saw it leave or not, sends it again; the log is
-/// whole from then on, also after another restart.
+/// A follower's committed entry is corrupted while it is down. The leader resends it, whether or not it noticed the
+/// crash. The repair survives another restart.
 #[test]
 fn a_rotten_committed_entry_comes_back_from_the_leader() {
     for noticed in [true, false] {
@@ -124,7 +124,8 @@ fn a_rotten_committed_entry_comes_back_from_the_leader() {
     }
 }
 
-/// It votes by the ids of its entries: with the old leader gone, it elects the other one, and never leads itself.
+/// A server with a damaged entry can still vote, using its entry ids. It helps elect the other follower but never
+/// leads.
 #[test]
 fn a_server_with_a_rotten_entry_votes_but_does_not_lead() {
     let (mut world, leader, [rotten, other]) = with_values();
@@ -138,8 +139,8 @@ fn a_server_with_a_rotten_entry_votes_but_does_not_lead() {
     assert_all_agree(&mut world);
 }
 
-/// With their headers, entries are gone that it acknowledged. It gives no vote, so that with the leader gone nobody is
-/// elected, rather than somebody without a committed entry; and it is healed by whoever leads again.
+/// A server that lost headers has lost acknowledged entries, so it must not vote. No leader is elected while the old
+/// one is down, and the next leader repairs the log.
 #[test]
 fn a_server_that_lost_headers_gives_no_vote_until_a_leader_confirms_its_log() {
     let (mut world, leader, [rotten, other]) = with_values();
@@ -161,7 +162,7 @@ fn a_server_that_lost_headers_gives_no_vote_until_a_leader_confirms_its_log() {
     assert_all_agree(&mut world);
 }
 
-/// No majority has everything: nobody leads and nothing is lost, until one comes back that does.
+/// Without an intact majority, there is no leader and no data loss until an intact server returns.
 #[test]
 fn without_a_whole_majority_nobody_leads_and_nothing_is_lost() {
     let (mut world, leader, [one, two]) = with_values();
@@ -180,7 +181,7 @@ fn without_a_whole_majority_nobody_leads_and_nothing_is_lost() {
     assert_all_agree(&mut world);
 }
 
-/// What nobody can give back is refused: a server without the newest of its segments does not start, the others go on.
+/// Peers cannot restore a server's newest segment, so a server without it refuses to start. The others continue.
 #[test]
 fn a_server_without_its_newest_segment_refuses_to_start() {
     let (mut world, leader, [broken, _]) = with_values();
@@ -196,14 +197,14 @@ fn a_server_without_its_newest_segment_refuses_to_start() {
     assert_eq!(world.leader(), Some(leader));
 }
 
-/// RAFT-4, RAFT-16: a later segment tells the newest term and vote. So a server without an older one starts; it gives no vote, for it
-/// may have acknowledged what was in there, until it has got it back from a leader.
+/// RAFT-4, RAFT-16: a server can start without an older segment, because a later one has its term and vote. It may have
+/// acknowledged the lost entries, so it does not vote until a leader restores them.
 #[test]
 fn a_missing_older_segment_comes_back_from_the_leader() {
     let (mut world, leader, [broken, other]) = with_values();
     world.crash(broken, true);
     world.restart(broken);
-    // In this life it writes to a segment of its own.
+    // After the restart, the server writes to a new segment.
     run(&mut world, 1_000);
     world.request(leader, Ask::Write(FIRST_VALUE + VALUES)).expect("no property is violated");
     run(&mut world, 1_000);
@@ -248,8 +249,8 @@ fn with_a_snapshot() -> (World<Clerk>, NodeId, NodeId, String) {
     (world, leader, rotten, file.name)
 }
 
-/// RAFT-16, RAFT-20: a follower's snapshot rots, in its header or in its content. It starts without it, gives no vote, shows
-/// nobody what it does not have, and gets the state from its leader.
+/// RAFT-16, RAFT-20: a follower starts with a corrupt snapshot header or body. It neither votes nor exposes incomplete
+/// state until the leader sends a new snapshot.
 #[test]
 fn a_rotten_snapshot_comes_back_from_the_leader() {
     for byte in [20, 150] {
@@ -278,7 +279,7 @@ fn a_rotten_snapshot_comes_back_from_the_leader() {
     }
 }
 
-/// RAFT-16, RAFT-20: the file is gone altogether: as if it were damaged.
+/// RAFT-16, RAFT-20: a missing snapshot is handled like a damaged one.
 #[test]
 fn a_lost_snapshot_comes_back_from_the_leader() {
     let (mut world, leader, without, file) = with_a_snapshot();
@@ -298,7 +299,7 @@ fn a_lost_snapshot_comes_back_from_the_leader() {
     assert_all_agree(&mut world);
 }
 
-/// Alone, there is nobody to get it from: it refuses to start, and names the file.
+/// A single server has no peer to repair its snapshot, so it refuses to start and names the file.
 #[test]
 fn a_server_alone_refuses_a_rotten_snapshot() {
     let mut disk = DiskOptions::default();
@@ -315,7 +316,7 @@ fn a_server_alone_refuses_a_rotten_snapshot() {
     world.crash(NodeId(1), true);
     let disk = world.disk(NodeId(1)).expect("it has a disk");
     let files = disk.list().expect("it lists");
-    // An older one, whose removal the crash undid, may be there as well.
+    // An older snapshot may also exist if the crash undid its removal.
     let finished = files.into_iter().filter(|file| file.name.ends_with(".snap"));
     let newest = finished.max_by_key(|file| (file.name.len(), file.name.clone()));
     let file = newest.expect("one is due");
@@ -325,8 +326,8 @@ fn a_server_alone_refuses_a_rotten_snapshot() {
     assert!(why.starts_with(&file.name) && why.contains("no other member"), "{why}");
 }
 
-/// Servers die and come back on disks that forget, reorder and tear: every value that a client was told of is there in
-/// the end, everywhere.
+/// Servers crash and restart on disks that lose, reorder and tear writes. Every acknowledged value must end up on every
+/// server.
 #[test]
 fn storms_on_real_storage_lose_nothing() {
     let limits = Limits { snapshot_log_bytes: 2_000, trailing_entries: 10, ..Limits::default() };

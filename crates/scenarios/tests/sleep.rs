@@ -1,5 +1,5 @@
-//! Groups that sleep when they have nothing to do (RAFT-23), in the simulated world: they cost nothing, a dead leader is
-//! replaced as fast as ever, and no mishap leaves a group asleep that has something to do.
+//! Tests hibernation of idle groups (RAFT-23). They must send no messages, fail over as fast as active groups, and wake
+//! for new work despite faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn run(world: &mut World<Clerk>, duration: Duration) {
     world.run_for(duration).expect("no property is violated");
 }
 
-/// Three servers that sleep, and who leads them.
+/// Returns a hibernating three-server cluster and its leader.
 fn asleep(seed: u64) -> (World<Clerk>, NodeId) {
     let mut world = cluster(seed, 3, NetworkOptions::default());
     run(&mut world, Duration::from_secs(5));
@@ -30,7 +30,7 @@ fn asleep(seed: u64) -> (World<Clerk>, NodeId) {
     (world, leader)
 }
 
-/// How long until another server than `old` leads.
+/// The time until a server other than `old` becomes leader.
 fn time_without_leader(world: &mut World<Clerk>, old: NodeId) -> Duration {
     let since = world.now();
     while world.leader().is_none_or(|leader| leader == old) {
@@ -40,7 +40,7 @@ fn time_without_leader(world: &mut World<Clerk>, old: NodeId) -> Duration {
     world.now().since(since)
 }
 
-/// RAFT-14, RAFT-23: an hour costs not one message.
+/// RAFT-14, RAFT-23: an idle group sends no messages for an hour.
 #[test]
 fn an_idle_group_sends_nothing() {
     let (mut world, _) = asleep(1);
@@ -53,8 +53,8 @@ fn an_idle_group_sends_nothing() {
     assert_eq!(count(&world), before);
 }
 
-/// RAFT-3, RAFT-23: the leader of a group that sleeps dies; its connections tell so at once, or if its machine is gone with it,
-/// their silence does.
+/// RAFT-3, RAFT-23: a hibernating group detects a dead leader from closed connections or, after a machine failure, from
+/// silence.
 #[test]
 fn a_dead_leader_of_a_sleeping_group_is_replaced_within_a_second() {
     let Timing { election_min, .. } = Timing::default();
@@ -88,8 +88,8 @@ fn a_write_and_a_read_wake_a_sleeping_group() {
     }
 }
 
-/// RAFT-23, RAFT-25: crashes, stops, cut links and late messages, most of all around the moments in which groups fall asleep:
-/// whatever was said is kept, and once nothing fails any more, every write is taken.
+/// RAFT-23, RAFT-25: injects crashes, pauses, cut links and late messages, mostly as groups enter hibernation.
+/// Acknowledged writes survive, and all writes succeed once faults stop.
 #[test]
 fn storms_leave_no_group_asleep_that_has_something_to_do() {
     let late = Passage {

@@ -1,4 +1,4 @@
-//! Clients that call any node, and call again elsewhere under the same number when they hear nothing.
+//! Clients that call a random node and, on timeout, retry elsewhere with the same sequence number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::Failure;
 const REGISTERS: u64 = 3;
 const KEYS: u64 = 5;
 
-/// A question without an answer is asked elsewhere after this long ...
+/// The timeout before a request is retried on another node.
 const AGAIN: Duration = Duration::from_millis(700);
-/// ... and is given up after this: it may have taken effect.
+/// The timeout before a request is abandoned with an unknown outcome.
 const PATIENCE: Duration = Duration::from_secs(6);
 
-/// What a client is doing.
+/// A client's pending call.
 #[derive(Clone, Copy)]
 struct Calling {
     ask: Ask,
-    /// Its place in the history, if it counts there.
+    /// The call's id in the history, if it is recorded.
     op: Option<OpId>,
     ticket: Ticket,
     asked_at: Time,
@@ -40,7 +40,7 @@ struct Client {
     rest_until: Time,
 }
 
-/// All clients, and what they were told.
+/// All clients and their history.
 pub(super) struct Clients {
     random: Random,
     clients: Vec<Client>,
@@ -48,13 +48,13 @@ pub(super) struct Clients {
     next: u64,
     tickets: BTreeMap<Ticket, usize>,
     pub(super) history: HistoryOf<Kv>,
-    /// When writes of a key were acknowledged, and the newest entry by then.
+    /// For each key, the times of its write acknowledgements and the latest index at each.
     acknowledged: BTreeMap<Key, Vec<(Time, LogIndex)>>,
-    /// The longest that a client rests between two calls.
+    /// The maximum pause between a client's calls.
     pub(super) rest_max: Duration,
-    /// Writes that were acknowledged.
+    /// The number of acknowledged writes.
     pub(super) writes: u64,
-    /// Share of reads that take an older state, in millionths.
+    /// The fraction of reads that allow staleness, in parts per million.
     pub(super) stale_ppm: u32,
 }
 
@@ -75,12 +75,12 @@ impl Clients {
         }
     }
 
-    /// What is asked now, and where.
+    /// Returns the requests to send and their destinations.
     pub(super) fn act(&mut self, now: Time) -> Vec<(NodeId, Ticket, Ask)> {
         (0..self.clients.len()).filter_map(|client| self.act_one(now, client)).collect()
     }
 
-    /// Whether nobody waits for an answer.
+    /// Whether no client has a pending call.
     pub(super) fn are_idle(&self) -> bool {
         self.clients.iter().all(|client| client.calling.is_none())
     }
@@ -150,7 +150,7 @@ impl Clients {
         }
     }
 
-    /// Takes answers in. Those to earlier askings of the same call are as good as any.
+    /// Handles a reply. Replies to earlier attempts at the same call are equally valid.
     pub(super) fn hear(&mut self, now: Time, (ticket, at, answer): Reply) -> Result<(), Failure> {
         let Some(client) = self.tickets.remove(&ticket) else { return Ok(()) };
         let Some(calling) = self.clients[client].calling.filter(|it| it.ticket == ticket) else {
@@ -197,14 +197,14 @@ impl Clients {
         known.push((now, newest.max(at)));
     }
 
-    /// CR-6: a read that takes an older state gets one that lacks nothing which was acknowledged longer ago than it allows.
+    /// CR-6: a bounded-staleness read sees every write acknowledged before its bound.
     fn check_staleness(
         &self,
         (key, asked): (Key, Time),
         at: LogIndex,
         max: Duration,
     ) -> Result<(), Failure> {
-        // A clock may be a fifth too slow.
+        // Allow for clocks that run up to a fifth slow.
         let allowed = max.saturating_add(max / 3);
         let known = self.acknowledged.get(&key).map_or(&[][..], Vec::as_slice);
         let old = known.partition_point(|(told, _)| *told + allowed < asked);

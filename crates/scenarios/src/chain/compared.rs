@@ -1,5 +1,5 @@
-//! The same registers, with the same service in front of them, on Raft and on a chain: messages, syncs, latency, and what a death costs. Three
-//! nodes, the same quiet network and disks, default timers; time is virtual.
+//! Compares the same register service on Raft and on a chain, measuring messages, syncs, latency and failover time.
+//! Both use three nodes, the same fault-free network and disks, default timers and virtual time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,22 +15,22 @@ use super::server::Request;
 use super::weather::Weather;
 
 const TICK: Duration = Duration::from_micros(100);
-/// Calls behind each mean.
+/// The number of calls per average.
 const CALLS: u32 = 200;
-/// Worlds in which somebody dies, behind each mean.
+/// The number of failover runs per average.
 const DEATHS: u32 = 20;
-/// Bursts of a thousand writes.
+/// The number of thousand-write bursts.
 const BURSTS: u32 = 20;
-/// Longer than any failure stops anything.
+/// A timeout that exceeds any outage.
 const LIMIT: Duration = Duration::from_secs(20);
 /// The key that is written, and one that is not.
 const BUSY: Key = 1;
 const QUIET: Key = 2;
 
-/// One row for each thing that was measured: what, on Raft, on a chain.
+/// A table with one row per measurement: its name, the Raft result and the chain result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Comparison {
-    /// In words.
+    /// The formatted rows.
     pub rows: Vec<[String; 3]>,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Display for Comparison {
     }
 }
 
-/// Measures both.
+/// Measures both protocols.
 pub fn compare(seed: u64) -> Comparison {
     let raft = Client::measure(seed, OnRaft::new);
     let chain = Client::measure(seed, OnChain::new);
@@ -51,7 +51,7 @@ pub fn compare(seed: u64) -> Comparison {
     Comparison { rows: rows.map(|((what, raft), (_, chain))| [what, raft, chain]).collect() }
 }
 
-/// A protocol that carries the registers.
+/// A protocol that replicates the registers.
 trait Carrier {
     fn nodes(&self) -> Vec<NodeId>;
     /// The leader, or the head.
@@ -61,7 +61,7 @@ trait Carrier {
     fn pass(&mut self) -> Vec<Reply>;
     fn messages(&self) -> u64;
     fn syncs(&self) -> u64;
-    /// `noticed`: its connections close, as those of a process that dies.
+    /// Kills a node. If `noticed` is true, its connections close, as after a process crash.
     fn kill(&mut self, node: NodeId, noticed: bool);
 }
 
@@ -176,7 +176,7 @@ struct Client<C> {
     number: u64,
     ticket: Ticket,
     answered: BTreeMap<Ticket, Time>,
-    /// Messages a second when nobody asks anything.
+    /// Messages per second while idle.
     idle: f64,
 }
 
@@ -208,7 +208,7 @@ impl<C: Carrier> Client<C> {
         while client.carrier.orders().is_none() {
             client.pass();
         }
-        // The first call is answered once all is well.
+        // The first call succeeds once the cluster is ready.
         let node = client.carrier.orders().expect("it was there");
         client.ticket += 1;
         client.carrier.request(node, (client.ticket, Ask::Open));
@@ -266,7 +266,7 @@ impl<C: Carrier> Client<C> {
         self.carrier.now().since(began)
     }
 
-    /// The mean of many calls, one after the other, and how many messages each took.
+    /// Returns the mean latency and message count of sequential calls.
     fn mean(&mut self, mut call: impl FnMut(&mut Self) -> Ticket) -> (Duration, f64) {
         let (began, before) = (self.carrier.now(), self.carrier.messages());
         let mut took = Duration::ZERO;
@@ -290,7 +290,7 @@ impl<C: Carrier> Client<C> {
         let (read_away, asked) = self.mean(|client| client.read(other, QUIET));
         let (dirty, _) = self.mean(|client| {
             _ = client.write(orders);
-            // The write is on its way.
+            // Let the write get in flight.
             (0..8).for_each(|_| _ = client.pass());
             client.read(orders, BUSY)
         });
@@ -326,7 +326,7 @@ impl<C: Carrier> Client<C> {
         ]
     }
 
-    /// A node's machine dies: how long writes stop, and reads of another object at those that are left.
+    /// Kills a node. Returns how long writes stall, and how long reads of another object stall on the survivors.
     fn death(&mut self, dies: Dies) -> (Duration, Duration) {
         let leader = self.carrier.orders().expect("it is whole");
         let victim = if dies == Dies::Another { self.another(leader) } else { leader };
@@ -335,7 +335,7 @@ impl<C: Carrier> Client<C> {
         let reads: Vec<Ticket> = left.iter().map(|node| self.read(*node, QUIET)).collect();
         let began = self.carrier.now();
         let mut write = self.write(left[0]);
-        // A call that its node has given up is made again under the same number.
+        // If the node abandons the call, retry with the same sequence number.
         while self.wait_for(write, Duration::from_secs(2)).is_none() {
             self.number -= 1;
             write = self.write(left[0]);
@@ -363,7 +363,7 @@ fn millis(duration: Duration) -> String {
 mod tests {
     use super::*;
 
-    /// What `docs/chain.md` says in words: a chain reads at every node without a message, and Raft does not.
+    /// Checks the claim in `docs/chain.md` that a chain, unlike Raft, serves reads on every node without messages.
     #[test]
     fn the_same_service_runs_on_both() {
         let Comparison { rows } = compare(1);

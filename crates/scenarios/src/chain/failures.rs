@@ -1,5 +1,5 @@
-//! One failure at a time, on an otherwise quiet chain: what stops, what goes on, and for how long. The names of the tests say it; `docs/chain.md`
-//! has the table. Times are virtual.
+//! Tests the effect and duration of single failures on an otherwise healthy chain, in virtual time. `docs/chain.md`
+//! tabulates the results.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use super::weather::Weather;
 
 const TICK: Duration = Duration::from_millis(1);
 const LEASE: Duration = Duration::from_millis(1_000);
-/// What a failure may take beyond a lease.
+/// The recovery time allowed beyond one lease.
 const MORE: Duration = Duration::from_millis(500);
-/// Nobody writes to this key.
+/// A key that is never written.
 const QUIET: Key = 9;
 
-/// Three nodes that serve, from head to tail, and a client.
+/// A test fixture with a three-node chain and a client.
 struct Scene {
     run: Run,
     client: ClientId,
@@ -92,7 +92,7 @@ impl Scene {
         self.answers.get(&ticket).is_some_and(|(_, answer)| *answer != Answer::Refused)
     }
 
-    /// What the list has that is written to.
+    /// Reads the list that the client appends to.
     fn list(&mut self, node: NodeId) -> Vec<u64> {
         let read = self.read(node, 1);
         self.until("the list is read", LEASE, |scene| scene.is_answered(read));
@@ -102,8 +102,8 @@ impl Scene {
         }
     }
 
-    /// Somebody fails while a client writes and others read: how long writes took, and the longest that a read took of an object that
-    /// nobody writes, at a node that is still there.
+    /// Injects a failure under load. Returns the write outage and the slowest read of an unwritten object on a
+    /// surviving node.
     fn outage(&mut self, fail: impl Fn(&mut Run, NodeId), victim: NodeId) -> (Duration, Duration) {
         let others: Vec<NodeId> = self.line().into_iter().filter(|node| *node != victim).collect();
         fail(&mut self.run, victim);
@@ -127,8 +127,8 @@ impl Scene {
     }
 }
 
-/// CR-3: whoever dies, writes resume within a lease and half a second, and nothing is lost. CR-6: meanwhile the others answer reads of
-/// clean objects at once.
+/// CR-3: after any replica dies, writes resume within a lease plus half a second, and nothing is lost. CR-6: meanwhile,
+/// the survivors serve clean reads immediately.
 #[test]
 fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
     for seed in 1..=20 {
@@ -144,8 +144,8 @@ fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
     }
 }
 
-/// CR-5, rules 1 and 2: a replica that is cut off from everybody answers clean reads until its lease ends, and none after that; the others
-/// commit nothing before.
+/// CR-5, rules 1 and 2: an isolated replica serves clean reads only until its lease expires. The others commit nothing
+/// until then.
 #[test]
 fn a_replica_that_is_cut_off_stops_before_the_others_go_on() {
     for place in 0..3 {
@@ -164,7 +164,7 @@ fn a_replica_that_is_cut_off_stops_before_the_others_go_on() {
     }
 }
 
-/// Two neighbours that cannot hear each other, though the configuration service hears both: the lower one leaves.
+/// If two neighbours lose their link but both reach the configuration service, the downstream one leaves.
 #[test]
 fn writes_resume_when_two_neighbours_lose_each_other() {
     for place in 0..2 {
@@ -177,8 +177,8 @@ fn writes_resume_when_two_neighbours_lose_each_other() {
     }
 }
 
-/// Rule 9: without the configuration service the chain goes on until its leases end, then stops reads and writes; it goes on when the
-/// service is back.
+/// Rule 9: without the configuration service, the chain serves reads and writes until its leases expire. It resumes
+/// when the service returns.
 #[test]
 fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     let mut scene = Scene::new(4);
@@ -210,7 +210,7 @@ fn a_replica_with_a_slow_disk_leaves() {
     }
 }
 
-/// Rule 10: it leaves only if the others say that they serve.
+/// Rule 10: a slow replica leaves only if the others confirm that they are serving.
 #[test]
 fn a_replica_with_a_slow_disk_does_not_leave_the_chain_to_the_dead() {
     let mut scene = Scene::new(12);
@@ -222,8 +222,8 @@ fn a_replica_with_a_slow_disk_does_not_leave_the_chain_to_the_dead() {
     assert_eq!(scene.line(), line[..1]);
 }
 
-/// Rule 8, CR-5: n replicas survive the loss of n - 1, and after all have died any one of the last view brings everything back. One that was
-/// removed before does not.
+/// Rule 8, CR-5: n replicas survive the loss of n - 1. After all have crashed, any member of the last view can restore
+/// the chain, but a previously removed replica cannot.
 #[test]
 fn any_replica_of_the_last_view_brings_the_chain_back() {
     for place in 0..2 {
@@ -261,7 +261,7 @@ fn a_newcomer_joins_without_stopping_writes() {
     assert!(longest < Duration::from_millis(100), "a write took {longest:?}");
 }
 
-/// Rule 14: a thousand writes are on their way at once. One after the other they would take a thousand round trips.
+/// Rule 14: a thousand writes are pipelined instead of taking a thousand round trips.
 #[test]
 fn a_thousand_writes_are_a_thousand_updates_in_flight() {
     let mut scene = Scene::new(9);
@@ -274,7 +274,7 @@ fn a_thousand_writes_are_a_thousand_updates_in_flight() {
     assert_eq!(scene.list(head), (1..=1_000).collect::<Vec<_>>(), "rule 13: in order");
 }
 
-/// Rule 12: what depends on the time is decided once, at the head, and is the same everywhere.
+/// Rule 12: the head resolves time-dependent values once, so all replicas agree.
 #[test]
 fn the_head_decides_what_depends_on_time() {
     let mut scene = Scene::new(11);
@@ -285,7 +285,7 @@ fn the_head_decides_what_depends_on_time() {
     assert!(seen[0][0] > 0 && seen.iter().all(|values| *values == seen[0]), "{seen:?}");
 }
 
-/// Rule 2: whoever knows that it was removed need not be waited for.
+/// Rule 2: the chain does not wait for the lease of a replica that acknowledges its removal.
 #[test]
 fn an_orderly_removal_stops_writes_for_milliseconds() {
     for place in 0..3 {

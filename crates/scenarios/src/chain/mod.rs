@@ -1,19 +1,19 @@
-//! Chain replication under every fault (CR-1 to CR-6, CR-9): clients at every node, while servers die, stand still and lose each other, clocks
-//! drift and jump, disks are slow or full, and views change while another change is under way.
+//! Chain replication under all faults (CR-1 to CR-6, CR-9). Clients use every node during crashes, pauses, partitions,
+//! clock drift and jumps, slow or full disks, and overlapping view changes.
 //!
-//! What must hold: registers and lists are linearizable (`checker`), so nothing acknowledged is lost, nothing counts twice and no read is
-//! stale; reads that take an older state get none that is older than they allow; what a later replica has is a prefix of what an earlier one
-//! has; and once faults stop, every node serves again.
+//! Registers and lists must be linearizable (`checker`), which rules out lost writes, duplicates and stale reads.
+//! Bounded-staleness reads must respect their bound. Each replica's log must be a prefix of its predecessor's. Once
+//! faults stop, every node must serve again.
 //!
 //! | file | what is in it |
 //! | --- | --- |
 //! | `register` | the state machine, and the service in front of it |
 //! | `server` | the nodes, and the keeper of the views |
-//! | `clients` | what clients ask, and what they were told |
-//! | `weather` | which faults are on |
-//! | `run` | storm, calm, checks |
+//! | `clients` | the workload and its history |
+//! | `weather` | fault settings |
+//! | `run` | fault phase, recovery phase and checks |
 //! | `compared` | the same registers on Raft and on a chain, measured |
-//! | `failures` | one failure at a time, and what it stops |
+//! | `failures` | tests of single failures |
 
 mod clients;
 mod compared;
@@ -36,7 +36,7 @@ use weather::Weather;
 /// The scenario's name.
 pub const NAME: &str = "chain";
 
-/// Runs one seed. A failure is reported as it is.
+/// Runs one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let weather = Weather::draw(&mut Random::new(seed).derive("weather"));
     let mut run = Run::new(seed, weather);
@@ -60,7 +60,7 @@ fn summary(seed: u64, run: &Run, options: &RunOptions) -> Summary {
     }
 }
 
-/// What clients saw, for `quorate check`.
+/// The client history, in the format that `quorate check` reads.
 fn history(run: &Run) -> String {
     json_lines::write(&Kv::default(), &run.clients.history)
 }
@@ -85,7 +85,7 @@ fn report(seed: u64, run: &Run, options: &RunOptions, failure: Failure) -> Repor
 mod tests {
     use super::*;
 
-    /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6, CR-9: a few seeds; the command line runs thousands.
+    /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6, CR-9: runs a sample of seeds. The command line can run thousands.
     #[test]
     fn the_chain_keeps_its_promises_through_storms() {
         for seed in 1..=200 {

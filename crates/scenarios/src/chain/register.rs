@@ -1,4 +1,5 @@
-//! Registers and lists by key, and the service in front of them: what the chain carries here. It knows nothing of chains.
+//! The service that the chain replicates in this scenario: keyed registers and lists. It is independent of the
+//! replication protocol.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -14,24 +15,24 @@ use quorate_contracts::{
 /// Names a register or a list.
 pub(super) type Key = u8;
 
-/// What changes a key. Values are unique, so that a history shows what was lost or done twice.
+/// A write to a key. Values are unique, so the history reveals lost and duplicated writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Op {
     Write(u64),
     Append(u64),
     Cas(u64, u64),
-    /// Writes the time in microseconds, by the clock of the head: whatever it says here is replaced.
+    /// Writes a timestamp in microseconds. The head replaces the argument with its own clock's time.
     Stamp(u64),
 }
 
-/// What came of it.
+/// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Did {
     Done,
     Swapped(bool),
 }
 
-/// The state: what was written to a key, or appended to it.
+/// The values written or appended to each key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Registers {
     keys: BTreeMap<Key, Vec<u64>>,
@@ -164,10 +165,10 @@ fn decode(command: &[u8]) -> Result<(Key, Op), Malformed> {
     Ok((key, op))
 }
 
-/// What a client asks of a node.
+/// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ask {
-    /// An id for numbered calls.
+    /// Opens a client id for numbered calls.
     Open,
     Do {
         client: ClientId,
@@ -181,22 +182,22 @@ pub(super) enum Ask {
     },
 }
 
-/// What it is told.
+/// A reply to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
     Told(Told<Did>),
     Read(Vec<u64>),
-    /// Nothing was read.
+    /// The read was rejected.
     Refused,
 }
 
-/// Names a question of a client.
+/// Identifies a client request.
 pub(super) type Ticket = u64;
 
-/// An answer, and the last entry of the state that it was taken from.
+/// A reply with the applied index that it reflects.
 pub(super) type Reply = (Ticket, LogIndex, Answer);
 
-/// A call that is not answered is proposed again after this long, and given up after ten times that.
+/// The retry interval for unanswered proposals. A call is abandoned after ten intervals.
 const AGAIN: Duration = Duration::from_millis(200);
 
 struct Proposed {
@@ -217,7 +218,7 @@ pub(super) struct Front {
 type Outputs = Vec<ServiceOutput<Front>>;
 
 impl Front {
-    /// `life` tells the ids of this life from those of earlier ones.
+    /// `life` keeps request ids unique across restarts.
     pub(super) fn new(node: NodeId, life: u64) -> Self {
         let next = RequestId(life << 32);
         Self { node, next, proposed: BTreeMap::new(), reads: BTreeMap::new() }
@@ -250,7 +251,7 @@ impl Front {
         ServiceOutput::Propose(Proposal::encode(self.node, id, |out| out.raw(&proposed.call)))
     }
 
-    /// Calls are recognised when they come twice: all of them may be proposed again.
+    /// Retries pending proposals. This is safe because all calls are deduplicated.
     fn propose_again(&mut self, now: Time, is_due: impl Fn(&Proposed) -> bool, out: &mut Outputs) {
         self.proposed.retain(|_, proposed| proposed.until > now);
         for proposed in self.proposed.values_mut().filter(|proposed| is_due(proposed)) {

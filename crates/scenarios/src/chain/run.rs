@@ -1,4 +1,4 @@
-//! Storm, calm, checks.
+//! Runs the fault phase, the recovery phase and the checks.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::weather::Weather;
 use crate::{Failure, judged};
 
 const TICK: Duration = Duration::from_millis(5);
-/// How long the storm lasts, and how long recovery may take.
+/// The length of the fault phase and the time limit for recovery.
 const STORM: Duration = Duration::from_secs(8);
 const CALM_MAX: Duration = Duration::from_secs(30);
 
@@ -33,9 +33,9 @@ pub(super) struct Run {
     pub(super) hash: TraceHash,
     pub(super) epochs: Epoch,
     down_since: BTreeMap<NodeId, Time>,
-    /// Some link carries nothing.
+    /// Whether any link is cut.
     is_cut: bool,
-    /// What was done to the servers, and the views that came of it.
+    /// A trace of the injected faults and resulting views.
     pub(super) story: Vec<TraceEvent>,
 }
 
@@ -80,7 +80,7 @@ impl Run {
         judged::linearizable(&Kv::default(), &self.clients.history)
     }
 
-    /// Lets a moment pass, and looks at what came of it.
+    /// Advances by one tick and checks the results.
     pub(super) fn tick(&mut self) -> Result<(), Failure> {
         for (node, ticket, ask) in self.clients.act(self.peers.now()) {
             self.peers.request(node, Request::Client(ticket, ask));
@@ -92,7 +92,7 @@ impl Run {
         Ok(())
     }
 
-    /// The servers go on for so long; `replies` gets what they say.
+    /// Runs the servers for `duration` and collects their replies.
     pub(super) fn step(&mut self, duration: Duration) -> Result<(), Failure> {
         self.peers.run_for(duration);
         self.replies.extend(self.peers.take_replies().into_iter().map(|(_, reply)| reply));
@@ -113,7 +113,7 @@ impl Run {
         }
     }
 
-    /// CR-2: what a later replica has is a prefix of what an earlier one has; and what was applied anywhere is the same everywhere.
+    /// CR-2: each replica's log is a prefix of its predecessor's, and all replicas apply the same entries.
     fn compare(&mut self) -> Result<(), Failure> {
         let nodes: Vec<NodeId> = self.setting.members().collect();
         for id in nodes {
@@ -168,7 +168,7 @@ impl Run {
         self.tell(Happening::Said { node: Some(node), text });
     }
 
-    /// `e7 of n2, n3 and n4?`: n4 joins.
+    /// Adds a view to the trace. In `e7 of n2, n3 and n4?`, n4 is joining.
     fn tell_view(&mut self, node: NodeId) {
         let Some(view) = self.view(node) else { return };
         let member = |member: &Member| {
@@ -262,8 +262,8 @@ impl Run {
         }
     }
 
-    /// A node that is down may lose its disk as long as another replica serves: a chain of n survives n - 1 losses. What was proposed
-    /// before it died must have arrived, or it could be the last member.
+    /// Wipes a crashed node's disk if another replica is serving, since a chain of n survives n - 1 losses. Earlier
+    /// view proposals must have arrived first, or this node could end up as the last member.
     fn lose_disk(&mut self, node: NodeId) {
         const ARRIVED: Duration = Duration::from_millis(1_200);
         let down = self.down_since.get(&node).map(|since| self.peers.now().since(*since));
@@ -274,7 +274,7 @@ impl Run {
         }
     }
 
-    /// Whether the chain has a replica besides this one that is there and knows its view.
+    /// Whether another replica is up and knows the current view.
     fn others_serve(&self, node: NodeId) -> bool {
         let Some(Server::Keeper(keeper)) = self.peers.process(KEEPER) else { return false };
         let Some(view) = keeper.view() else { return false };
@@ -285,7 +285,7 @@ impl Run {
         view.serving().any(serves)
     }
 
-    /// Some servers and the others do not hear each other.
+    /// Occasionally partitions the servers into two sides.
     fn cut_off(&mut self, server: NodeId) {
         if !self.random.chance_ppm(self.weather.partition_ppm) {
             return;
@@ -303,7 +303,7 @@ impl Run {
         }
     }
 
-    /// Faults stop. The whole chain must serve again, and every client be answered.
+    /// Stops the faults and waits until the whole chain serves and every client has a reply.
     fn calm(&mut self) -> Result<(), Failure> {
         self.tell(Happening::Healed);
         self.peers.network().heal();
@@ -333,7 +333,7 @@ impl Run {
         self.are_equal()
     }
 
-    /// Every node serves in the same view.
+    /// Whether every node serves in the same view.
     pub(super) fn is_whole(&self) -> bool {
         let mut statuses = self.setting.members().map(|id| self.status(id));
         statuses.all(|status| status.is_some_and(|it| it.serving && it.epoch == self.epochs))

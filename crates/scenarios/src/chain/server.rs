@@ -1,8 +1,8 @@
 //! The servers of the scenario. One keeps the views, the others are nodes that may belong to the chain.
 //!
-//! The keeper's log has one server, which stands for the Raft group that will keep the views. The chain relies on three promises of that
-//! group: what is committed stays, a read barrier is answered only while the server leads, and a new leader is told that it leads before it
-//! does anything else. A restart makes a new leader, which knows none of the leases that the old one granted.
+//! The keeper uses a single-server log in place of a Raft group. The chain relies on three guarantees of that group:
+//! commits are permanent, only a leader completes read barriers, and a new leader is notified before it does anything
+//! else. A restart acts as a new leader that knows none of the earlier leases.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,21 +20,21 @@ use super::register::{Ask, Front, Reply, Ticket};
 pub(super) const KEEPER: NodeId = NodeId(1);
 pub(super) const CHAIN: &str = "chain";
 
-/// What servers tell each other.
+/// A message between servers.
 #[derive(Clone)]
 pub(super) enum Message {
     Views(quorate_views::Message),
     Chain(quorate_chain::Message<Infallible>),
 }
 
-/// What is asked of a server.
+/// A request to a server.
 pub(super) enum Request {
     Client(Ticket, Ask),
     /// An operator wants this node to leave the chain.
     Remove(NodeId),
 }
 
-/// What servers make durable.
+/// A durable record.
 #[derive(Clone)]
 pub(super) enum Kept {
     Proposal(bytes::Bytes),
@@ -46,7 +46,7 @@ pub(super) enum Server {
     Node(Box<Node>),
 }
 
-/// The keeper, on a log of one server.
+/// The keeper and its single-server log.
 pub(super) struct Host {
     keeper: Keeper,
     views: Views,
@@ -65,11 +65,11 @@ pub(super) struct Node {
 
 type Outputs = Vec<Output<Server>>;
 
-/// What does not change between the lives of the servers.
+/// Configuration that stays fixed across restarts.
 #[derive(Clone, Copy)]
 pub(super) struct Setting {
     pub(super) terms: LeaseTerms,
-    /// Of a node; `node` and `life` are filled in.
+    /// The template for a node's configuration. `node` and `life` are set at startup.
     pub(super) config: Config,
     pub(super) nodes: u64,
 }
@@ -79,7 +79,7 @@ impl Setting {
         (2..2 + self.nodes).map(NodeId)
     }
 
-    /// A server as it starts. The number of records that its disk holds tells its lives apart well enough for ids.
+    /// Builds a server from its disk content. `life` keeps its ids unique across restarts.
     pub(super) fn start(&self, id: NodeId, life: u64, disk: &DiskContent<Kept>) -> Server {
         if id == KEEPER {
             return Server::Keeper(Box::new(Host::start(self, life, disk)));
@@ -205,7 +205,7 @@ impl Host {
 }
 
 impl Host {
-    /// The chain as it is decided, whoever knows it.
+    /// The chain's committed view, which the nodes may not know yet.
     pub(super) fn view(&self) -> Option<&View> {
         self.views.all().get(CHAIN)
     }

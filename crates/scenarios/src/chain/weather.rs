@@ -1,5 +1,5 @@
-//! The faults that are on in one run, and how strong: each drawn on or off, since a run with all faults at once reaches less than many runs
-//! with a few each.
+//! A run's fault types and rates. Each type is randomly enabled, because many runs with a few faults cover more than a
+//! run with all of them.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,8 +19,8 @@ pub(super) struct Weather {
     loss_ppm: u32,
     duplicate_ppm: u32,
     late_ppm: u32,
-    /// Clocks run so much too fast or too slow at most; jumps are of nodes only, since a leader that counts time too fast ends
-    /// leases too early.
+    /// The maximum clock drift. Clock jumps affect only chain nodes, because a jump on the keeper would end leases
+    /// early.
     pub(super) drift_ppm: u32,
     pub(super) jump_ppm: u32,
     pub(super) crash_ppm: u32,
@@ -33,9 +33,9 @@ pub(super) struct Weather {
     pub(super) heal_ppm: u32,
     pub(super) slow_disk_ppm: u32,
     pub(super) full_disk_ppm: u32,
-    /// A node loses its disk.
+    /// The chance that a node loses its disk.
     pub(super) disk_loss_ppm: u32,
-    /// An operator takes somebody out of the chain.
+    /// The chance that an operator removes a node from the chain.
     pub(super) remove_ppm: u32,
     lease_ms: u64,
     snapshot_log_bytes: usize,
@@ -120,7 +120,7 @@ impl Weather {
             ..Config::new(NodeId(0), Incarnation(0))
         };
         let length = Duration::from_millis(self.lease_ms);
-        // Nobody knows the clocks exactly.
+        // Add a margin, because the exact drift is never known.
         let terms = LeaseTerms { length, drift_ppm: self.drift_ppm + 100 };
         Setting { terms, config, nodes: self.nodes }
     }
@@ -135,7 +135,7 @@ impl Weather {
     }
 }
 
-/// Off in half of the runs.
+/// Draws a fault rate, which is zero in half of the runs.
 fn some_of(random: &mut Random, ppm_max: u64) -> u32 {
     if random.below(2) == 0 { 0 } else { random.below(ppm_max) as u32 }
 }

@@ -1,9 +1,9 @@
-//! What Clerks saw of the accounts, as transactions for the checker (LIN-5, KV-4): a look at all of them, and transfers between two, must be
-//! strictly serializable.
+//! Records account operations for the checker (LIN-5, KV-4). Transfers and reads of all accounts must be strictly
+//! serializable.
 //!
-//! An account stands for the transfer that wrote it, whose number is in its value: amounts may be alike, numbers never are. A transfer that
-//! took place found what it compared with; one that did not says nothing. Where the Clerk could not say, it took place if anybody saw its
-//! number, at any time since it was asked for.
+//! Balances can repeat, so each account version is identified by the number of the transfer that wrote it. A successful
+//! transfer has read the versions it compared; a failed one adds no constraint. A transfer with an unknown outcome
+//! counts as committed, at any time after its call, if its number was observed.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,15 +18,15 @@ use quorate_etcd::messages::mvccpb::KeyValue;
 use super::clients::Who;
 use crate::{Failure, judged};
 
-/// Money is moved from one account to another.
+/// A transfer of money between two accounts.
 pub(crate) struct Transfer {
-    /// From 1 on.
+    /// The transfer's number, starting at 1.
     pub(crate) number: i64,
     /// Both accounts, each with the transfer that wrote it last; 0 if none did.
     pub(crate) between: [(String, i64); 2],
 }
 
-/// What is in an account.
+/// An account's value.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Holding {
     pub(crate) money: i64,
@@ -36,7 +36,7 @@ pub(crate) struct Holding {
 
 impl Holding {
     /// # Panics
-    /// If it is no account.
+    /// If the value is not an account.
     pub(crate) fn of(account: &KeyValue) -> Self {
         let text = String::from_utf8_lossy(&account.value);
         let numbers = text.split_once(' ').and_then(|(money, transfer)| {
@@ -46,22 +46,22 @@ impl Holding {
     }
 }
 
-/// `-20 7`: what is written to the account.
+/// Formats the stored value, such as `-20 7`.
 impl fmt::Display for Holding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.money, self.transfer)
     }
 }
 
-/// Looks and transfers that are over.
+/// Completed reads and transfers.
 #[derive(Default)]
 pub(crate) struct Accounts {
     over: Vec<Interval<Input, Output>>,
-    /// Transfers of which nobody was told whether they took place, by their numbers, as if they had.
+    /// Transfers with an unknown outcome, tagged with their numbers and recorded as if they had succeeded.
     unknown: Vec<(Value, Interval<Input, Output>)>,
 }
 
-/// Whose transaction it was, and when.
+/// A transaction's client and time interval.
 #[derive(Clone, Copy)]
 pub(crate) struct Span {
     pub(crate) who: Who,
@@ -70,7 +70,7 @@ pub(crate) struct Span {
 }
 
 impl Accounts {
-    /// All accounts were seen at once.
+    /// Records an atomic read of all accounts.
     pub(crate) fn looked(&mut self, span: Span, names: &[String], found: &[KeyValue]) {
         let last = |name: &String| {
             let account = found.iter().find(|kv| kv.key == name.as_bytes());
@@ -80,18 +80,18 @@ impl Accounts {
         self.over.push(interval(span, reads, names.iter().map(last).collect()));
     }
 
-    /// Money was moved.
+    /// Records a successful transfer.
     pub(crate) fn transferred(&mut self, span: Span, transfer: &Transfer) {
         self.over.push(transfer.interval(span));
     }
 
-    /// Money may have been moved, or may still be.
+    /// Records a transfer with an unknown outcome.
     pub(crate) fn may_have_transferred(&mut self, who: Who, asked: Time, transfer: &Transfer) {
         let whenever = Span { who, asked, told: asked + Duration::MAX };
         self.unknown.push((version(transfer.number), transfer.interval(whenever)));
     }
 
-    /// They could have come one after the other.
+    /// Checks that the transactions are strictly serializable.
     pub(crate) fn judge(&self) -> Result<(), Failure> {
         let seen: BTreeSet<_> =
             self.over.iter().filter_map(|it| it.outcome.output()).flatten().collect();
@@ -103,7 +103,7 @@ impl Accounts {
 }
 
 impl Transfer {
-    /// It took place.
+    /// Converts the transfer to a successful transaction.
     fn interval(&self, span: Span) -> Interval<Input, Output> {
         let names = || self.between.iter().map(|(name, _)| name.as_str().into());
         let writes = names().map(|name| Micro::Write(name, version(self.number)));
@@ -124,7 +124,7 @@ fn interval(span: Span, input: Input, found: Output) -> Interval<Input, Output> 
     }
 }
 
-/// An account, as the checker knows it.
+/// The checker's value for an account version.
 fn version(transfer: i64) -> Value {
     if transfer == 0 { Value::Nil } else { Value::Int(transfer) }
 }
@@ -147,7 +147,7 @@ mod tests {
         Transfer { number, between: ["a", "b"].map(|name| (name.to_owned(), found)) }
     }
 
-    /// LIN-5: half a transfer is seen, or one that was told of is not.
+    /// LIN-5: the check detects a partly visible transfer and a read that misses an acknowledged one.
     #[test]
     fn half_a_transfer_and_an_old_look_are_found() {
         let names = ["a", "b"].map(str::to_owned);
@@ -164,8 +164,8 @@ mod tests {
         }
     }
 
-    /// LIN-5: a transfer of which the Clerk could not say whether it took place may be seen, late too, or never; not in half, not before it
-    /// was asked for, and not if it had to find what was no longer there.
+    /// LIN-5: a transfer with an unknown outcome may appear late or never. It must not appear in part, before its call,
+    /// or after its comparison has become false.
     #[test]
     fn a_transfer_of_unknown_outcome_may_be_seen() {
         let names = ["a", "b"].map(str::to_owned);

@@ -1,7 +1,7 @@
-//! Watchers of one key or of a few, who hear little, and ask now and then how far they are (KV-1).
+//! Low-traffic watchers of a few keys, which periodically request progress (KV-1).
 //!
-//! The answer is a bookmark: everything up to its revision was told. So nothing of before may be told later; and whoever goes on behind it, at any
-//! server, has missed nothing in the end.
+//! A progress response is a bookmark: all events up to its revision have been delivered. No earlier event may arrive
+//! after it, and a watcher that resumes from it on any server must miss nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,9 +16,9 @@ use quorate_sim::{Violation, World};
 use super::watchers::Deeds;
 use crate::Failure;
 
-/// Streams of others have lower numbers.
+/// Other workloads use lower stream ids.
 const FIRST_STREAM: u64 = 1 << 32;
-/// What is watched: keys, and whether everything that begins with them.
+/// The watched keys, each with a flag for prefix watches.
 const WATCHED: [(&str, bool); 4] =
     [("register/1", false), ("log/0", false), ("account/", true), ("leased/", true)];
 
@@ -27,22 +27,22 @@ struct Reader {
     range_end: Vec<u8>,
     /// Its stream, and the server at the other end.
     stream: Option<(StreamId, NodeId)>,
-    /// Everything before this revision was told.
+    /// The first revision not yet received.
     next: i64,
-    /// What was told.
+    /// The events received.
     told: BTreeMap<i64, Deeds>,
-    /// Revisions that were compacted before they were told.
+    /// Revisions that were compacted before delivery.
     missed: Vec<Range<i64>>,
     unread: usize,
 }
 
-/// All of them.
+/// All bookmark watchers in a run.
 pub(super) struct Readers {
     all: Vec<Reader>,
     random: Random,
     next_stream: u64,
     nodes: u64,
-    /// How often one leaves its server for no reason, per look, in millionths.
+    /// The chance per tick that a watcher disconnects, in parts per million.
     pub(super) leaves_ppm: u32,
 }
 
@@ -61,7 +61,7 @@ impl Readers {
         Self { all, random, next_stream: FIRST_STREAM, nodes, leaves_ppm: 4_000 }
     }
 
-    /// Sets watches that are not set, reads, asks for bookmarks, and leaves now and then.
+    /// Creates missing watches, reads events, requests bookmarks and occasionally disconnects.
     pub(super) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
         for reader in &mut self.all {
             if self.random.chance_ppm(self.leaves_ppm)
@@ -88,14 +88,14 @@ impl Readers {
         Ok(())
     }
 
-    /// A server has died, and its streams with it.
+    /// Drops the streams of a crashed server.
     pub(super) fn crashed(&mut self, node: NodeId) {
         for reader in &mut self.all {
             reader.stream.take_if(|(_, at)| *at == node);
         }
     }
 
-    /// A server tells somebody something.
+    /// Handles a server's reply.
     pub(super) fn replied(&mut self, reply: &ClientReply) -> Result<(), Failure> {
         let ClientReply::Watch { stream, response, bytes } = reply else { return Ok(()) };
         let is_reader = |reader: &&mut Reader| reader.stream.is_some_and(|(own, _)| own == *stream);
@@ -108,13 +108,13 @@ impl Readers {
         }
     }
 
-    /// What has no bookmark at this revision yet.
+    /// Describes a watcher that has not reached this revision, if any.
     pub(super) fn behind(&self, revision: i64) -> Option<String> {
         let behind = self.all.iter().find(|reader| reader.next <= revision)?;
         Some(format!("who watches {} has heard up to {}", behind.name(), behind.next - 1))
     }
 
-    /// Compares what each was told with what happened.
+    /// Compares each watcher's events with the full event history.
     pub(super) fn check(&self, chronicle: &BTreeMap<i64, Deeds>) -> Result<(), Failure> {
         self.all.iter().try_for_each(|reader| reader.check(chronicle))
     }

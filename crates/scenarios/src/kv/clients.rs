@@ -1,5 +1,5 @@
-//! Clerks, and the way between them and the servers: calls and answers are late, lost or doubled, and connections break when a
-//! server dies.
+//! The Clerks and their simulated network. Calls and replies can be delayed, lost or duplicated, and connections break
+//! when a server crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use quorate_etcd::server::{
 use quorate_etcd::{ClientId, Refusal};
 use quorate_sim::{Violation, World};
 
-/// A Clerk, by its number.
+/// A Clerk's index.
 pub(crate) type Who = usize;
 
-/// What is on its way.
+/// A message in flight.
 #[derive(Clone)]
 enum Mail {
     Call { from: Who, to: NodeId, attempt: Attempt, tag: Option<Tag>, request: Box<Request> },
@@ -31,19 +31,19 @@ pub(crate) struct Clients {
     posted: u64,
     calls: BTreeMap<CallId, (Who, Attempt, NodeId)>,
     random: Random,
-    /// Of calls and of answers, in millionths.
+    /// The loss rate of calls and replies, in parts per million.
     pub(crate) loss_ppm: u32,
-    /// Of calls and of answers that arrive once more, in millionths.
+    /// The duplication rate of calls and replies, in parts per million.
     pub(crate) doubled_ppm: u32,
-    /// Which of them, and when: a stream of its own moves nothing else.
+    /// A separate random stream for duplicates, so that they do not affect other draws.
     doubles: Random,
-    /// The longest way, in microseconds.
+    /// The maximum delay in microseconds.
     pub(crate) delay_us: u64,
     /// Clerks that cannot reach a server.
     pub(crate) cut: BTreeSet<(Who, NodeId)>,
     /// A planted bug: writes are repeated without their numbers.
     pub(crate) untagged: bool,
-    /// A planted bug: reads that may be stale are asked of any server.
+    /// A planted bug: reads that may be stale are sent to arbitrary servers.
     pub(crate) scattered: bool,
     told: Vec<(Who, Told)>,
 }
@@ -86,12 +86,12 @@ impl Clients {
         self.step(now, who, Input::Requested(ask));
     }
 
-    /// What Clerks told their callers since the last time.
+    /// Takes the results that the Clerks have produced since the last call.
     pub(crate) fn take_told(&mut self) -> Vec<(Who, Told)> {
         std::mem::take(&mut self.told)
     }
 
-    /// Delivers what is due, and wakes Clerks that want it.
+    /// Delivers due messages and fires the Clerks' timers.
     pub(crate) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
         let now = world.now();
         while let Some(first) = self.mail.first_entry().filter(|mail| mail.key().0 <= now) {
@@ -106,7 +106,7 @@ impl Clients {
         Ok(())
     }
 
-    /// A server tells a client; `false` if it is not about a call.
+    /// Handles a server's reply. Returns `false` if it does not answer a call.
     pub(crate) fn replied(&mut self, now: Time, from: NodeId, reply: &ClientReply) -> bool {
         let ClientReply::Answer { call, result } = reply else { return false };
         if let Some((to, attempt, _)) = self.calls.remove(call) {
@@ -115,7 +115,7 @@ impl Clients {
         true
     }
 
-    /// A server has died: connections to it break, or stay silent if nobody tells.
+    /// Handles a server crash. Its connections break if `noticed` is true, and otherwise go silent.
     pub(crate) fn crashed(&mut self, now: Time, node: NodeId, noticed: bool) {
         let gone: Vec<CallId> =
             self.calls.iter().filter(|(_, (.., to))| *to == node).map(|(call, _)| *call).collect();
@@ -148,7 +148,7 @@ impl Clients {
         let is_lost = self.random.chance_ppm(self.loss_ppm) && is_carried;
         let at = now + Duration::from_micros(self.random.below(self.delay_us));
         if self.doubles.chance_ppm(self.doubled_ppm) && is_carried {
-            // The copy comes first, or much later, or alone.
+            // The duplicate may arrive first, much later, or without the original.
             let again = now + Duration::from_micros(self.doubles.below(20 * self.delay_us));
             self.put(again, mail.clone());
         }

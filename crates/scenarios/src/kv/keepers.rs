@@ -1,7 +1,7 @@
-//! Owners of leases, who keep them alive at whichever server, and end them themselves or let them go (KV-1, KV-5).
+//! Lease owners that renew through random servers, and eventually revoke or abandon their leases (KV-1, KV-5).
 //!
-//! What a server promises is kept: a lease that it has renewed is there, on every member that has heard of it, for its whole time since the
-//! question, whoever leads meanwhile.
+//! A renewed lease must last for its full TTL from the time of the request. This holds across leader changes, on every
+//! member that has applied the grant.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,15 +18,15 @@ use quorate_sim::{Violation, World};
 use super::clients::Clients;
 use crate::Failure;
 
-/// Questions and streams of others have lower numbers.
+/// Other workloads use lower request and stream ids.
 const FIRST: u64 = 2 << 32;
-/// Longer than any storm.
+/// A timeout longer than any fault phase.
 const PATIENCE: Duration = Duration::from_secs(10_000);
 const TTL: i64 = 3;
-/// What is left of that by a leader's clock that runs 5 % fast, the most that `Weather` draws.
+/// The TTL in true time if the leader's clock runs 5 % fast, the maximum that `Weather` allows.
 const SURE: Duration = Duration::from_millis(2_850);
 
-/// What an owner is about to do, or does.
+/// An owner's current activity.
 #[derive(Debug)]
 enum Doing {
     Nothing,
@@ -40,21 +40,21 @@ enum Doing {
 #[derive(Debug)]
 struct Kept {
     lease: LeaseId,
-    /// Who has applied this revision has the lease.
+    /// Any member that has applied this revision must have the lease.
     since: i64,
-    /// Until when it was promised.
+    /// The lease is guaranteed to exist until this time.
     until: Time,
 }
 
-/// All of them; each asks its Clerk one thing at a time.
+/// All lease owners. Each has at most one pending Clerk request.
 pub(super) struct Keepers {
     all: Vec<Doing>,
-    /// Keep-alives that are not answered: whose, and when they were asked.
+    /// The owner and send time of each unanswered keep-alive.
     asked: BTreeMap<StreamId, (usize, Time)>,
     random: Random,
     nodes: u64,
     next: u64,
-    /// How often a lease is renewed, per look, in millionths.
+    /// The chance per tick that a lease is renewed, in parts per million.
     pub(super) renews_ppm: u32,
 }
 
@@ -64,7 +64,7 @@ impl Keepers {
         Self { all, asked: BTreeMap::new(), random, nodes, next: FIRST, renews_ppm: 5_000 }
     }
 
-    /// Renews leases now and then, and looks whether those that were promised are there.
+    /// Occasionally renews leases, and checks that guaranteed leases still exist.
     pub(super) fn run(&mut self, world: &mut World<Server>) -> Result<(), Failure> {
         for at in 0..self.all.len() {
             let Doing::Keep(kept) = &self.all[at] else { continue };
@@ -86,7 +86,7 @@ impl Keepers {
         Ok(())
     }
 
-    /// Asks Clerks for what comes next.
+    /// Submits the owners' next requests.
     pub(super) fn begin(&mut self, now: Time, clients: &mut Clients) {
         for at in 0..self.all.len() {
             match &self.all[at] {
@@ -103,7 +103,7 @@ impl Keepers {
         }
     }
 
-    /// An owner's questions have its number in their last digit.
+    /// Submits a request. The last digit of its id identifies the owner.
     fn ask(&mut self, now: Time, at: usize, doing: Doing, request: Request, clients: &mut Clients) {
         self.all[at] = doing;
         self.next += 1;
@@ -111,7 +111,7 @@ impl Keepers {
         clients.ask(now, at, Ask { id, request, patience: PATIENCE });
     }
 
-    /// A Clerk tells what came of a question; `false` if it is not of one of these.
+    /// Handles a Clerk's result. Returns `false` if it belongs to another workload.
     pub(super) fn told(&mut self, now: Time, told: &Told, clients: &mut Clients) -> bool {
         if told.id.0 < FIRST * 10 {
             return false;
@@ -135,14 +135,14 @@ impl Keepers {
         true
     }
 
-    /// A server tells somebody something.
+    /// Handles a server's reply.
     pub(super) fn replied(&mut self, now: Time, reply: &ClientReply) -> Result<(), Failure> {
-        // A stream that ends has promised nothing.
+        // A closed stream confirms no renewal.
         let ClientReply::KeepAlive { stream, response } = reply else { return Ok(()) };
         let Some((at, asked)) = self.asked.remove(stream) else { return Ok(()) };
         let Doing::Keep(kept) = &mut self.all[at] else { return Ok(()) };
         if response.id != kept.lease.0 {
-            return Ok(()); // it was about the one before
+            return Ok(()); // the reply is for an earlier lease
         }
         if response.ttl > 0 {
             kept.until = kept.until.max(asked + SURE);

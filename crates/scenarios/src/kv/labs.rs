@@ -1,8 +1,8 @@
-//! The public tests of MIT 6.824 lab 3 (3A, 3B) under their own names, with their parameters and limits (KV-10).
+//! The public tests of MIT 6.824 lab 3 (3A, 3B), with their original names, parameters and limits (KV-10).
 //!
-//! A lab's *append* is a put of a key of its own below the appended key, and a value is what a range of them spells in the
-//! order of their creation: etcd's idiom for a queue, which shows a doubled append as a second version. What differs:
-//! our store keeps old versions until it is told to compact, so the test of the snapshot's size tells it.
+//! An *append* puts a new key under the target key, and a read concatenates those keys' values in creation order. This
+//! is etcd's queue idiom, in which a duplicate append shows up as a second version. Our store retains old versions, so
+//! the snapshot size test compacts explicitly.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub struct Row {
     test: fn(&mut Lab) -> Checked,
 }
 
-/// What goes wrong in a generic test.
+/// The faults enabled in a generic test.
 #[derive(Clone, Copy)]
 struct Faults {
     unreliable: bool,
@@ -69,7 +69,7 @@ const fn special(
     Row { name, clients, servers, faults: Faults::of(faults), log_bytes, test }
 }
 
-/// All of them, in the labs' order. Faults: unreliable, crash, partitions, random keys.
+/// All tests, in the labs' order. The fault flags are unreliable, crash, partitions and random keys.
 pub const CATALOGUE: &[Row] = &[
     generic("TestBasic3A", 1, 5, "", None),
     special("TestSpeed3A", 1, 3, "", None, Lab::speed),
@@ -168,7 +168,7 @@ impl Row {
     }
 }
 
-/// As in the Raft labs: a leader within five seconds, some tens of heartbeats a second.
+/// The same timing as in the Raft labs: elections within five seconds, and at most tens of heartbeats per second.
 const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
     election_min: Duration::from_millis(400),
@@ -178,7 +178,7 @@ const TIMING: Timing = Timing {
     snapshot_retry: Duration::from_millis(300),
     hibernate_after: None,
 };
-/// How finely the clients' side is driven.
+/// The clients' tick interval.
 const LOOK: Duration = Duration::from_millis(2);
 const PATIENCE: Duration = Duration::from_secs(10_000);
 /// One test may take this long, as in the labs.
@@ -197,7 +197,7 @@ struct Lab {
     partition_at: Time,
 }
 
-/// What a client of a generic test knows of its own key.
+/// A generic test client's expectations for its own key.
 #[derive(Clone, Default)]
 struct Own {
     waits_for: Option<AskId>,
@@ -359,7 +359,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Five seconds of work, or six with partitions, as they come.
+    /// Runs the workload for five seconds, or six with partitions.
     fn round(&mut self, own: &mut [Own], round: u32) -> Checked {
         if !self.row.faults.random_keys {
             for (who, own) in own.iter_mut().enumerate() {
@@ -388,7 +388,7 @@ impl Lab {
         Ok(())
     }
 
-    /// A client whose last call was answered makes the next one.
+    /// Starts a client's next call once its previous one is answered.
     fn go_on(&mut self, who: Who, own: &mut Own, round: u32) -> Checked {
         if own.waits_for.is_some_and(|id| !self.is_answered(id)) {
             return Ok(());
@@ -418,7 +418,7 @@ impl Lab {
         Ok(())
     }
 
-    /// An answer is taken; a client that alone writes its key knows what it must read.
+    /// Consumes a reply. If the client is its key's only writer, this also checks the value read.
     fn took(&mut self, who: Who, own: &mut Own) -> Checked {
         let Some(id) = own.waits_for else { return Ok(()) };
         let Some(response) = self.answers.remove(&id) else {
@@ -437,7 +437,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Each server goes to one of two sides, about once a second.
+    /// Randomly splits the servers into two sides about once a second.
     fn partition_now_and_then(&mut self) {
         if !self.row.faults.partitions || self.world.now() < self.partition_at {
             return;
@@ -454,7 +454,7 @@ impl Lab {
         left.iter().for_each(|a| right.iter().for_each(|b| self.world.cut(*a, *b)));
     }
 
-    /// The end of a round: links are whole again, and all servers are stopped and started if they are to be.
+    /// Ends a round by healing the network and, in crash tests, restarting all servers.
     fn recover(&mut self) -> Checked {
         if self.row.faults.partitions {
             self.pass(Duration::from_secs(1))?;
@@ -470,8 +470,8 @@ impl Lab {
         Ok(())
     }
 
-    /// KV-6: the log is kept small: eight times `maxraftstate`, as in the labs, or a few times as large as the snapshot:
-    /// a state that has grown is not written out again for every thousand bytes of log.
+    /// KV-6: the log stays within eight times `maxraftstate`, as in the labs, or a few times the snapshot size. The
+    /// second bound avoids rewriting a large state for every thousand bytes of log.
     fn check_log(&self) -> Checked {
         let Some(bytes) = self.row.log_bytes else { return Ok(()) };
         for replica in self.world.up() {
@@ -489,7 +489,7 @@ impl Lab {
         judged::linearizable(&Kv { missing: Value::Text("".into()) }, &self.history)
     }
 
-    /// A thousand appends, one after the other, three to a heartbeat at least.
+    /// A thousand sequential appends must complete at a rate of at least three per heartbeat.
     fn speed(&mut self) -> Checked {
         self.must_read(0, "x", "")?;
         let start = self.world.now();
@@ -507,7 +507,7 @@ impl Lab {
         self.must_read(0, "x", &wanted)
     }
 
-    /// Five clients append ten times each to one key: each piece is there once, and each client's in its order.
+    /// Five clients each append ten times to one key. Every piece must appear once, in its client's order.
     fn one_key(&mut self) -> Checked {
         self.put_and_wait(0, "k", "")?;
         for number in 0..10 {
@@ -533,7 +533,7 @@ impl Lab {
         Ok(())
     }
 
-    /// KV-5: the minority answers nothing, and what was asked of it is done once it is whole again.
+    /// KV-5: the minority answers no requests, and its pending requests complete after the partition heals.
     fn one_partition(&mut self) -> Checked {
         self.put_and_wait(0, "1", "13")?;
         let leader = self.leader()?;
@@ -634,7 +634,7 @@ fn put(key: &str, value: &str) -> Request {
     Request::Put(pb::PutRequest { key, value, ..Default::default() })
 }
 
-/// The key itself, and what was appended to it.
+/// Builds a request for a key and its appended pieces.
 fn get(key: &str) -> Request {
     let range_end = format!("{key}0").into();
     Request::Range(pb::RangeRequest {
@@ -644,7 +644,7 @@ fn get(key: &str) -> Request {
     })
 }
 
-/// The value of a key: what was put last, and what was appended since, in order.
+/// Assembles a key's value from its last put and the later appends.
 fn spell(key: &str, response: &Response) -> Result<String, Failure> {
     let Response::Range(read) = response else { return Ok(String::new()) };
     let base = read.kvs.iter().find(|kv| kv.key == key.as_bytes());

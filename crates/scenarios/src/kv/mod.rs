@@ -1,21 +1,22 @@
-//! The key/value service under every fault: Clerks that append, read, compare and swap, move money and take leases, and
-//! watchers that move between servers (KV-3 to KV-7, KV-10).
+//! The key/value service under all faults (KV-3 to KV-7, KV-10). Clerks append, read, compare-and-swap, transfer money
+//! and take leases, while watchers move between servers.
 //!
-//! What must hold: registers are linearizable (`checker`); each client's appends took effect once, in order; transfers are
-//! seen whole, and are strictly serializable; watchers are told every revision once, whole, in order, the same everywhere; leased keys go; all replicas
-//! are equal in the end; a call that was done is never told as one that was not; a bookmark is true; a lease that is kept alive lives.
+//! Registers must be linearizable (`checker`), and transfers must be atomic and strictly serializable. Each client's
+//! appends must apply once and in order, and a successful call must never be reported as failed. All watchers must see
+//! the same complete revisions, once and in order, and bookmarks must be accurate. Renewed leases must survive, and the
+//! keys of ended leases must be deleted. All replicas must end in the same state.
 //!
 //! | file | what is in it |
 //! | --- | --- |
-//! | `clients` | Clerks, and the way between them and the servers |
-//! | `watchers` | watches that follow everything, through lost servers |
-//! | `work` | what the Clerks are asked to do, and what they were told |
+//! | `clients` | Clerks and their network |
+//! | `watchers` | watches on all keys that survive server failures |
+//! | `work` | the main workload and its history |
 //! | `accounts` | transfers as transactions, for the checker |
-//! | `writers` | further callers of the same Clerks, so that several writes of one client are in flight |
-//! | `bookmarks` | watchers of a few keys, who go on behind what they were told is complete |
-//! | `keepers` | leases that are kept alive, and ended |
+//! | `writers` | extra callers that give each client concurrent writes |
+//! | `bookmarks` | watchers of a few keys that resume from progress notifications |
+//! | `keepers` | lease renewal and revocation |
 //! | [`labs`] | the public tests of MIT 6.824 lab 3 |
-//! | `run` | storm, calm, checks |
+//! | `run` | fault phase, recovery phase and checks |
 
 mod accounts;
 mod bookmarks;
@@ -37,18 +38,18 @@ use run::Run;
 /// The scenario's name.
 pub const NAME: &str = "kv";
 
-/// Runs one seed. A failure is made smaller if `options` allow for the runs that it takes.
+/// Runs one seed, shrinking any failure if `options` allows it.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_planted(seed, options, Planted::Nothing)
 }
 
-/// A bug put in on purpose: a test of the tests.
+/// A deliberate bug, used to test the checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Planted {
     Nothing,
     /// Clerks repeat writes without their numbers.
     Unnumbered,
-    /// Reads are answered from wherever they are asked.
+    /// Reads are served from the local state of any server.
     Stale,
 }
 
@@ -66,8 +67,8 @@ fn run_planted(seed: u64, options: &RunOptions, planted: Planted) -> Result<Summ
 mod tests {
     use super::*;
 
-    /// KV-10, RPC-4, RPC-5: linearizable, exactly once, watched without a gap, under every kind of weather, with calls and answers of
-    /// Clerks lost, late and doubled; the command line runs thousands.
+    /// KV-10, RPC-4, RPC-5: calls are linearizable and exactly-once, and watches have no gaps. This holds under all
+    /// faults, including lost, late and duplicated Clerk messages. Use the command line to run thousands of seeds.
     #[test]
     fn thirty_seeds_keep_every_promise() {
         for seed in 1..=30 {
@@ -77,11 +78,11 @@ mod tests {
         }
     }
 
-    /// KV-10: what is broken on purpose is found, and called by its name.
+    /// KV-10: planted bugs are detected and attributed to the right property.
     #[test]
     fn planted_bugs_are_found() {
         let planted: [(Planted, &[&str]); 2] = [
-            // A repeated transfer is refused the second time: somebody is told that nothing happened.
+            // A repeated transfer fails the second time, so the client wrongly learns that it had no effect.
             (Planted::Unnumbered, &["exactly once", "strict-serializable"]),
             (Planted::Stale, &["linearizable"]),
         ];
@@ -93,7 +94,7 @@ mod tests {
         }
     }
 
-    /// A storm that fails is made smaller, and still breaks the same promise.
+    /// A shrunk run still violates the same property.
     #[test]
     fn a_failure_is_made_smaller() {
         let failed = |seed, shrink_runs| {
@@ -110,9 +111,9 @@ mod tests {
         assert!(!small.trace.is_empty(), "what is left can be played");
     }
 
-    /// Seeds that found something once: a snapshot of one leader that went on with the pieces of another's, whose file
-    /// of the same state has its versions in another order (1034); a transfer that was
-    /// seen though its Clerk could not say whether it took place, and was then taken for nobody's (34, 88, 120).
+    /// Regression seeds. In 1034, one leader's snapshot was continued with pieces from another leader, whose file
+    /// ordered its versions differently. In 34, 88 and 120, an observed transfer with an unknown outcome was treated as
+    /// never written.
     #[test]
     fn seeds_that_found_something_once() {
         for seed in [1034, 34, 88, 120] {

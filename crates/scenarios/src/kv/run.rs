@@ -1,4 +1,4 @@
-//! One run: the plan's deeds while Clerks work and watchers watch; then calm; then what must hold.
+//! Runs the workloads under the planned faults, then the recovery phase and the final checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,18 +26,18 @@ use crate::{Failure, Report, Summary, judged};
 
 /// How long recovery may take once faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(200);
-/// How finely the clients' side is driven.
+/// The clients' tick interval.
 pub(crate) const LOOK: Duration = Duration::from_millis(2);
-/// Longer than any run: no client is silent for so long.
+/// An idle timeout longer than any run, so that no client expires.
 const QUIET_MS_MAX: u64 = 3_600_000;
 
-/// A server that gives clients up early meets retries of writes whose client is gone.
+/// Draws the client idle timeout. Short timeouts exercise retries from expired clients.
 fn client_idle_ms(seed: u64) -> u64 {
     let mut idle = Random::new(seed).derive("idle clients");
     if idle.chance_ppm(300_000) { idle.between(500, 4_000) } else { QUIET_MS_MAX }
 }
 
-/// What each server begins with in the run of a seed.
+/// Returns the factory for each server's initial store and service.
 pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) + 'static {
     let client_idle_ms = client_idle_ms(seed);
     move |node, seed| {
@@ -56,7 +56,7 @@ pub(crate) struct Run {
     keepers: Keepers,
     work: Work,
     writers: Writers,
-    /// Servers that were up when the clients looked last.
+    /// The servers that were up at the last client tick.
     up: BTreeSet<NodeId>,
 }
 
@@ -76,8 +76,8 @@ impl Run {
         let loss_ppm = if draws.chance_ppm(500_000) { draws.below(100_000) as u32 } else { 0 };
         let ids: Vec<NodeId> = (1..=script.weather.nodes).map(NodeId).collect();
         let mut clients = Clients::new(count, &ids, random.derive("clerks"), loss_ppm);
-        // A copy that comes after its client was given up is refused, and its Clerk takes the write for one that was not done:
-        // it was sent once, by a connection. Nobody is given up within the time that a copy takes but here.
+        // Duplicate messages only if clients never expire. A duplicate that arrives after expiry is rejected, and a
+        // Clerk that sent the write once would wrongly conclude that it had no effect.
         let mut doubled = random.derive("doubled");
         if client_idle_ms == QUIET_MS_MAX && doubled.chance_ppm(500_000) {
             clients.doubled_ppm = doubled.below(200_000) as u32;
@@ -105,7 +105,7 @@ impl Run {
         Ok(deed.harm(&mut self.world, &self.script.weather)?)
     }
 
-    /// Clients lose a server that dies, if it lives.
+    /// Notifies the clients of a crash, unless the server was already down.
     fn lost(&mut self, node: NodeId, noticed: bool) {
         if self.up.remove(&node) {
             self.clients.crashed(self.world.now(), node, noticed);
@@ -114,7 +114,7 @@ impl Run {
         }
     }
 
-    /// Servers also die in the middle of a write, and come back.
+    /// Detects mid-write crashes and restarts.
     fn see_who_is_up(&mut self) {
         for node in self.world.ids() {
             if self.world.is_up(node) {
@@ -134,7 +134,7 @@ impl Run {
         Ok(())
     }
 
-    /// The clients' side does what is due.
+    /// Runs one client tick.
     pub(crate) fn look(&mut self, working: bool) -> Result<(), Failure> {
         let now = self.world.now();
         self.see_who_is_up();
@@ -164,7 +164,7 @@ impl Run {
         Ok(())
     }
 
-    /// Faults stop; everything must come good.
+    /// Stops the faults and waits for full recovery.
     pub(crate) fn calm(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
         (self.clients.loss_ppm, self.clients.doubled_ppm) = (0, 0);
@@ -188,7 +188,7 @@ impl Run {
         }
     }
 
-    /// What has not come good yet.
+    /// Describes anything that has not recovered yet.
     fn unsettled(&self) -> Option<String> {
         let open = self.clients.open_questions();
         if open > 0 {
@@ -227,8 +227,8 @@ impl Run {
         self.work.accounts.judge()
     }
 
-    /// Each append is there once, in order: a key's version counts its writes, and its value is the last one's number. Of
-    /// those whose client was given up, each is there once or not at all.
+    /// Checks that appends applied once and in order: a key's version counts its writes, and its value is the last
+    /// append's number. Appends from expired clients may be missing, but never duplicated.
     fn check_appends(&self, store: &Store) -> Result<(), Failure> {
         for (who, appended) in &self.work.appended {
             let found = read(store, &log_key(*who), None);
@@ -266,7 +266,7 @@ impl Run {
         }
     }
 
-    /// Who was told everything knows what is there.
+    /// Checks that a complete event history reproduces the store's content.
     fn check_chronicle(&self, store: &Store) -> Result<(), Failure> {
         let chronicle = &self.watchers.chronicle;
         let is_whole = chronicle.len() as i64 == store.revision().0 - 1;
@@ -314,7 +314,7 @@ impl Scripted for Run {
         self.world.network().recorded().to_vec()
     }
 
-    /// What Clerks asked of registers and were told.
+    /// The history of register operations.
     fn history(&self) -> Option<String> {
         Some(json_lines::write(&Kv::default(), &self.work.history))
     }

@@ -1,7 +1,7 @@
-//! Watchers that follow everything: each goes on at another server where it was told so far, when its server dies.
+//! Watchers of all keys. When a server crashes, its watchers resume elsewhere from their last revision.
 //!
-//! Together they write a chronicle: what happened at each revision. They must agree on it, and none may be told of a
-//! revision twice, in parts, out of order, or miss one without being told that it was compacted.
+//! The watchers build a shared chronicle of each revision's events and must agree on it. Revisions must arrive once,
+//! complete and in order. A gap is allowed only after a compaction error.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use quorate_sim::{Violation, World};
 
 use crate::Failure;
 
-/// What one revision did: key, and value or nothing.
+/// One revision's changes, as keys with their new values (`None` for a deletion).
 pub(crate) type Deeds = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 struct Watcher {
     /// Its stream, and the server at the other end.
     stream: Option<(StreamId, NodeId)>,
-    /// The first revision that it was not told of.
+    /// The first revision not yet received.
     next: i64,
-    /// Compaction overtook it: it may miss revisions until the next event.
+    /// Whether compaction overtook the watcher, which allows a gap before its next event.
     overtaken: bool,
-    /// It reads slowly: until then nothing it was sent counts as read.
+    /// Simulates a slow consumer that reads nothing until this time.
     busy_until: Time,
     unread: usize,
 }
@@ -33,12 +33,12 @@ struct Watcher {
 /// All watchers of a run.
 pub(crate) struct Watchers {
     all: Vec<Watcher>,
-    /// What happened at each revision, as far as anybody was told.
+    /// The changes at each revision that any watcher has received.
     pub(crate) chronicle: BTreeMap<i64, Deeds>,
     random: Random,
     next_stream: u64,
     nodes: u64,
-    /// How often a watcher leaves its server for no reason, per look, in millionths.
+    /// The chance per tick that a watcher disconnects, in parts per million.
     pub(crate) leaves_ppm: u32,
 }
 
@@ -55,7 +55,7 @@ impl Watchers {
         Self { all, chronicle: BTreeMap::new(), random, next_stream: 0, nodes, leaves_ppm: 2_000 }
     }
 
-    /// Sets watches that are not set, reads, and leaves now and then.
+    /// Creates missing watches, reads events and occasionally disconnects.
     pub(crate) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
         for index in 0..self.all.len() {
             if self.random.chance_ppm(self.leaves_ppm) {
@@ -98,7 +98,7 @@ impl Watchers {
         Ok(())
     }
 
-    /// Reads what was sent, unless it is busy; it becomes busy now and then.
+    /// Consumes pending responses, except during random busy periods.
     fn read(
         &mut self,
         index: usize,
@@ -118,7 +118,7 @@ impl Watchers {
         Ok(())
     }
 
-    /// A server has died, and its streams with it.
+    /// Drops the streams of a crashed server.
     pub(crate) fn crashed(&mut self, node: NodeId) {
         for watcher in &mut self.all {
             if watcher.stream.is_some_and(|(_, at)| at == node) {
@@ -127,7 +127,7 @@ impl Watchers {
         }
     }
 
-    /// A server tells somebody something.
+    /// Handles a server's reply.
     pub(crate) fn replied(&mut self, reply: &ClientReply) -> Result<(), Failure> {
         let ClientReply::Watch { stream, response, bytes } = reply else { return Ok(()) };
         let is_reader = |watcher: &Watcher| watcher.stream.is_some_and(|(own, _)| own == *stream);

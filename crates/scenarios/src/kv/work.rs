@@ -1,4 +1,4 @@
-//! What the Clerks are asked to do, one thing at a time each, and what is checked as soon as they are told.
+//! The main workload, with one request at a time per Clerk, and the checks made on each reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,21 +19,21 @@ use super::accounts::{Accounts, Holding, Span, Transfer};
 use super::clients::{Clients, Who};
 use crate::Failure;
 
-/// Longer than any storm: a Clerk that is patient always learns what happened.
+/// A timeout longer than any fault phase, so that requests never time out.
 const PATIENCE: Duration = Duration::from_secs(10_000);
 const REGISTERS: u64 = 3;
 const ACCOUNTS: u64 = 4;
 
-/// What became of the appends of one Clerk, which are numbered from 1.
+/// The outcomes of one Clerk's appends, which are numbered from 1.
 #[derive(Debug, Default)]
 pub(crate) struct Appended {
     asked: u64,
-    /// Those of which the Clerk could not say whether they were done.
+    /// The appends with an unknown outcome.
     unknown: BTreeSet<u64>,
 }
 
 impl Appended {
-    /// Whether so many writes, of which the last is this one, are all that were told of, and none twice.
+    /// Whether this write count and last number account for all acknowledged appends, without duplicates.
     pub(crate) fn fits(&self, writes: u64, last: u64) -> bool {
         let known = self.asked - self.unknown.len() as u64;
         let missing = (last + 1..=self.asked).all(|number| self.unknown.contains(&number));
@@ -48,7 +48,7 @@ impl fmt::Display for Appended {
     }
 }
 
-/// What a Clerk is busy with.
+/// A Clerk's pending operation.
 enum Doing {
     Append(u64),
     Register { op: OpId, wants: &'static str },
@@ -68,19 +68,19 @@ pub(crate) struct Work {
     /// How often each Clerk's own key was written.
     pub(crate) appended: BTreeMap<Who, Appended>,
     pub(crate) history: History<Input, Output>,
-    /// What was seen of the accounts.
+    /// The history of account operations.
     pub(crate) accounts: Accounts,
-    /// The newest revision anybody was told of.
+    /// The highest revision in any reply.
     newest: i64,
-    /// A planted bug: registers are read from wherever they are asked.
+    /// A planted bug: registers are read from a server's local state.
     pub(crate) serializable: bool,
-    /// Client ids are given up after a short silence: then a call may come to nothing that anybody knows.
+    /// Whether client ids expire quickly, which makes unknown outcomes legitimate.
     pub(crate) clients_expire: bool,
-    /// Answers so far.
+    /// The number of replies so far.
     pub(crate) answered: u64,
 }
 
-/// The key to which a Clerk alone appends.
+/// The key to which only this Clerk appends.
 pub(crate) fn log_key(who: Who) -> String {
     format!("log/{who}")
 }
@@ -155,7 +155,7 @@ impl Work {
             4..7 => ("done", register::Input::Write(text(&new)), put(&key, &new, 0)),
             7 => ("done", register::Input::Delete, delete(&key)),
             _ => {
-                // One of the last values, which may well be there.
+                // Compare with a recent value, which is likely to match.
                 let old = self.next_value.saturating_sub(1 + self.random.below(6)).to_string();
                 let request = swap(&key, &old, &new);
                 ("swapped", register::Input::Cas(text(&old), text(&new)), request)
@@ -166,7 +166,7 @@ impl Work {
         (Doing::Register { op, wants }, request)
     }
 
-    /// A Clerk tells what came of its question.
+    /// Handles a Clerk's result.
     pub(crate) fn told(
         &mut self,
         now: Time,
@@ -178,9 +178,9 @@ impl Work {
         self.answered += 1;
         let response = match (told.answer, &doing) {
             (Answer::Done(response), _) => *response,
-            // Compaction below what is compacted is refused; that is all that may be.
+            // The only expected rejection is for compacting an already compacted revision.
             (Answer::Refused(_), Doing::Other) => return Ok(()),
-            // Its client id was given up while the call was on its way.
+            // The client id expired while the call was in flight.
             (Answer::Unknown, doing) if self.clients_expire => {
                 match doing {
                     Doing::Append(number) => {
@@ -254,7 +254,7 @@ fn account(number: u64) -> String {
     format!("account/{number}")
 }
 
-/// Money is only moved: in each state that anybody sees all of it is there.
+/// Transfers conserve money, so the balances must always sum to zero.
 fn check_accounts(accounts: &[KeyValue]) -> Result<(), Failure> {
     let sum: i64 = accounts.iter().map(|account| Holding::of(account).money).sum();
     if sum == 0 {

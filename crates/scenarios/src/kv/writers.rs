@@ -1,8 +1,7 @@
-//! More callers of the same Clerks, so that several numbered writes of one client are on their way at once (KV-4).
+//! Extra callers that share Clerks, so that one client has several numbered writes in flight (KV-4).
 //!
-//! Each counts in a key that nobody else writes, by transactions on the condition that the last number is there. So every comparison holds,
-//! however often the call was sent; and since the transaction reads more than is kept of an answer, a caller whose answer was lost learns it from
-//! what is left.
+//! Each caller increments a private key with a conditional transaction, so the comparison must succeed despite retries.
+//! The reply is too large to cache, so a caller whose reply is lost must learn the result from the summary.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,18 +17,18 @@ use quorate_etcd::store::Store;
 use super::clients::{Clients, Who};
 use crate::Failure;
 
-/// Questions of others have lower numbers.
+/// Other workloads use lower request ids.
 const FIRST_ASK: u64 = 1 << 32;
-/// Longer than any storm.
+/// A timeout longer than any fault phase.
 const PATIENCE: Duration = Duration::from_secs(10_000);
-/// More than the store keeps of an answer.
+/// Larger than any reply that the store caches in full.
 const LARGE_BYTES: usize = 1_500;
-/// Clerks that have further callers.
+/// The maximum number of Clerks with extra callers.
 const CLERKS_MAX: usize = 3;
 
 struct Writer {
     clerk: Who,
-    /// Which key it counts in: a new one whenever it is not known what became of the last call.
+    /// The counter's key. The writer switches to a new key after an unknown outcome.
     key: String,
     keys: u64,
     /// The number that was written last.
@@ -37,7 +36,7 @@ struct Writer {
     is_waiting: bool,
 }
 
-/// All further callers of a run.
+/// All extra callers in a run.
 pub(super) struct Writers {
     all: Vec<Writer>,
     random: Random,
@@ -56,7 +55,7 @@ impl Writers {
         Self { all, random, asked: BTreeMap::new(), next_ask: FIRST_ASK }
     }
 
-    /// Lets idle callers write once more, now and then.
+    /// Randomly starts writes on idle callers.
     pub(super) fn begin(&mut self, now: Time, clients: &mut Clients) {
         for (at, writer) in self.all.iter_mut().enumerate() {
             if writer.is_waiting || !self.random.chance_ppm(100_000) {
@@ -71,7 +70,7 @@ impl Writers {
         }
     }
 
-    /// A Clerk tells what came of a question; `false` if it is not of one of these callers.
+    /// Handles a Clerk's result. Returns `false` if it belongs to another workload.
     pub(super) fn told(&mut self, told: &Told, clients_expire: bool) -> Result<bool, Failure> {
         let Some(at) = self.asked.remove(&told.id) else { return Ok(false) };
         let writer = &mut self.all[at];
@@ -91,7 +90,7 @@ impl Writers {
         Ok(true)
     }
 
-    /// Each key has the number that its caller was told of last.
+    /// Checks that each key holds its last acknowledged number.
     pub(super) fn check(&self, store: &Store) -> Result<(), Failure> {
         for Writer { key, count, .. } in &self.all {
             let range = pb::RangeRequest { key: key.clone().into(), ..Default::default() };

@@ -94,7 +94,7 @@ pub(super) fn fail_no_agree(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader takes a command, at one of these places.
+/// Checks that a leader accepts a command at one of the given indexes.
 fn expect_started(lab: &mut Lab, leader: NodeId, value: u64, places: &[u64]) -> Checked {
     match lab.start(leader, value)? {
         Some(started) => check(places.contains(&started.index), || {
@@ -104,7 +104,7 @@ fn expect_started(lab: &mut Lab, leader: NodeId, value: u64, places: &[u64]) -> 
     }
 }
 
-/// Tries something that a change of term spoils, up to five times.
+/// Runs an attempt up to five times, retrying if the term changes.
 fn unless_term_changes(
     lab: &mut Lab,
     mut attempt: impl FnMut(&mut Lab) -> Checked<Option<()>>,
@@ -159,7 +159,7 @@ pub(super) fn rejoin(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// RAFT-10: logs that differ by hundreds of entries of several terms agree soon.
+/// RAFT-10: logs that differ by hundreds of entries across several terms converge quickly.
 pub(super) fn backup(lab: &mut Lab) -> Checked {
     lab.one_any(5)?;
     let leader1 = lab.leader()?;
@@ -183,7 +183,7 @@ pub(super) fn backup(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Fifty commands that cannot be committed.
+/// Submits fifty commands that cannot be committed.
 fn start_many(lab: &mut Lab, leader: NodeId) -> Checked {
     for _ in 0..50 {
         let value = lab.any();
@@ -199,7 +199,7 @@ fn agree_on_many(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// RAFT-14: calls for an election, for ten agreements, and for an idle second.
+/// RAFT-14: limits the RPC counts for an election, ten agreements and an idle second.
 pub(super) fn count(lab: &mut Lab) -> Checked {
     const AGREEMENTS: u64 = 10;
     lab.leader()?;

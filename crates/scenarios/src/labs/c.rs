@@ -1,4 +1,4 @@
-//! Lab 2C: what survives crashes, figure 8, and unreliable networks.
+//! Lab 2C: persistence, Figure 8 and unreliable networks.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ pub(super) fn persist3(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// RAFT-11: entries of earlier terms on a majority, and leaders that die before they commit their own.
+/// RAFT-11: entries from earlier terms reach a majority while leaders crash before committing their own.
 pub(super) fn figure8(lab: &mut Lab) -> Checked {
     lab.one_any(1)?;
     let mut up = 5;
@@ -105,7 +105,7 @@ pub(super) fn figure8(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// One time in ten up to half an election, else up to twelve milliseconds.
+/// Sleeps for up to twelve milliseconds or, one time in ten, up to half an election timeout.
 fn sleep_a_little(lab: &mut Lab) -> Checked {
     let long = lab.random.chance_ppm(100_000);
     let millis = if long { lab.random.below(500) } else { lab.random.below(13) };
@@ -115,7 +115,7 @@ fn sleep_a_little(lab: &mut Lab) -> Checked {
 pub(super) fn unreliable_agree(lab: &mut Lab) -> Checked {
     let mut agreements = Vec::new();
     for i in 1..50 {
-        // The last one is waited for; the others go on meanwhile.
+        // Wait only for the last agreement while the others run concurrently.
         for value in (0..4).map(|j| 100 * i + j).chain([i]) {
             agreements.push(One::new(lab, Command { value, padding: 0 }, 1, true));
         }
@@ -127,7 +127,7 @@ pub(super) fn unreliable_agree(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Lets agreements go on at once until it is enough; drops those that were reached.
+/// Runs agreements concurrently until `enough` is true, removing those that complete.
 fn go_on(lab: &mut Lab, all: &mut Vec<One>, enough: impl Fn(&[One]) -> bool) -> Checked {
     while !enough(all) {
         let mut actors: Vec<&mut dyn Actor> =
@@ -139,7 +139,7 @@ fn go_on(lab: &mut Lab, all: &mut Vec<One>, enough: impl Fn(&[One]) -> bool) -> 
     Ok(())
 }
 
-/// Figure 8 with servers that lose touch rather than crash; answers come late and out of order from the 200th round on.
+/// Figure 8 with disconnections instead of crashes. From the 200th round, replies are delayed and reordered.
 pub(super) fn figure8_unreliable(lab: &mut Lab) -> Checked {
     let value = lab.random.below(10_000);
     lab.one(value, 1, true)?;
@@ -174,11 +174,11 @@ pub(super) fn figure8_unreliable(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A client of the churn tests: proposes to everyone, and remembers what it saw committed.
+/// A churn test client, which proposes to all servers and records the values it sees committed.
 struct Churner {
     me: u64,
     at: Option<Time>,
-    /// Value, place, and how often it was looked for.
+    /// The pending value, its index and the number of polls so far.
     trying: Option<(u64, u64, usize)>,
     remembered: Vec<u64>,
     stop: bool,
@@ -228,7 +228,7 @@ impl Actor for Churner {
                     self.remembered.push(value);
                 }
                 self.trying = None;
-                // A network without delay commits at once; in the labs it takes one poll.
+                // Without network delay, commits are instant. Wait for one poll interval, as the labs do.
                 self.wait(lab, 10);
             }
         }
@@ -236,7 +236,7 @@ impl Actor for Churner {
     }
 }
 
-/// Servers come and go under three clients; what a client saw committed stays.
+/// Servers fail and return while three clients run. Every value seen as committed must survive.
 pub(super) fn churn(lab: &mut Lab) -> Checked {
     let mut churners: Vec<Churner> = (0..3).map(Churner::new).collect();
     for _ in 0..20 {

@@ -4,10 +4,10 @@ use quorate_contracts::NodeId;
 
 use super::tester::{Checked, Lab, check};
 
-/// Bytes that term, vote and log of any server may take (`MAXLOGSIZE`).
+/// The size limit for a server's term, vote and log (`MAXLOGSIZE`).
 const LOG_BYTES_MAX: usize = 2_000;
 
-/// How the victim of each round is kept from following.
+/// How each round's victim is made to fall behind.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Harm {
     None,
@@ -72,14 +72,14 @@ fn start_some(lab: &mut Lab, sender: NodeId) -> Checked {
     Ok(())
 }
 
-/// RAFT-18: the log behind a snapshot is dropped.
+/// RAFT-18: entries covered by a snapshot are discarded.
 fn check_log_size(lab: &Lab) -> Checked {
     let sizes = lab.servers().into_iter().filter_map(|node| lab.world.store(node));
     let bytes = sizes.map(|store| store.state_bytes()).max().unwrap_or(0);
     check(bytes < LOG_BYTES_MAX, || format!("the log takes {bytes} bytes"))
 }
 
-/// RAFT-17: a restart loads the snapshot and replays what is after it.
+/// RAFT-17: a restart loads the snapshot and replays the later entries.
 pub(super) fn snapshot_all_crash(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..5 {

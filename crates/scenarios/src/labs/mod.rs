@@ -1,10 +1,9 @@
-//! The public MIT 6.824 Raft labs, 2A to 2D, as scenarios under their own names, with their parameters and their
-//! limits on calls, bytes and time (RAFT-24). A test of minutes takes milliseconds here, so that each is run with many
-//! seeds rather than once.
+//! The public MIT 6.824 Raft tests (2A to 2D), with their original names, parameters and limits on RPCs, bytes and time
+//! (RAFT-24). Minutes of virtual time take milliseconds, so each test runs with many seeds.
 //!
-//! The labs' network is `NetworkOptions::LABRPC` and its worse sisters; a disk writes at once, as their persister does.
-//! What differs: our calls are pairs of messages, of which either may be lost, and no caller is told; our logs hold a
-//! no-op for each leader, so that a lab's index is the command's place among the commands.
+//! The tests use `NetworkOptions::LABRPC` and its unreliable variants. Disk writes are instant, like the labs'
+//! persister. Unlike in the labs, an RPC is two messages, and either can be lost silently. Our logs also contain a
+//! no-op per leader, so a lab index counts only commands.
 
 mod a;
 mod b;
@@ -31,11 +30,11 @@ pub const NAME: &str = "lab";
 pub struct Row {
     /// Its name.
     pub name: &'static str,
-    /// The catalogue that it is in, as on the command line.
+    /// The command-line name of the test's catalogue.
     pub(crate) catalogue: &'static str,
     pub(crate) servers: u64,
     pub(crate) network: NetworkOptions,
-    /// What differs from the ordinary world of the labs.
+    /// Adjusts the default lab settings.
     pub(crate) tweak: fn(&mut WorldOptions),
     pub(crate) test: fn(&mut Lab) -> Checked,
 }
@@ -62,7 +61,7 @@ const fn snapshots(
     Row { name, catalogue: NAME, servers: 3, network, tweak, test }
 }
 
-/// All of them, in the labs' order.
+/// All tests, in the labs' order.
 pub const CATALOGUE: &[Row] = &[
     row("TestInitialElection2A", 3, RELIABLE, a::initial_election),
     row("TestReElection2A", 3, RELIABLE, a::re_election),
@@ -94,8 +93,8 @@ pub const CATALOGUE: &[Row] = &[
     snapshots("TestSnapshotInit2D", RELIABLE, d::snapshot_init),
 ];
 
-/// Timers that the labs' budgets suit: a leader within five seconds of a failure, some tens of heartbeats a second at
-/// most, elections that repeat often enough where two of three answers come too late.
+/// Timers that fit the labs' limits: a new leader within five seconds, and at most tens of heartbeats per second.
+/// Elections repeat often enough to succeed when two thirds of replies are late.
 const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
     election_min: Duration::from_millis(400),
@@ -181,7 +180,7 @@ mod tests {
         }
     }
 
-    /// RAFT-24: what cannot pass does not: the tester's own assertions have teeth.
+    /// RAFT-24: the tester's assertions fail when a test cannot succeed.
     #[test]
     fn without_a_majority_no_lab_passes() {
         let broken = row("TestBasicAgree2B", 3, RELIABLE, |lab| {

@@ -1,5 +1,5 @@
-//! What the labs replicate: a list of commands, each applied where Raft put it, doubles and all. A server only proposes;
-//! asking again is the tester's affair.
+//! The labs' state machine: a list of commands in log order, including duplicates. Servers only propose, and the tester
+//! handles retries.
 
 use std::convert::Infallible;
 use std::io::Read;
@@ -11,8 +11,8 @@ use quorate_contracts::{
 
 use crate::ledger::Values;
 
-/// The commands applied so far. The labs' index of a command is its place in this list, from 1: our logs also hold
-/// the no-op of each new leader, theirs do not.
+/// The applied commands. A lab index is a one-based position in this list, because the labs' logs have no no-op
+/// entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Commands(Values);
 
@@ -21,7 +21,7 @@ impl Commands {
         self.0.as_slice().len() as u64
     }
 
-    /// The command at a place, counted from 1.
+    /// The command at a one-based index.
     pub(super) fn at(&self, index: u64) -> Option<u64> {
         self.0.as_slice().get(usize::try_from(index.checked_sub(1)?).ok()?).copied()
     }
@@ -64,7 +64,7 @@ impl StateMachine for Commands {
     }
 }
 
-/// The labs' `Start`: proposes, and forgets. Beyond the labs, it reads.
+/// Implements the labs' `Start`, which proposes without waiting. It also supports reads.
 #[derive(Debug)]
 pub(crate) struct Starter {
     node: NodeId,
@@ -77,23 +77,23 @@ impl Starter {
     }
 }
 
-/// A command: its value, and how many more bytes it has.
+/// A command's value and padding size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Command {
     pub(crate) value: u64,
     pub(crate) padding: usize,
 }
 
-/// What is asked of a server.
+/// A request to a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ask {
-    /// Propose this.
+    /// Proposes a command.
     Start(Command),
-    /// How many commands there are, by a read that is up to date.
+    /// Reads the number of commands linearizably.
     Read,
 }
 
-/// What a read came to: how many commands there are, or that nobody could say.
+/// The number of commands, or `None` if the read was refused.
 pub(crate) type Found = Option<u64>;
 
 impl Service for Starter {

@@ -1,7 +1,7 @@
-//! The labs' tester: what its `config.go` does, with its limits, in virtual time.
+//! The equivalent of the labs' `config.go`, with the same limits, in virtual time.
 //!
-//! Every applied command is compared with what others applied there after every step, by the world's own checks, and the
-//! replica asserts that none is left out; so the labs' appliers need no counterpart here.
+//! The labs' appliers are not needed. The simulator already compares applied commands after every step, and replicas
+//! assert that none is skipped.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,45 +12,45 @@ use quorate_sim::{NetworkOptions, World};
 use super::service::{Ask, Command, Starter};
 use crate::Failure;
 
-/// The tester's allowance for an election; not the servers' own timer.
+/// The time that the tester allows for an election, independent of the servers' timers.
 pub(crate) const ELECTION: Duration = Duration::from_millis(1_000);
-/// What a test may take in all.
+/// The time limit for a test.
 pub(crate) const TEST_MAX: Duration = Duration::from_secs(120);
-/// What one agreement may take.
+/// The time limit for one agreement.
 const ONE_MAX: Duration = Duration::from_secs(10);
 
-/// What a step of a lab comes to.
+/// The result of a test step.
 pub(crate) type Checked<T = ()> = Result<T, Failure>;
 
-/// An assertion of a lab that does not hold.
+/// Fails a lab assertion.
 pub(crate) fn failed<T>(what: impl Into<String>) -> Checked<T> {
     Err(Failure::liveness("the lab's assertion", what.into()))
 }
 
-/// Asserts what a lab asserts.
+/// Checks a lab assertion.
 pub(crate) fn check(holds: bool, what: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { failed(what()) }
 }
 
-/// A command that a leader took: its place, if that leader stays, and the leader's term.
+/// An accepted command's expected index and the leader's term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Started {
     pub(crate) index: u64,
     pub(crate) term: Term,
 }
 
-/// Something that acts beside the test: a client.
+/// A client that runs concurrently with the test.
 pub(crate) trait Actor {
-    /// When it acts next; never again if it is done.
+    /// The time of its next action, or `None` if it has finished.
     fn at(&self) -> Option<Time>;
-    /// What it does then.
+    /// Performs the next action.
     fn act(&mut self, lab: &mut Lab) -> Checked;
 }
 
 /// A cluster under the labs' tester.
 pub(crate) struct Lab {
     pub(crate) world: World<Starter>,
-    /// The test's own dice.
+    /// The test's random stream.
     pub(crate) random: Random,
     connected: BTreeSet<NodeId>,
     servers: u64,
@@ -68,7 +68,7 @@ impl Lab {
         self.world.ids()
     }
 
-    /// The server `by` places after another, around the circle.
+    /// The server `by` positions after `node`, wrapping around.
     pub(crate) fn after(&self, node: NodeId, by: u64) -> NodeId {
         NodeId((node.0 - 1 + by) % self.servers + 1)
     }
@@ -77,7 +77,7 @@ impl Lab {
         NodeId(1 + self.random.below(self.servers))
     }
 
-    /// Any command (`rand.Int()`).
+    /// Returns a random command (`rand.Int()`).
     pub(crate) fn any(&mut self) -> u64 {
         self.random.next_u64() >> 1
     }
@@ -90,7 +90,7 @@ impl Lab {
         self.sleep(Duration::from_millis(millis))
     }
 
-    /// Lets actors act until a time, or until all are done.
+    /// Runs the actors until the given time or until all have finished.
     pub(crate) fn act(&mut self, actors: &mut [&mut dyn Actor], until: Time) -> Checked {
         loop {
             let next = actors.iter().filter_map(|actor| actor.at()).min();
@@ -131,13 +131,13 @@ impl Lab {
         self.world.crash(node, false);
     }
 
-    /// Starts a server anew from what it had saved; it is not connected yet.
+    /// Restarts a server from its disk, leaving it disconnected.
     pub(crate) fn start_anew(&mut self, node: NodeId) {
         self.crash(node);
         self.world.restart(node);
     }
 
-    /// Starts a server anew and connects it.
+    /// Restarts a server and connects it.
     pub(crate) fn revive(&mut self, node: NodeId) {
         self.start_anew(node);
         self.connect([node]);
@@ -147,7 +147,7 @@ impl Lab {
         self.world.make_network(options);
     }
 
-    /// The labs' `Start`: a leader appends the command and says where; others refuse.
+    /// The labs' `Start`. A leader appends the command and returns its index; other servers refuse.
     pub(crate) fn start(&mut self, node: NodeId, value: u64) -> Checked<Option<Started>> {
         self.start_command(node, Command { value, padding: 0 })
     }
@@ -165,7 +165,7 @@ impl Lab {
         Ok(Some(Started { index, term: raft.term() }))
     }
 
-    /// The leader among the connected servers, found within some five seconds (`checkOneLeader`).
+    /// Waits up to about five seconds for a leader among the connected servers (`checkOneLeader`).
     pub(crate) fn leader(&mut self) -> Checked<NodeId> {
         for _ in 0..10 {
             let millis = 450 + self.random.below(100);
@@ -206,7 +206,7 @@ impl Lab {
         }
     }
 
-    /// How many servers applied a command at this place, and which (`nCommitted`).
+    /// The number of servers that have applied this index, and its command (`nCommitted`).
     pub(crate) fn committed(&self, index: u64) -> Checked<(usize, Option<u64>)> {
         let found = self.world.up().filter_map(|replica| replica.machine().at(index));
         let found: Vec<u64> = found.collect();
@@ -220,7 +220,7 @@ impl Lab {
         check(count == 0, || format!("{count} committed {index}, but there is no majority"))
     }
 
-    /// Waits until `count` servers have applied a place; none if, meanwhile, a server went beyond `term`.
+    /// Waits until `count` servers have applied an index. Returns `None` if a server moves past `term` first.
     pub(crate) fn wait(
         &mut self,
         index: u64,
@@ -244,12 +244,12 @@ impl Lab {
         Ok(value)
     }
 
-    /// One agreement: proposes wherever there is a leader until `servers` have applied it. Returns its place.
+    /// Submits a command to the leader and waits until `servers` servers have applied it. Returns its index.
     pub(crate) fn one(&mut self, value: u64, servers: usize, retry: bool) -> Checked<u64> {
         self.one_command(Command { value, padding: 0 }, servers, retry)
     }
 
-    /// One agreement on any command, with retries.
+    /// Reaches agreement on a random command, with retries.
     pub(crate) fn one_any(&mut self, servers: usize) -> Checked<u64> {
         let value = self.any();
         self.one(value, servers, true)
@@ -268,7 +268,7 @@ impl Lab {
     }
 }
 
-/// One agreement on its way (`one()`).
+/// An agreement in progress (`one()`).
 pub(crate) struct One {
     command: Command,
     servers: usize,
@@ -276,7 +276,7 @@ pub(crate) struct One {
     /// The server to ask next.
     ask: NodeId,
     until: Time,
-    /// Where a leader put it, and until when that is waited for.
+    /// The index that a leader assigned, and the deadline for committing it.
     started: Option<(u64, Time)>,
     at: Option<Time>,
     agreed: Option<u64>,
@@ -293,7 +293,7 @@ impl One {
         self.agreed.is_some()
     }
 
-    /// Asks every connected server once, until one takes it.
+    /// Tries each connected server until one accepts the command.
     fn propose(&mut self, lab: &mut Lab) -> Checked {
         let now = lab.world.now();
         for _ in lab.servers() {

@@ -1,4 +1,4 @@
-//! Lessons about what disks lose, and about snapshots.
+//! Lessons about data loss and snapshots.
 
 use quorate_contracts::NodeId;
 use quorate_sim::DiskFaults;
@@ -6,7 +6,7 @@ use quorate_sim::DiskFaults;
 use super::{fall_behind, last};
 use crate::labs::tester::{Checked, ELECTION, Lab, check};
 
-/// A server starts again with a disk that has lost its newest entries.
+/// Restarts a server after deleting its latest entries.
 fn restart_without(lab: &mut Lab, server: NodeId, entries: usize, noticed: bool) {
     lab.crash(server);
     lab.world.forget(server, entries, noticed);
@@ -14,8 +14,8 @@ fn restart_without(lab: &mut Lab, server: NodeId, entries: usize, noticed: bool)
     lab.connect([server]);
 }
 
-/// A follower had lost what it had acknowledged: leaders panicked over its answers, or it voted as if nothing were missing,
-/// and somebody was elected without what was committed.
+/// A follower lost acknowledged entries. Its replies made the leader panic, or its vote elected a leader that lacked
+/// committed entries.
 pub(super) fn tail_gone(lab: &mut Lab) -> Checked {
     for noticed in [true, false, true, false] {
         lab.one_any(3)?;
@@ -25,7 +25,7 @@ pub(super) fn tail_gone(lab: &mut Lab) -> Checked {
         lab.one_any(2)?;
         lab.one_any(2)?;
         restart_without(lab, forgetful, 2, noticed);
-        // Whoever knows what it lost gives no vote at once; for who does not, the leader has to find out.
+        // A server that detects its loss stops voting immediately. Otherwise the leader needs time to discover it.
         if !noticed {
             lab.sleep(ELECTION / 2)?;
         }
@@ -39,7 +39,7 @@ pub(super) fn tail_gone(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A follower came back with an older log than it had had; its leader panicked, or never fed it again.
+/// A follower restarted with an older log. The leader panicked or stopped replicating to it.
 pub(super) fn log_reverted(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         for _ in 0..12 {
@@ -53,7 +53,7 @@ pub(super) fn log_reverted(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// The same, and nothing is said but heartbeats: they alone must make it whole.
+/// A follower restarts with an older log in an idle cluster. Heartbeats alone must trigger the repair.
 pub(super) fn only_heartbeats(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         let index = lab.one_any(3)?;
@@ -69,7 +69,7 @@ pub(super) fn only_heartbeats(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// After an error of one follower's storage, nobody got anything any more. Here that follower ends, and the others go on.
+/// A storage error on one follower stopped replication to all. Here that follower exits and the others continue.
 pub(super) fn storage_error(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         lab.one_any(3)?;
@@ -91,9 +91,9 @@ pub(super) fn storage_error(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A snapshot that fell due while another was being taken was never taken, and the log grew for ever.
+/// A snapshot that became due during another snapshot was skipped, so the log grew without bound.
 pub(super) fn snapshot_due_again(lab: &mut Lab) -> Checked {
-    // Some ten entries; without a second snapshot there would be some fifty.
+    // Enough for about ten entries. Without a second snapshot, there would be about fifty.
     const STATE_BYTES_MAX: usize = 1_500;
     for _ in 0..3 {
         let leader = lab.leader()?;
@@ -112,7 +112,7 @@ pub(super) fn snapshot_due_again(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Pieces of the snapshots of two leaders made one file, of a state that nobody ever had.
+/// Snapshot pieces from two leaders were combined into a state that never existed.
 pub(super) fn two_senders(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..8 {
@@ -128,8 +128,8 @@ pub(super) fn two_senders(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Most had lost their data, elected one of themselves, and it wrote its emptiness over the one that had everything. Here nobody is
-/// elected, and all who lack something say that they are stranded.
+/// A majority lost its data and elected an empty leader, which overwrote the only intact server. Here no leader is
+/// elected, and the damaged servers report that they are stranded.
 pub(super) fn majority_without_data(lab: &mut Lab) -> Checked {
     let mut index = 0;
     for _ in 0..5 {

@@ -1,10 +1,10 @@
-//! What users of other implementations of Raft were hit by, as scenarios of ours: each is named after the issue in which
-//! it was told, and makes the same thing happen here. They run under the labs' tester, with many seeds each.
+//! Scenarios that reproduce the conditions of bugs reported in other Raft implementations. Each is named after its
+//! issue and runs under the labs' tester with many seeds.
 //!
-//! What came of disks, of what they lost and of snapshots is in `disks`.
+//! Lessons about data loss and snapshots are in `disks`.
 //!
-//! Left out: eBay/NuRaft 531, a second leader of one term whose messages were ignored. Here that ends the server; a scenario that
-//! makes two leaders of one term would need a bug first, so that it is told in `raft/src/follower.rs`.
+//! eBay/NuRaft 531, in which a second leader of the same term was ignored, is omitted because only another bug could
+//! cause it. Quorate stops the server in that case; see `raft/src/follower.rs`.
 
 mod disks;
 
@@ -33,13 +33,13 @@ const fn row(
     Row { name, catalogue: NAME, servers, network, tweak, test }
 }
 
-/// A quiet LAN, on which answers may come late and twice.
+/// A LAN with late and duplicated replies.
 const LATE_AND_TWICE: NetworkOptions = NetworkOptions {
     requests: Passage { duplicate_ppm: 200_000, ..LAN },
     replies: Passage { duplicate_ppm: 200_000, late_ppm: 300_000, ..LAN },
 };
 
-/// A quiet LAN, on which three answers of ten come when the next leader may be over as well.
+/// A LAN on which three in ten replies are delayed long enough to span two leader changes.
 const VERY_LATE: NetworkOptions = NetworkOptions {
     requests: LAN,
     replies: Passage {
@@ -57,7 +57,7 @@ const LAN: Passage = Passage {
     ..Passage::INSTANT
 };
 
-/// All of them.
+/// All lessons.
 pub const CATALOGUE: &[Row] = &[
     row("hashicorp-695-two-hands-on-the-term", 5, RELIABLE, plain, two_hands_on_the_term),
     row("hashicorp-696-transfer-cut-short", 3, RELIABLE, plain, transfer_cut_short),
@@ -107,13 +107,13 @@ fn one_entry_a_message(options: &mut WorldOptions) {
     (replies.delay_min, replies.delay_max) = (Duration::from_millis(5), Duration::from_millis(5));
 }
 
-/// Early snapshots, in pieces of one command.
+/// Takes snapshots early and sends them one command at a time.
 fn pieces(options: &mut WorldOptions) {
     options.limits.snapshot_entries = 10;
     options.limits.snapshot_piece_bytes = 8;
 }
 
-/// The same, written more slowly than they fall due.
+/// Makes snapshots take longer to write than the interval between them.
 fn slow_pieces(options: &mut WorldOptions) {
     pieces(options);
     options.limits.snapshot_piece_bytes = 64;
@@ -128,13 +128,13 @@ fn leases(options: &mut WorldOptions) {
     options.lease = Some(Lease { drift_ppm: 1_000 });
 }
 
-/// Clocks that differ by as much as leases allow for.
+/// Enables leases with the maximum clock drift that they tolerate.
 fn bad_clocks(options: &mut WorldOptions) {
     options.drift_ppm_max = 100_000;
     options.lease = Some(Lease { drift_ppm: 230_000 });
 }
 
-/// A server that starts reads its log from its disk, and slowly.
+/// Makes restarted servers read their logs from a slow disk.
 fn nothing_in_memory(options: &mut WorldOptions) {
     slow_disk(options);
     options.store.tail_entries = 1;
@@ -148,8 +148,8 @@ fn slow_disk(options: &mut WorldOptions) {
     };
 }
 
-/// A leader appended in a term that a heartbeat on another thread had just raised. Here proposals and the heartbeats of
-/// a later leader reach an old one at the same instant, in any order.
+/// A leader appended an entry in a term that another thread had just raised for a heartbeat. Here an old leader
+/// receives proposals and a newer leader's heartbeats at the same instant, in any order.
 fn two_hands_on_the_term(lab: &mut Lab) -> Checked {
     for _ in 0..20 {
         lab.one_any(5)?;
@@ -169,7 +169,7 @@ fn two_hands_on_the_term(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A transfer that a lost majority interrupted was still under way when its leader was elected again.
+/// A transfer interrupted by quorum loss was still pending when its leader was re-elected.
 fn transfer_cut_short(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         lab.one_any(3)?;
@@ -181,7 +181,7 @@ fn transfer_cut_short(lab: &mut Lab) -> Checked {
         lab.disconnect([other]);
         lab.sleep(2 * ELECTION)?;
         lab.check_no_leader()?;
-        // Only it and the target can elect, and its log is as good: sooner or later it leads again.
+        // The old leader's log is up to date, so it can eventually lead again.
         lab.connect([target, other]);
         lab.one_any(3)?;
         lead_again(lab, leader)?;
@@ -195,7 +195,7 @@ fn transfer_cut_short(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Makes a server lead.
+/// Transfers leadership to a server.
 fn lead_again(lab: &mut Lab, server: NodeId) -> Checked {
     for _ in 0..20 {
         let leader = lab.leader()?;
@@ -208,7 +208,8 @@ fn lead_again(lab: &mut Lab, server: NodeId) -> Checked {
     failed(format!("{server} never leads again"))
 }
 
-/// Voters that still believed in a leader refused its own pre-vote when it came back: two of three servers, no leader.
+/// Followers that still recognized a leader rejected its own pre-vote after it returned. Two of three servers were up,
+/// but no leader was elected.
 fn former_leader(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(3)?;
@@ -225,7 +226,7 @@ fn former_leader(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A transfer's target asked for pre-votes, which the old leader's heartbeats made hopeless.
+/// A transfer target requested pre-votes, which always failed because of the old leader's heartbeats.
 fn transfer_with_heartbeats(lab: &mut Lab) -> Checked {
     for _ in 0..20 {
         lab.one_any(3)?;
@@ -240,8 +241,8 @@ fn transfer_with_heartbeats(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Figure 8, step by step: an entry of term 2 reaches a majority in a later term, without one of that term on top of it,
-/// and a server with an entry of a term in between takes over.
+/// Figure 8, step by step. An entry from term 2 reaches a majority in a later term, with no entry from that term after
+/// it. A server with an entry from an intermediate term then takes over.
 fn figure_8(lab: &mut Lab) -> Checked {
     lab.one_any(5)?;
     // (a) A leader replicates an entry to one follower only.
@@ -254,7 +255,7 @@ fn figure_8(lab: &mut Lab) -> Checked {
     poll(lab, |lab| last(lab, s2) == entry)?;
     lab.disconnect([s2]);
     lab.crash(s1);
-    // (b) Another is elected by the other three, and keeps its entry to itself.
+    // (b) The other three elect a leader, which does not replicate its entry.
     let others = [2, 3, 4].map(|by| lab.after(s1, by));
     lab.connect(others);
     poll(lab, |lab| elected(lab, &others).is_some())?;
@@ -263,7 +264,7 @@ fn figure_8(lab: &mut Lab) -> Checked {
     poll(lab, |lab| leads(lab, s5))?;
     lab.sleep_ms(30)?;
     lab.crash(s5);
-    // (c) The first is back, and leads a later term; its old entry gets to a third server, and nothing else.
+    // (c) The first leader returns in a later term and replicates only its old entry to a third server.
     let followers = others.into_iter().filter(|s| *s != s5).collect::<Vec<_>>();
     lab.revive(s1);
     lab.connect([s2]);
@@ -273,7 +274,7 @@ fn figure_8(lab: &mut Lab) -> Checked {
         lab.world.cut_one_way(leader, server);
     }
     lab.sleep_ms(30)?;
-    // (d) The one with the entry in between takes over, and replaces it.
+    // (d) The second leader takes over and overwrites that entry.
     lab.disconnect([s1, s2]);
     lab.revive(s5);
     lab.one_any(3)?;
@@ -283,8 +284,8 @@ fn figure_8(lab: &mut Lab) -> Checked {
     check(reached > 0, || "the old entry never stood on a majority, uncommitted".to_string())
 }
 
-/// Answers to a leader came when it led again, in a later term, and counted for what its follower no longer has
-/// ("Students' Guide to Raft", on term confusion).
+/// A re-elected leader accepted replies from its earlier term, and counted entries that the follower had since
+/// discarded ("Students' Guide to Raft", on term confusion).
 fn answers_of_older_terms(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(5)?;
@@ -304,7 +305,7 @@ fn answers_of_older_terms(lab: &mut Lab) -> Checked {
         lab.world.heal();
         let new = others.into_iter().find(|server| leads(lab, *server));
         poll(lab, |lab| {
-            // Or somebody was elected since, maybe the old one.
+            // Also stop if there has been another election, which the old leader may have won.
             new.is_none_or(|new| {
                 !leads(lab, new) || !leads(lab, old) && last(lab, new) == last(lab, old)
             })
@@ -318,7 +319,7 @@ fn answers_of_older_terms(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Waits until something is so, looking every half millisecond.
+/// Polls a condition every half millisecond until it holds.
 fn poll(lab: &mut Lab, holds: impl Fn(&Lab) -> bool) -> Checked {
     for _ in 0..20_000 {
         if holds(lab) {
@@ -337,7 +338,7 @@ fn leads(lab: &Lab, server: NodeId) -> bool {
     lab.world.replica(server).is_some_and(|replica| replica.raft().is_leader())
 }
 
-/// The one of three for which the two others have voted, before it has heard of it.
+/// The candidate that has both other votes, even if it has not received them yet.
 fn elected(lab: &Lab, three: &[NodeId; 3]) -> Option<NodeId> {
     let state =
         |s: &NodeId| lab.world.replica(*s).map(|r| (r.raft().term(), r.raft().hard_state()));
@@ -350,7 +351,7 @@ fn elected(lab: &Lab, three: &[NodeId; 3]) -> Option<NodeId> {
     })
 }
 
-/// More entries than fit one message, some of them left out in the middle, made a corrupt log.
+/// An append too large for one message skipped entries in the middle and corrupted the log.
 fn large_append(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..5 {
@@ -388,7 +389,7 @@ fn deposed_leader(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A rejection that came late put a follower back to waiting for a snapshot, for ever.
+/// A late rejection left a follower waiting for a snapshot forever.
 fn late_rejections(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..8 {
@@ -398,7 +399,7 @@ fn late_rejections(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// One follower misses what the others then have in a snapshot only; it is back, and has everything still to get.
+/// Disconnects a follower until it needs a snapshot, then reconnects it.
 fn fall_behind(lab: &mut Lab) -> Checked<NodeId> {
     let leader = lab.leader()?;
     let behind = lab.after(leader, 1);
@@ -425,7 +426,7 @@ fn crash_in_snapshot(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Asks for a read and waits for its answer; none if it was refused.
+/// Performs a read. Returns `None` if it is refused.
 fn read(lab: &mut Lab, server: NodeId) -> Checked<Option<u64>> {
     lab.world.take_replies();
     lab.world.request(server, Ask::Read)?;
@@ -438,8 +439,8 @@ fn read(lab: &mut Lab, server: NodeId) -> Checked<Option<u64>> {
     failed(format!("a read at {server} was never answered"))
 }
 
-/// A leader that is the only voter never answered a learner's reads: its own were ready at once, and there was no round whose end
-/// would have answered others (also tikv/raft-rs 220).
+/// A sole voter never answered a learner's reads. Its own reads completed immediately, so it never ran the round that
+/// would answer others (also tikv/raft-rs 220).
 fn single_voter_reads(lab: &mut Lab) -> Checked {
     lab.one_any(2)?;
     let voter = lab.leader()?;
@@ -461,7 +462,7 @@ fn single_voter_reads(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// An answer to an earlier attempt of a read was taken for one to a later attempt: the index was stale.
+/// The reply to an earlier read attempt was matched to a later one, giving a stale index.
 fn reads_asked_again(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         let leader = lab.leader()?;
@@ -480,7 +481,7 @@ fn reads_asked_again(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader that had been stopped answered reads from its old state, by a lease that was over.
+/// A leader resumed after a pause and served stale reads under an expired lease.
 fn read_after_a_pause(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(3)?;
@@ -504,8 +505,8 @@ fn read_after_a_pause(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader that hands over may be succeeded within a heartbeat, so answers to a round that began before a read arrived say nothing
-/// about who leads when it arrives (thesis, 6.4). The old leader hears of nothing here, and has had answers to all it sent.
+/// A transfer can complete within one heartbeat, so a round that started before a read cannot confirm leadership for it
+/// (thesis, 6.4). Here the old leader has replies to all its messages but does not learn of its successor.
 fn read_after_handing_over(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(3)?;
@@ -527,9 +528,9 @@ fn read_after_handing_over(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader with a lease loses its last follower, which knows at once that it is gone, and another server has wanted to
-/// be elected for long. As long as the lease lasts, by whoever's clock, nobody may write what the old leader's readers
-/// do not see (thesis, 6.4.1).
+/// A leader with a lease loses its last follower, which notices immediately, while another server is already
+/// campaigning. As long as the lease is valid on any clock, no write may commit that the old leader's reads would miss
+/// (thesis, 6.4.1).
 fn lease_outlives_the_link(lab: &mut Lab) -> Checked {
     for _ in 0..15 {
         lab.one_any(3)?;
@@ -557,8 +558,8 @@ fn lease_outlives_the_link(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Section 5.4.1: a leader that was cut off has the longer log, of an older term; the leader after it dies. Only who has
-/// what was committed may be elected.
+/// Section 5.4.1: a partitioned leader has a longer log from an older term, and its successor crashes. Only a server
+/// with all committed entries may be elected.
 fn longer_but_older(lab: &mut Lab) -> Checked {
     for _ in 0..8 {
         lab.one_any(3)?;
@@ -584,8 +585,8 @@ fn longer_but_older(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Section 6: a leader that is cut off with one follower makes the two of them the members, and the entry is replaced. From then on the
-/// members are those from before, for both of them, also when one of them leads.
+/// Section 6: a leader partitioned with one follower proposes a membership of just those two, and the entry is later
+/// overwritten. Both must revert to the previous membership, even if one becomes leader.
 fn replaced_members(lab: &mut Lab) -> Checked {
     for _ in 0..3 {
         lab.one_any(5)?;
@@ -610,8 +611,8 @@ fn replaced_members(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader that was cut off has more entries than the others have committed meanwhile; their snapshot replaces them all, also on
-/// its disk (RAFT-20).
+/// A partitioned leader's log is longer than the majority's committed log. The majority's snapshot must replace all of
+/// it, including on disk (RAFT-20).
 fn snapshot_over_a_longer_log(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         lab.one_any(3)?;
@@ -633,8 +634,8 @@ fn snapshot_over_a_longer_log(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader dies with entries that nobody else has, and they are replaced when it comes back, in the moment in which it reads its
-/// log to apply what was committed: the disk still has the old ones.
+/// A leader crashes with unreplicated entries. After its restart, they are overwritten just as it reads its log to
+/// apply commits, while the disk still has the old entries.
 fn replaced_while_read(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         for _ in 0..3 {
@@ -657,7 +658,8 @@ fn replaced_while_read(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Two leaders of one term, since a vote was answered before it was on the disk. Voters crash around their votes.
+/// A vote was sent before it was durable, which allowed two leaders in one term. Here voters crash around the time they
+/// vote.
 fn vote_then_crash(lab: &mut Lab) -> Checked {
     for _ in 0..40 {
         let leader = lab.leader()?;
@@ -673,7 +675,7 @@ fn vote_then_crash(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Servers that were restarted one after the other held elections for ever.
+/// A rolling restart caused endless elections.
 fn restarts(lab: &mut Lab) -> Checked {
     const ROUNDS: u64 = 10;
     lab.one_any(3)?;
@@ -693,7 +695,7 @@ fn restarts(lab: &mut Lab) -> Checked {
     check(terms <= limit, || format!("{terms} terms for {} restarts", 3 * ROUNDS))
 }
 
-/// RAFT-6: a server that was away, and campaigned all the while, does not depose a healthy leader when it returns.
+/// RAFT-6: a server that kept campaigning while partitioned does not depose a healthy leader when it returns.
 fn lost_server_comes_back(lab: &mut Lab) -> Checked {
     lab.one_any(5)?;
     let leader = lab.leader()?;
@@ -718,8 +720,8 @@ mod tests {
     use super::*;
     use crate::{RunOptions, Test};
 
-    /// RAFT-6, RAFT-7, RAFT-16, RAFT-21 among others: the lessons of others, a few seeds each; `quorate sim lesson --seeds 100` runs
-    /// more.
+    /// Runs a few seeds of every lesson, covering RAFT-6, RAFT-7, RAFT-16, RAFT-21 and others.
+    /// `quorate sim lesson --seeds 100` runs more.
     #[test]
     fn all_lessons() {
         for row in CATALOGUE {

@@ -1,7 +1,7 @@
-//! Harm that is aimed: at whoever leads, and at a change of members while it is under way. Random harm seldom hits the few
-//! milliseconds in which a majority is just not one.
+//! Faults that target the leader and membership changes in progress. Random faults rarely hit the few milliseconds in
+//! which a quorum is at risk.
 //!
-//! Whom it hits is found when it is done; what is done is drawn before the run, like everything in `plan`.
+//! Like everything in `plan`, these faults are drawn before the run. Their targets are resolved when they are injected.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use quorate_contracts::{Random, Time};
 use super::plan::{Deed, Planned, TICK};
 use super::weather::Weather;
 
-/// Draws aimed harm, from a stream of its own.
+/// Draws targeted faults from a separate random stream.
 pub(super) struct Aim<'a> {
     random: Random,
     weather: &'a Weather,
@@ -21,7 +21,7 @@ impl<'a> Aim<'a> {
         Self { random: random.derive("aimed"), weather }
     }
 
-    /// The harm of one tick, and what belongs to it a little later.
+    /// Plans one tick's fault and its follow-up actions.
     pub(super) fn act(&mut self, at: Time, plan: &mut Vec<Planned>) {
         if !self.random.chance_ppm(self.weather.aimed_ppm) {
             return;
@@ -38,7 +38,7 @@ impl<'a> Aim<'a> {
         }
     }
 
-    /// The leader and some others are alone, for a while. Returns how many others.
+    /// Temporarily partitions off the leader and some followers. Returns the number of followers.
     fn cut_off(&mut self, at: Time, plan: &mut Vec<Planned>) -> u64 {
         let with = self.random.below(self.weather.nodes / 2 + 1);
         let noticed = self.random.chance_ppm(300_000);
@@ -48,7 +48,7 @@ impl<'a> Aim<'a> {
         with
     }
 
-    /// They are alone, and one after the other they ask for members of which they would be a majority.
+    /// Partitions off the leader's side, then has it request successive memberships in which it would be a majority.
     fn secede(&mut self, at: Time, plan: &mut Vec<Planned>) {
         let with = self.cut_off(at, plan);
         if !self.weather.members_change() {

@@ -1,9 +1,8 @@
-//! Raft alone, under every fault of the world (RAFT-25).
+//! Raft on its own, under all simulated faults (RAFT-25).
 //!
-//! Each seed draws its weather (`weather`: which faults are on and how strong) and then everything that will be done
-//! (`plan`). Safety is checked after every step; then the faults stop, and liveness is demanded: one leader,
-//! equal logs, equal states, every value that was acknowledged, and new ones written within a bounded time (`run`); and the
-//! checker must find what clients were told linearizable (`seen`).
+//! Each seed determines the fault types and rates (`weather`) and a schedule of actions (`plan`). Safety is checked
+//! after every step. Once the faults stop, the cluster must elect one leader, converge in log and state, retain all
+//! acknowledged values and accept new ones in bounded time (`run`). The client history must be linearizable (`seen`).
 
 mod aimed;
 pub(crate) mod plan;
@@ -26,12 +25,12 @@ pub const NAME: &str = "raft";
 /// How long faults last.
 pub(crate) const STORM: Duration = Duration::from_secs(20);
 
-/// Runs one seed. A failure is made smaller if `options` allow for the runs that it takes.
+/// Runs one seed, shrinking any failure if `options` allows it.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_over(None, seed, options)
 }
 
-/// Runs one seed over exactly so many servers, if a number is given, rather than what the seed draws.
+/// Runs one seed, optionally overriding the number of servers.
 pub fn run_over(
     nodes: Option<u64>,
     seed: u64,
@@ -55,16 +54,15 @@ mod tests {
         }
     }
 
-    /// RAFT-25: a few seeds of every kind of weather; the command line runs thousands.
-    /// RAFT-2: in each of them Leader Completeness is checked at every election, not only at the end.
+    /// RAFT-25: runs a sample of fault mixes; the command line can run thousands. RAFT-2: Leader Completeness is
+    /// checked at every election.
     #[test]
     fn a_hundred_seeds_keep_every_promise() {
         must_pass(1..=100);
     }
 
-    /// Seeds that found something once: more was offered than a narrow window takes, and what waited was proposed again
-    /// and again, until the backlog outgrew the calm (3718); entries came back from the disk when the one before them had
-    /// just gone with a snapshot, and were sent after none (7978).
+    /// Regression seeds. In 3718, retries through a narrow window built a backlog that outlasted the recovery phase. In
+    /// 7978, entries were read from disk just after their predecessor was compacted, and were sent without one.
     #[test]
     fn seeds_that_found_something_once() {
         must_pass([3718, 7978]);

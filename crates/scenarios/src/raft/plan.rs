@@ -1,5 +1,5 @@
-//! What will be done to the servers, drawn before the run: a list that does not depend on what the run comes to, so that
-//! a deed left out changes nothing about the others.
+//! The schedule of actions for a run. It is drawn in advance and does not depend on the run, so removing one action
+//! does not change the others.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,59 +15,60 @@ use super::weather::Weather;
 /// How often the nemesis and the writers act.
 pub(crate) const TICK: Duration = Duration::from_millis(20);
 
-/// Something done to the cluster.
+/// A client operation or a fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Deed {
-    /// A client of this server writes a value that nobody wrote before.
+    /// A client of this server writes a unique value.
     Write { node: NodeId, value: u64 },
-    /// A client of this server reads; the number tells the reads apart.
+    /// A client of this server reads. `read` identifies the request.
     Read { node: NodeId, read: u64 },
-    /// Whoever leads is asked to hand over, to this server or to the best one.
+    /// The leader is asked to transfer leadership to this server, or to the best candidate.
     Transfer { to: Option<NodeId> },
-    /// Whoever leads is asked for these members.
+    /// The leader is asked to change to this membership.
     Members { voters: Vec<NodeId>, learners: Vec<NodeId> },
-    /// A server dies; the others see its connections close, or do not.
+    /// A server crashes. If `noticed` is true, peers see its connections close.
     Crash { node: NodeId, noticed: bool },
-    /// A server dies in the middle of its next write, silently.
+    /// A server crashes silently during its next write.
     CrashInWrite { node: NodeId },
-    /// It starts again, if it is down.
+    /// A server restarts if it is down.
     Restart { node: NodeId },
-    /// SIGSTOP, for a while.
+    /// A server is paused temporarily (SIGSTOP).
     Stop { node: NodeId, duration: Duration },
-    /// These servers no longer hear the others, nor the others them.
+    /// These servers are partitioned from the rest.
     Split { side: Vec<NodeId> },
-    /// As `Split`, but one server hears both sides.
+    /// Like `Split`, but one server stays connected to both sides.
     Bridge { side: Vec<NodeId>, bridge: NodeId },
-    /// One direction of one link.
+    /// A link is cut in one direction.
     CutOneWay { from: NodeId, to: NodeId },
-    /// A server hears nobody, but is heard.
+    /// A server can send but not receive.
     Deafen { node: NodeId },
-    /// A server is heard by nobody, but hears.
+    /// A server can receive but not send.
     Mute { node: NodeId },
     /// All links work again.
     Heal,
     /// A disk becomes slow, or fast again.
     Disk { node: NodeId, slow: bool },
-    /// A server dies, and a bit of its log rots before it starts again.
+    /// A server crashes, and a bit in its log is flipped.
     Rot { node: NodeId, pick: u64 },
-    /// A server dies, and its newest snapshot is gone before it starts again.
+    /// A server crashes and loses its latest snapshot.
     LoseSnapshot { node: NodeId },
-    /// A server dies, and an older segment of its log is gone before it starts again.
+    /// A server crashes and loses an older log segment.
     LoseSegment { node: NodeId, pick: u64 },
-    /// Others take all the space that a server's disk has left.
+    /// Other programs fill a server's disk.
     Fill { node: NodeId },
-    /// They give it back.
+    /// The space on a server's disk is freed again.
     MakeRoom { node: NodeId },
-    /// Whoever leads dies.
+    /// The leader crashes.
     CrashLeader { noticed: bool },
-    /// Whoever leads and the next few servers no longer hear the others; their connections are reset, or fall silent.
+    /// The leader and the next `with` servers are partitioned off. Their connections are reset or go silent.
     CutOff { with: u64, noticed: bool },
-    /// Whoever leads is asked to keep only itself and the next few as voters, the others as learners or not at all.
+    /// The leader is asked to keep only itself and the next `with` servers as voters. The others become learners or are
+    /// removed.
     Shrink { with: u64, learners: bool },
 }
 
 impl Deed {
-    /// Does what clients have no part in; writes and reads are the scenario's own.
+    /// Injects a fault. Client reads and writes are left to the scenario.
     pub(crate) fn harm(&self, world: &mut Cluster, weather: &Weather) -> Result<(), Violation> {
         match self {
             Self::Write { .. } | Self::Read { .. } => {}
@@ -131,7 +132,8 @@ impl Deed {
     }
 }
 
-/// Asks for all servers as voters of every group, step by step: those that are none learn first. Returns whether they are.
+/// Takes a step towards making every server a voter in every group, adding non-members as learners first. Returns true
+/// when done.
 pub(crate) fn everybody_votes(world: &mut Cluster) -> Result<bool, Violation> {
     let mut all = true;
     for group in world.group_ids() {
@@ -157,8 +159,8 @@ fn everybody_votes_in(group: GroupId, world: &mut Cluster) -> Result<bool, Viola
     Ok(false)
 }
 
-/// A server dies, and something happens to its files, if the others can mend that. Where members change, one of them may be
-/// the only one that counts.
+/// Crashes a server and damages its files if the others can repair them. During membership changes, a single server may
+/// be indispensable.
 fn harm_disk(
     world: &mut Cluster,
     weather: &Weather,
@@ -172,8 +174,8 @@ fn harm_disk(
     }
 }
 
-/// Whom to ask for a change of members: nobody, as long as a server lacks what its disk lost. Whoever changes members looks at
-/// them first.
+/// The server to ask for a membership change. Returns `None` while any server has unrepaired damage, since an operator
+/// would check that first.
 fn who_may_change(world: &Cluster) -> Option<NodeId> {
     world.leader().filter(|_| !world.lacks_something())
 }
@@ -186,7 +188,7 @@ fn split(world: &mut Cluster, side: &[NodeId], bridge: Option<NodeId>) {
     }
 }
 
-/// Whoever leads and the next servers around the circle; nobody if nobody leads.
+/// The leader and the next `with` servers, wrapping around. Empty if there is no leader.
 fn leading_side(world: &Cluster, with: u64) -> Vec<NodeId> {
     let nodes = world.ids().len() as u64;
     let after = |leader: NodeId, by| NodeId((leader.0 - 1 + by) % nodes + 1);
@@ -211,14 +213,14 @@ fn shrink(world: &mut Cluster, with: u64, learners: bool) -> Result<(), Violatio
     world.change_members(leader, Members { voters, learners: others })
 }
 
-/// A deed with its time.
+/// A scheduled action.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Planned {
     pub(crate) at: Time,
     pub(crate) deed: Deed,
 }
 
-/// Draws everything that will be done until `end`. Values count up from 1.
+/// Draws the schedule up to `end`. Written values count up from 1.
 pub(crate) fn draw(weather: &Weather, random: &Random, end: Time) -> Vec<Planned> {
     let mut nemesis = Nemesis { random: random.derive("nemesis"), weather };
     let mut aim = Aim::new(weather, random);
@@ -259,12 +261,12 @@ pub(crate) fn draw(weather: &Weather, random: &Random, end: Time) -> Vec<Planned
         }
         at += TICK;
     }
-    // What belongs to an aimed deed comes later than what was drawn after it.
+    // Follow-ups to targeted faults were added out of order.
     plan.sort_by_key(|planned| planned.at);
     plan
 }
 
-/// One disk, or all of them, are full for a while.
+/// Plans a period in which one disk or all disks are full.
 fn fill_up(weather: &Weather, random: &mut Random, at: Time, plan: &mut Vec<Planned>) {
     let all = random.chance_ppm(300_000);
     let one = NodeId(1 + random.below(weather.nodes));
@@ -281,7 +283,7 @@ struct Nemesis<'a> {
 }
 
 impl Nemesis<'_> {
-    /// The harm of one tick.
+    /// Draws one tick's faults.
     fn act(&mut self, mut does: impl FnMut(Deed)) {
         let Weather { crash_ppm, stop_ppm, partition_ppm, heal_ppm, restart_ppm, .. } =
             *self.weather;
@@ -327,7 +329,7 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Any voters, and learners that may become some.
+    /// Draws a random set of voters and learners.
     fn members(&mut self) -> Deed {
         let first = self.node();
         let (mut voters, mut learners) = (vec![first], Vec::new());

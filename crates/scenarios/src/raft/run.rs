@@ -1,4 +1,4 @@
-//! One run: the deeds of the plan, then calm, then what must hold.
+//! Runs the plan, then the recovery phase and the final checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,15 +20,15 @@ pub(super) struct Run {
     script: Script,
     world: World<Clerk>,
     acknowledged: BTreeSet<u64>,
-    /// Values that somebody asked for: nothing else may ever be in the ledger.
+    /// All submitted values. The ledger must contain no others.
     asked: BTreeSet<u64>,
-    /// The longest ledger that anybody was told of.
+    /// The greatest ledger length in any reply.
     told_length: usize,
-    /// Reads under way, with what had been told when they began: they may find no less.
+    /// Pending reads, each with the minimum length that it must observe.
     reads: BTreeMap<u64, usize>,
-    /// Values that a clerk did not take.
+    /// The values that a clerk rejected.
     refused: BTreeSet<u64>,
-    /// For the checker.
+    /// The history for the checker.
     seen: Seen,
 }
 
@@ -49,7 +49,7 @@ impl Run {
         }
     }
 
-    /// Faults and writes.
+    /// Runs the planned faults and client operations.
     fn storm(&mut self) -> Result<(), Failure> {
         for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
             self.world.run_until(at)?;
@@ -111,8 +111,8 @@ impl Run {
         Ok(())
     }
 
-    /// Linearizable reads (RAFT-21), at the moment and in O(1) (`seen` has the whole history judged in the end): the ledger only grows, so a read must find at least as much as anybody
-    /// had been told of when it began, by a write or by a read.
+    /// Checks a read for linearizability in O(1) (RAFT-21); `seen` checks the full history later. The ledger only
+    /// grows, so a read must see at least the length that any reply had reported when it began.
     fn read_found(&mut self, node: NodeId, read: u64, length: usize) -> Result<(), Failure> {
         let floor = self.reads.remove(&read).unwrap_or(0);
         self.told_length = self.told_length.max(length);
@@ -125,18 +125,18 @@ impl Run {
         Err(Failure::safety("reads are up to date", what))
     }
 
-    /// Faults stop; everything must come good.
+    /// Stops the faults and waits for full recovery.
     fn calm(&mut self) -> Result<(), Failure> {
         self.world.say(None, || "the faults stop".to_string());
         self.world.stop_faults();
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
-        // The damage may be one that a server refuses to start with.
+        // A server may have refused to start because of the damage.
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
         let end = self.world.now() + CALM_MAX;
         let first = self.asked.last().copied().unwrap_or(0) + 1;
-        // Servers that were stopped may still be: the last writes go in once all can take them.
+        // Wait for pauses to end, so that every server can accept the final writes.
         self.world.run_for(Duration::from_secs(5))?;
         for value in first..first + 3 {
             self.write(NodeId(1 + value % self.script.weather.nodes), value)?;
@@ -149,7 +149,7 @@ impl Run {
                 self.write(NodeId(1 + value % self.script.weather.nodes), *value)?;
             }
             let written = (first..first + 3).all(|value| self.acknowledged.contains(&value));
-            // As often as an operator would ask.
+            // Retry at a rate that is realistic for an operator.
             if self.world.now().as_nanos() % 200_000_000 < TICK.as_nanos() as u64 {
                 all_vote = plan::everybody_votes(&mut self.world)?;
             }
@@ -172,7 +172,7 @@ impl Run {
         }
     }
 
-    /// What still differs between the servers.
+    /// Describes any remaining difference between the servers.
     fn disagreement(&self) -> Option<String> {
         let leader = self.world.leader().and_then(|id| self.world.replica(id));
         let Some(leader) = leader else { return Some("nobody leads".to_string()) };
@@ -196,7 +196,7 @@ impl Run {
         None
     }
 
-    /// Every acknowledged value is there, once; nothing is there that nobody wrote.
+    /// Checks that each acknowledged value appears exactly once and that every value was submitted.
     fn nothing_is_lost(&self) -> Result<(), Failure> {
         let Some(replica) = self.world.up().next() else { return Ok(()) };
         let mut times = BTreeMap::new();

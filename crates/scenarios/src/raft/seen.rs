@@ -1,6 +1,5 @@
-//! What clients asked and were told, as a history for the checker (LIN-3): the newest value of the ledger is one variable, which
-//! every write overwrites and every read looks at (RAFT-21). No value is written twice, so that the check needs no search and
-//! costs next to nothing beside the run.
+//! Records the client history for the checker (LIN-3), modelling the ledger's last value as a register (RAFT-21).
+//! Values are unique, so the check needs no search and is very cheap.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use quorate_contracts::{NodeId, Time};
 
 use crate::{Failure, judged};
 
-/// Operations, and those that were not answered yet. The clients of a server are one client, which does not wait.
+/// The history and its pending operations. Each server's clients count as one pipelining client.
 #[derive(Default)]
 pub(super) struct Seen {
     history: HistoryOf<Register>,
@@ -61,7 +60,7 @@ impl Seen {
         json_lines::write(&Register::default(), &self.history)
     }
 
-    /// Writes and reads are linearizable.
+    /// Checks that the history is linearizable.
     pub(super) fn judge(&self) -> Result<(), Failure> {
         judged::linearizable(&Register::default(), &self.history)
     }
@@ -81,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    /// RAFT-21, LIN-3: a read that began after a write was told of, and does not see it, is found; one that overlaps it is fine.
+    /// RAFT-21, LIN-3: a read that misses an earlier acknowledged write is detected. A concurrent read may miss it.
     #[test]
     fn an_old_read_is_found() {
         for (asked_ms, fine) in [(1, true), (30, false)] {
@@ -100,7 +99,7 @@ mod tests {
         }
     }
 
-    /// What was refused may come back under the same value; what was never answered may have happened.
+    /// A rejected value may be written again, and an unanswered write may have taken effect.
     #[test]
     fn refused_and_unknown_writes_are_told_apart() {
         let mut seen = Seen::default();

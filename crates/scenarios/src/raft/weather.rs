@@ -1,6 +1,6 @@
-//! The faults that are on in one run, and how strong: each drawn on or off (swarm testing), since a run with all
-//! faults at once reaches less than many runs with a few each. Rare paths are drawn the same way, through the
-//! ordinary configuration: tiny batches, windows and memories, early snapshots, short timers.
+//! A run's fault types and rates. Each type is randomly enabled (swarm testing), because many runs with a few faults
+//! cover more than a run with all of them. The configuration is also randomized to reach rare paths, with tiny batches,
+//! windows and memory limits, early snapshots and short timers.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,11 +31,11 @@ pub(crate) struct Weather {
     pub(crate) transfer_ppm: u32,
     pub(crate) members_ppm: u32,
     pub(crate) aimed_ppm: u32,
-    /// How late a late message may be.
+    /// The maximum delay of a late message.
     late_ms_max: u64,
-    /// Reads may rest on leases.
+    /// Whether lease reads are enabled.
     leases: bool,
-    /// Snapshots after this many bytes of log.
+    /// The log size that triggers a snapshot.
     snapshot_log_bytes: u64,
     snapshot_piece_bytes: usize,
     trailing_entries: u64,
@@ -44,25 +44,25 @@ pub(crate) struct Weather {
     promotion_lag: u64,
     memory_bytes: usize,
     tail_entries: usize,
-    /// Timers of a LAN rather than of a busy machine.
+    /// Whether to use short LAN timers instead of those for a busy machine.
     short_timers: bool,
-    /// An idle group sleeps after so long.
+    /// The idle time before a group hibernates.
     hibernate_ms: Option<u64>,
-    /// The real storage is under the servers.
+    /// Whether the servers use the real storage.
     real_storage: bool,
-    /// Its syncs fail, in millionths.
+    /// The real storage's sync failure rate, in parts per million.
     sync_failure_ppm: u32,
-    /// Chance per tick that a bit of a log rots.
+    /// The chance per tick of a bit flip in a log.
     rot_ppm: u32,
     /// Chance per tick that a snapshot is lost.
     loss_of_file_ppm: u32,
-    /// Chance per tick that a disk, or all of them, are full for a while.
+    /// The chance per tick that one disk or all disks fill up temporarily.
     full_ppm: u32,
 }
 
 impl Weather {
     pub(crate) fn draw(random: &mut Random) -> Self {
-        // What was added after the first storms has streams of its own: it moves nothing that was there.
+        // These settings use separate streams, so they do not change a seed's other draws.
         let [mut aimed, mut lateness, mut pieces, mut sleep, mut disks, mut files, mut room] =
             ["aimed", "lateness", "pieces", "sleep", "disks", "files", "room"]
                 .map(|part| random.derive(part));
@@ -101,7 +101,7 @@ impl Weather {
                 1 << 30
             },
             snapshot_piece_bytes: match random.between(32, 1_000) as usize {
-                // A whole snapshot in one message: a late one is not found out by its place in the file.
+                // Send whole snapshots in one message, so that a stale one cannot be detected by its offset.
                 _ if pieces.chance_ppm(300_000) => 1 << 20,
                 bytes => bytes,
             },
@@ -121,13 +121,12 @@ impl Weather {
         }
     }
 
-    /// The same weather over so many servers, if a number is given.
+    /// Overrides the number of servers, if one is given.
     pub(crate) fn over(self, nodes: Option<u64>) -> Self {
         Self { nodes: nodes.unwrap_or(self.nodes), ..self }
     }
 
-    /// Weather in which everything is like this one but for one trouble that is left out: what
-    /// shrinking tries.
+    /// Returns the variants that shrinking tries, each with one fault disabled.
     pub(crate) fn calmer(&self) -> Vec<Self> {
         let variants = [
             Self { slow_disks: false, ..*self },
@@ -172,7 +171,7 @@ impl Weather {
             DiskFaults { sync_failure_ppm: self.sync_failure_ppm, ..DiskFaults::default() };
         let disk = self.real_storage.then(|| DiskOptions { faults, ..DiskOptions::default() });
         let (nodes, drift_ppm_max) = (self.nodes, self.drift_ppm_max);
-        // One clock may be that much fast while the other is that much slow; a little more, since rates multiply.
+        // Two clocks can drift in opposite directions. Add a margin, because the rates multiply.
         let lease = Lease { drift_ppm: 2 * drift_ppm_max as u32 * 11 / 10 };
         let lease = self.leases.then_some(lease);
         WorldOptions {
@@ -189,12 +188,12 @@ impl Weather {
         }
     }
 
-    /// Chance per tick that a bit of a log rots. Only where there are others that could mend it.
+    /// The chance per tick of a bit flip in a log. Zero unless other servers could repair it.
     pub(crate) fn rot_ppm(&self) -> u32 {
         if self.real_storage && self.nodes > 2 { self.rot_ppm } else { 0 }
     }
 
-    /// Chance per tick that a snapshot is lost, likewise.
+    /// The chance per tick of losing a snapshot. Zero unless other servers could repair it.
     pub(crate) fn loss_of_file_ppm(&self) -> u32 {
         if self.real_storage && self.nodes > 2 { self.loss_of_file_ppm } else { 0 }
     }
@@ -204,34 +203,34 @@ impl Weather {
         if self.real_storage { self.full_ppm } else { 0 }
     }
 
-    /// Whether members are changed on the way.
+    /// Whether the run includes membership changes.
     pub(crate) fn members_change(&self) -> bool {
         self.members_ppm > 0
     }
 
-    /// The same weather, and nobody who writes or reads a ledger.
+    /// Disables ledger reads and writes.
     pub(crate) fn without_ledger(self) -> Self {
         Self { write_ppm: 0, read_ppm: 0, ..self }
     }
 
-    /// The same weather over disks that never fill up: where clients cannot be refused for that.
+    /// Disables full disks, for workloads that cannot handle the resulting rejections.
     pub(crate) fn with_room(self) -> Self {
         Self { full_ppm: 0, ..self }
     }
 
-    /// The same weather, and the real storage under the servers in any case.
+    /// Forces the use of the real storage.
     pub(crate) fn on_real_storage(self) -> Self {
         Self { real_storage: true, ..self }
     }
 
-    /// A disk of this weather.
+    /// The settings for a normal or slow disk.
     pub(crate) fn disk(&self, slow: bool) -> StoreOptions {
         let sync_max = Duration::from_millis(if slow { 100 } else { 4 });
         StoreOptions { sync_max, tail_entries: self.tail_entries, ..StoreOptions::default() }
     }
 }
 
-/// Nothing, or up to so much, each as likely.
+/// Returns zero half of the time, and otherwise a random rate below `ppm_max`.
 fn some_of(random: &mut Random, ppm_max: u32) -> u32 {
     if random.chance_ppm(500_000) { random.below(u64::from(ppm_max)) as u32 } else { 0 }
 }

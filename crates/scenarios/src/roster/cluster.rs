@@ -1,5 +1,5 @@
-//! Several groups on the same servers: the one that holds the list of members, and ledgers. They share a log, connections and timers,
-//! and follow the list as they do in production.
+//! A cluster with the system group and several ledgers. As in production, the groups share a log, connections and
+//! timers, and follow the member list.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,12 +45,12 @@ impl Cluster {
         self.servers.run_for(duration)
     }
 
-    /// What came of changes since the last time, and where it was told.
+    /// Takes the results of membership changes, each with the server that reported it.
     pub(super) fn take_outcomes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
         self.servers.take_changes()
     }
 
-    /// What writers were told since the last time, and of which ledger.
+    /// Takes the replies to writers, each with its ledger's index.
     pub(super) fn take_told(&mut self) -> Vec<(usize, Told)> {
         let ledgers = self.ledgers.iter().enumerate();
         let told = |(nth, ledger): (usize, &Handle<Clerk>)| {
@@ -59,7 +59,7 @@ impl Cluster {
         ledgers.flat_map(told).collect()
     }
 
-    /// How far a server sees the groups to be with the list that it knows; nothing if it is down.
+    /// A server's view of its groups' progress towards the member list, or `None` if it is down.
     pub(super) fn standing(&self, node: NodeId) -> Option<Standing> {
         self.servers.standing(node)
     }
@@ -91,24 +91,24 @@ impl Cluster {
         self.servers.say(Some(node), text);
     }
 
-    /// "Whoever leads" is the leader of the group that holds the list.
+    /// Injects a fault. Faults aimed at the leader hit the system group's leader.
     pub(super) fn harm(&mut self, deed: &Deed, weather: &Weather) -> Checked {
         deed.harm(&mut self.servers, weather)
     }
 
-    /// Whether a server belongs to no group any more, whatever becomes of changes under way.
+    /// Whether a server has left every group, regardless of how pending changes end.
     pub(super) fn has_left(&self, node: NodeId) -> bool {
         self.servers.has_left(node)
     }
 
-    /// A server starts anew under its old id, with an empty disk.
+    /// Restarts a server with the same id and an empty disk.
     pub(super) fn replace(&mut self, node: NodeId) {
         self.servers.crash(node, false);
         self.servers.replace(node);
         self.servers.restart(node);
     }
 
-    /// A server that has the old build starts again with the new one.
+    /// Restarts a server with the new build, unless it is already upgraded.
     pub(super) fn upgrade(&mut self, node: NodeId) {
         if !self.servers.is_upgraded(node) {
             self.servers.crash(node, true);
@@ -117,14 +117,14 @@ impl Cluster {
         }
     }
 
-    /// Faults are over.
+    /// Stops the faults and restarts crashed servers.
     pub(super) fn calm(&mut self) {
         self.servers.say(None, || "the faults stop".to_string());
         self.servers.stop_faults();
         self.servers.ids().into_iter().for_each(|id| self.servers.restart(id));
     }
 
-    /// Whether every group has exactly the members of the newest list, who all have the same; else what is different.
+    /// Checks that every group has exactly the listed members and that they agree. The error describes the difference.
     pub(super) fn agreement(&self) -> Result<(), String> {
         let roster = self.newest();
         self.agreement_in(&self.registry, GroupId::SYSTEM, &roster)

@@ -1,14 +1,15 @@
-//! One list of members, and all groups of a cluster that follow it, under faults (RAFT-22, RAFT-23): members are added and
-//! removed, vote or only listen, come back with an empty disk, while their servers die, stop and lose each other.
+//! Cluster-wide membership changes under faults (RAFT-22, RAFT-23). Voters and learners are added, removed and replaced
+//! with empty disks during crashes, pauses and partitions.
 //!
-//! Several groups share their servers, and on each of them one log: the one that holds the list, with the real `roster::Registrar`, and
-//! ledgers (`cluster`). In [`run_upgrade`] one of these is younger than the cluster: only a newer build knows it, which one server gets after the other. The scenario asks for changes by the rules of `server`'s registry: none while one is under way, and one
-//! that cannot come about is taken back.
+//! The system group, which runs the real `roster::Registrar`, shares its servers and log with several ledgers
+//! (`cluster`). In [`run_upgrade`], a rolling upgrade introduces one of the ledgers. Changes follow the rules of
+//! `server`'s registry: only one runs at a time, and one that cannot complete is rolled back.
 //!
-//! Demanded: Raft's properties in each group after every step; lists only grow newer and are the same everywhere; once the
-//! faults are over, every group has exactly the members of the newest list, and nothing acknowledged is lost.
+//! Raft's properties must hold in every group after each step. List versions must only increase, and each version must
+//! be identical everywhere. Once faults stop, every group must match the latest list and retain all acknowledged
+//! writes.
 //!
-//! Not here: connections, and who is let in by them: here everybody hears everybody, also those who left.
+//! Connection admission is not modelled, so removed servers can still communicate.
 
 mod cluster;
 
@@ -29,28 +30,28 @@ use cluster::Cluster;
 
 /// The scenario's name.
 pub const NAME: &str = "roster";
-/// The same while servers get a build that knows a group which the others don't.
+/// The name of the variant in which a rolling upgrade adds a group.
 pub const UPGRADE: &str = "upgrade";
 
-/// Servers, of which the first three begin the cluster.
+/// The number of servers. The first three found the cluster.
 const SERVERS: u64 = 6;
 const FOUNDERS: u64 = 3;
 
-/// Groups beside the one that holds the list, with which the cluster begins; one more comes with the new build.
+/// The initial number of ledger groups. The new build adds one more.
 const LEDGERS: u64 = 2;
 
 /// How long recovery may take once faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(150);
-/// What cannot come about is taken back after this long.
+/// The timeout after which an incomplete change is rolled back.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Runs one seed. A failure is made smaller if `options` allow for the runs that it takes: fewer deeds and calmer weather. The
-/// mishaps of messages stay, and so do the changes of members.
+/// Runs one seed, shrinking any failure if `options` allows it. Shrinking removes actions and fault types, but keeps
+/// message faults and membership changes.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     script::run(draw(NAME, seed), options, |script, keep| Run::new(script, keep, false))
 }
 
-/// The same during an upgrade, at whose end a group begins that is younger than the cluster (RAFT-22).
+/// Runs one seed with a rolling upgrade, after which a new group starts (RAFT-22).
 pub fn run_upgrade(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     script::run(draw(UPGRADE, seed), options, |script, keep| Run::new(script, keep, true))
 }
@@ -60,12 +61,12 @@ fn draw(name: &str, seed: u64) -> Script {
     Script::draw(name.to_string(), seed, weather.over(Some(SERVERS)))
 }
 
-/// A change that somebody asked for.
+/// A requested membership change.
 struct Asked {
     at: NodeId,
-    /// The members before it.
+    /// The members before the change.
     before: List,
-    /// The list that it made, once that is known.
+    /// The resulting list version, once it is known.
     made: Option<RosterVersion>,
     until: Time,
 }
@@ -74,15 +75,15 @@ struct Run {
     script: Script,
     cluster: Cluster,
     random: Random,
-    /// Chance per tick that somebody wants other members.
+    /// The chance per tick of requesting a membership change.
     change_ppm: u32,
     asked: Option<Asked>,
-    /// The newest list that anybody was told is in force.
+    /// The latest list version that has been acknowledged.
     acknowledged: RosterVersion,
     /// Every list that was seen.
     lists: BTreeMap<RosterVersion, List>,
     written: Vec<BTreeSet<u64>>,
-    /// Servers get a new build, one after the other.
+    /// Whether the run includes a rolling upgrade.
     upgrades: bool,
 }
 
@@ -103,7 +104,7 @@ impl Run {
         }
     }
 
-    /// Lets a moment pass, and looks at what came of it.
+    /// Advances by one tick and checks the results.
     fn tick(&mut self) -> Result<(), Failure> {
         self.cluster.run_for(TICK)?;
         for (node, outcome) in self.cluster.take_outcomes() {
@@ -125,9 +126,9 @@ impl Run {
         self.compare_lists()
     }
 
-    /// Two servers that know a list of the same version know the same list.
+    /// Checks that lists with the same version are identical.
     fn compare_lists(&mut self) -> Result<(), Failure> {
-        // Version 0 is what each was configured with.
+        // Version 0 is each server's own configured list.
         let rosters: Vec<Roster> = self.cluster.rosters().collect();
         let changed = rosters.iter().filter(|roster| roster.version > RosterVersion(0));
         for Roster { version, members } in changed {
@@ -143,7 +144,7 @@ impl Run {
     fn perform(&mut self, deed: &Deed) -> Result<(), Failure> {
         match deed {
             Deed::Write { node, value } => self.write(*node, *value),
-            // Members change by the list alone, and disks lose nothing here.
+            // This scenario changes membership only through the list and does not damage disks.
             Deed::Read { .. }
             | Deed::Members { .. }
             | Deed::Shrink { .. }
@@ -159,7 +160,7 @@ impl Run {
             .try_for_each(|ledger| Ok(self.cluster.ask(ledger, node, Ask::Write(value))?))
     }
 
-    /// Now and then somebody wants other members; what does not come about is taken back.
+    /// Occasionally requests a membership change, and rolls back any that stalls.
     fn change_something(&mut self) -> Result<(), Failure> {
         let now = self.cluster.now();
         let wants = self.random.chance_ppm(self.change_ppm);
@@ -199,7 +200,7 @@ impl Run {
         NodeId(1 + self.random.below(SERVERS))
     }
 
-    /// Some come, as voters or not, and some leave; or it is another list altogether.
+    /// Draws an edit that adds voters or learners and removes members, or replaces the whole list.
     fn draw_edit(&mut self, node: NodeId) -> Edit {
         let present = self.cluster.roster(node).members;
         let mut joining = List::new();
@@ -221,7 +222,7 @@ impl Run {
         Edit::Merge { joining, leaving }
     }
 
-    /// An operator installs what the others have, or will have soon, on a server that is to join them.
+    /// Upgrades joining servers to the build that the members have or soon will have, as an operator would.
     fn upgrade_those_who_join(&mut self, node: NodeId, edit: &Edit) {
         let (Edit::Merge { joining: list, .. } | Edit::Replace(list)) = edit else { return };
         let present = self.cluster.roster(node).members;
@@ -237,7 +238,7 @@ impl Run {
         }
     }
 
-    /// A server that belongs to no group any more may come back with an empty disk.
+    /// Occasionally replaces the disk of a server that has left all groups.
     fn replace_somebody(&mut self) {
         let (node, wanted) = (self.any_server(), self.random.chance_ppm(20_000));
         if wanted && self.cluster.has_left(node) {
@@ -245,14 +246,14 @@ impl Run {
         }
     }
 
-    /// Faults stop; every group must come to have the members of the newest list, and to take writes.
+    /// Stops the faults and waits until every group matches the latest list and accepts writes.
     fn calm(&mut self) -> Result<(), Failure> {
         self.cluster.calm();
         if self.upgrades {
             (1..=SERVERS).map(NodeId).for_each(|id| self.cluster.upgrade(id));
         }
         let end = self.cluster.now() + CALM_MAX;
-        // Servers that were stopped may still be: the last writes go in once all can take them.
+        // Wait for pauses to end, so that every server can accept the final writes.
         let awake = self.cluster.now() + Duration::from_secs(5);
         while self.cluster.now() < awake {
             self.tick()?;
@@ -312,7 +313,7 @@ impl Scripted for Run {
         self.cluster.now()
     }
 
-    /// Nobody tells the messages of several groups apart.
+    /// Message faults are not recorded, because the groups' messages are not distinguished.
     fn mishaps(&mut self) -> Vec<MessageFault> {
         Vec::new()
     }
@@ -339,11 +340,11 @@ fn member(id: NodeId, votes: bool) -> Member {
 mod tests {
     use super::*;
 
-    /// Seeds that found something: who led the list's group had an old view of a ledger, and removed that ledger's only voter before it had
-    /// handed over; a learner that came back to a sleeping group never heard of its leader.
+    /// Regression seeds. In one, the system group's leader used a stale view of a ledger and removed its only voter
+    /// before a transfer. In the other, a learner that rejoined a hibernating group never found its leader.
     const FOUND: [u64; 2] = [911, 1442];
 
-    /// RAFT-22, RAFT-23: a few seeds, and those that found something; the command line runs thousands.
+    /// RAFT-22, RAFT-23: runs a few seeds plus the regression seeds. The command line can run thousands.
     #[test]
     fn every_group_follows_the_list_through_storms() {
         for seed in (1..=30).chain(FOUND) {
@@ -353,10 +354,10 @@ mod tests {
         }
     }
 
-    /// RAFT-22: a group that only a newer build knows begins once all members have that build, whoever the members are by then.
+    /// RAFT-22: a group introduced by a new build starts once all current members have that build.
     #[test]
     fn a_younger_group_begins_at_the_end_of_an_upgrade() {
-        // Two of them found that learners which slept were not let in.
+        // The two regression seeds found that hibernating learners were not admitted.
         for seed in (1..=20).chain([2708, 2966]) {
             if let Err(report) = run_upgrade(seed, &RunOptions::default()) {
                 panic!("\n{report}");

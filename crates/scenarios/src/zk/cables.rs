@@ -1,5 +1,4 @@
-//! What is between clients and servers: connections that keep the order of what they carry, like TCP, and that end when
-//! either side does.
+//! Simulated client connections. Like TCP, they preserve order and close when either side does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,7 +11,7 @@ use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, Server};
 
 use super::history::ClientId;
 
-/// What comes out at a client's end.
+/// An event delivered to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Arrived {
     /// The connection to this server is made.
@@ -21,28 +20,28 @@ pub(super) enum Arrived {
     Packet(Bytes),
     /// The connection is gone.
     Gone,
-    /// A pause is over: a connection is wanted.
+    /// The reconnect delay has elapsed.
     Wanted,
 }
 
-/// Something on its way.
+/// An event in flight.
 enum Carried {
-    /// To a client. One of an older connection is not delivered.
+    /// An event for a client. Events from an earlier connection are dropped.
     ToClient { client: ClientId, connection: Option<ConnectionId>, what: Arrived },
-    /// The first packet that waits at the client's end reaches the server.
+    /// The oldest queued packet reaches the server.
     ToServer { connection: ConnectionId },
-    /// The server learns that the client took everything.
+    /// The server learns that the client has read all its output.
     Taken { connection: ConnectionId },
 }
 
 struct Cable {
     client: ClientId,
     server: NodeId,
-    /// The server's life when the connection was made.
+    /// The server's process generation when the connection was opened.
     life: u64,
-    /// Opened, packets, closed: what the server has not got yet, in order.
+    /// The open, packet and close events not yet delivered to the server, in order.
     up: VecDeque<ClientRequest>,
-    /// When the newest thing on its way arrives: nothing overtakes it.
+    /// The latest scheduled arrival, which later events must not overtake.
     up_at: Time,
     down_at: Time,
 }
@@ -57,7 +56,7 @@ pub(super) struct Cables {
     next: u64,
 }
 
-/// A server that is stopped takes nothing: its kernel keeps it.
+/// The retry interval for delivery to a paused server, whose kernel would buffer the data.
 const STOPPED_RETRY: Duration = Duration::from_millis(10);
 
 impl Cables {
@@ -72,7 +71,7 @@ impl Cables {
         }
     }
 
-    /// When the next thing arrives somewhere.
+    /// The time of the next delivery.
     pub(super) fn next_at(&self) -> Option<Time> {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
@@ -86,7 +85,7 @@ impl Cables {
         Duration::from_micros(self.random.between(50, 1_500))
     }
 
-    /// A client wants a connection, after a pause.
+    /// Schedules a client's reconnect after a random delay.
     pub(super) fn want(&mut self, now: Time, client: ClientId) {
         let at = now + Duration::from_millis(self.random.between(5, 200));
         let what = Arrived::Wanted;
@@ -119,14 +118,14 @@ impl Cables {
         self.carry_down(now, connection, Arrived::Made(server));
     }
 
-    /// A client sends a packet.
+    /// Sends a packet from a client.
     pub(super) fn send(&mut self, now: Time, client: ClientId, packet: Bytes) {
         if let Some(connection) = self.current.get(&client).copied() {
             self.carry_up(now, connection, ClientRequest::Packet { connection, packet });
         }
     }
 
-    /// A client closes its connection; what was on its way to it is lost.
+    /// Closes a client's connection, dropping any replies in flight.
     pub(super) fn hang_up(&mut self, now: Time, client: ClientId) {
         if let Some(connection) = self.current.remove(&client) {
             self.carry_up(now, connection, ClientRequest::Closed { connection });
@@ -150,7 +149,7 @@ impl Cables {
         self.schedule(at, Carried::ToClient { client, connection: Some(connection), what });
     }
 
-    /// A server tells its clients something.
+    /// Forwards a server's output to its client.
     pub(super) fn reply(&mut self, now: Time, reply: ClientReply) {
         match reply {
             ClientReply::Write { connection, bytes } => {
@@ -169,7 +168,7 @@ impl Cables {
         }
     }
 
-    /// Servers may have died: the connections of their earlier lives are gone, and the clients' kernels say so.
+    /// Closes the connections of crashed servers and notifies their clients.
     pub(super) fn notice_deaths(&mut self, world: &World<Server>) {
         let is_dead = |c: &Cable| !world.is_up(c.server) || world.life(c.server) != c.life;
         let dead: Vec<ConnectionId> =
@@ -180,7 +179,7 @@ impl Cables {
         }
     }
 
-    /// The next thing arrives. Returns what a client gets.
+    /// Delivers the next event, returning it if it is for a client.
     pub(super) fn arrive(
         &mut self,
         world: &mut World<Server>,
@@ -240,7 +239,7 @@ impl Cables {
     }
 }
 
-/// Cuts bytes into packets, without their lengths.
+/// Splits bytes into packets and strips their length prefixes.
 fn packets(bytes: &Bytes) -> Vec<Bytes> {
     let mut packets = Vec::new();
     let mut rest = bytes.clone();

@@ -1,5 +1,5 @@
-//! A client: one session that moves between servers, asks for many things at once, and checks what it is told as it is
-//! told. It knows nothing of the servers but their answers.
+//! A simulated client whose session moves between servers. It pipelines requests and checks each reply on arrival,
+//! without access to server state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,22 +16,22 @@ use super::history::{ClientId, History, Watch};
 use super::seen::{Answerer, Op as Seen, counted};
 use crate::Failure;
 
-/// The session timeout that is asked for.
+/// The requested session timeout.
 const TIMEOUT: Duration = Duration::from_secs(6);
-/// A server that says nothing for this long is left for another.
+/// The client switches servers after this much silence.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 const PING_EVERY: Duration = Duration::from_millis(700);
-/// Requests in flight.
+/// The maximum number of requests in flight.
 const PIPELINE: usize = 5;
 
-/// Data nodes; the counter, the parent of the queue, and the configuration with its ready file.
+/// The paths of the data znodes, the counter, the queue, the ready file and the configuration.
 pub(super) const NODES: [&str; 4] = ["/d0", "/d1", "/d2", "/d3"];
 pub(super) const COUNTER: &str = "/counter";
 const QUEUE: &str = "/queue";
 const READY: &str = "/ready";
 const CONFIG: [&str; 3] = ["/c0", "/c1", "/c2"];
 
-/// ZooKeeper's numbers of refusals.
+/// ZooKeeper's error codes.
 mod error {
     pub(super) const NO_NODE: i32 = -101;
     pub(super) const BAD_VERSION: i32 = -103;
@@ -41,17 +41,17 @@ mod error {
     pub(super) const THROTTLED: i32 = -127;
 }
 
-/// What a request was, and what its answer will be held against.
+/// A request's type and the data needed to check its reply.
 #[derive(Clone, Debug)]
 enum Asked {
-    /// One of the nodes that must exist before anything else.
+    /// Creates a znode that the workload needs.
     Prepare,
-    /// Data of a value that nobody else writes.
+    /// Writes a unique value.
     Set {
         path: String,
         value: String,
     },
-    /// The counter, if it still has this version.
+    /// Increments the counter if its version matches.
     Increment,
     Number,
     Ephemeral {
@@ -62,7 +62,7 @@ enum Asked {
         watch: bool,
     },
     Sync,
-    /// Another generation of the configuration: a step of it.
+    /// A step in publishing a new configuration.
     Configure,
     /// A step of reading the configuration; the first one looks at the ready file.
     Configuration {
@@ -74,20 +74,20 @@ enum Asked {
 struct InFlight {
     xid: i32,
     asked: Asked,
-    /// What had been told to anybody when it was sent.
+    /// The highest zxid acknowledged to any client when the request was sent.
     floor: i64,
-    /// What the checker is to be told of.
+    /// The operation in the checker's history, if any.
     seen: Option<Seen>,
 }
 
-/// What the client wants done.
+/// An action that the client requests from its driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Wish {
-    /// A connection to any server, after a pause.
+    /// Connect to a random server after a delay.
     Connect,
-    /// This packet sent; its length is not in front.
+    /// Send this packet, which has no length prefix.
     Send(Bytes),
-    /// The connection closed.
+    /// Close the connection.
     HangUp,
 }
 
@@ -98,21 +98,22 @@ enum Phase {
     Serving,
 }
 
-/// A reading of the configuration: the generation that the ready file had, and what was read since.
+/// A configuration read in progress: the ready file's generation and the values read so far.
 #[derive(Clone, Debug, Default)]
 struct Reading {
     generation: Option<String>,
-    /// Events of the ready file that had come by then.
+    /// The number of ready file events received when the read began.
     events: u64,
     found: Vec<String>,
 }
 
-/// What a client asks for.
+/// A client's workload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Diet {
-    /// Everything.
+    /// All operations.
     All,
-    /// The ready-file protocol alone (section 2.3 of the paper): one client changes the configuration, the others read it.
+    /// The ready-file protocol alone (section 2.3 of the paper): one client changes the configuration, the others read
+    /// it.
     ReadyFile,
 }
 
@@ -121,10 +122,10 @@ pub(super) struct Client {
     pub(super) id: ClientId,
     diet: Diet,
     random: Random,
-    /// Its reads are to see everything that was acknowledged to anybody before (ZK-8).
+    /// Whether its reads must see all previously acknowledged writes (ZK-8).
     linearizable: bool,
     phase: Phase,
-    /// Who serves it, or did last.
+    /// The current or most recent server.
     server: NodeId,
     session: i64,
     password: [u8; 16],
@@ -139,15 +140,15 @@ pub(super) struct Client {
     reading: Reading,
     generation: u64,
     values: u64,
-    /// The nodes that everybody needs are there.
+    /// Whether the shared znodes have been created.
     prepared: bool,
     /// The version of the counter as last read.
     counter: Option<i32>,
-    /// Ephemeral znodes of the session that are acknowledged.
+    /// The session's acknowledged ephemeral znodes.
     pub(super) ephemerals: BTreeSet<String>,
-    /// Those of sessions that are over.
+    /// The ephemeral znodes of ended sessions.
     pub(super) gone: BTreeSet<String>,
-    /// Nothing more is asked for, but the session lives on.
+    /// If true, the client keeps its session alive but sends no new requests.
     pub(super) quiet: bool,
     pub(super) wishes: Vec<Wish>,
 }
@@ -183,7 +184,7 @@ impl Client {
         }
     }
 
-    /// Whether it is served and owes nothing.
+    /// Whether the client is connected and has no requests in flight.
     pub(super) fn is_at_rest(&self) -> bool {
         self.phase == Phase::Serving && self.in_flight.is_empty()
     }
@@ -193,12 +194,12 @@ impl Client {
         Some(self.session).filter(|session| *session != 0)
     }
 
-    /// Watches that were not told of yet.
+    /// The watches that have not fired yet.
     pub(super) fn watches(&self) -> &BTreeMap<String, Watch> {
         &self.watches
     }
 
-    /// A connection is made: the first packet says who it is.
+    /// Sends the session handshake on a new connection.
     pub(super) fn connected(&mut self, now: Time, server: NodeId) {
         (self.phase, self.server) = (Phase::Greeting, server);
         self.heard = now;
@@ -212,7 +213,7 @@ impl Client {
         self.wishes.push(Wish::Send(request.encode().slice(4..)));
     }
 
-    /// The connection is gone: what was asked may have happened or not.
+    /// Handles a lost connection. In-flight requests have an unknown outcome.
     pub(super) fn lost(&mut self, history: &mut History) {
         self.phase = Phase::Away;
         for InFlight { asked, seen, .. } in self.in_flight.drain(..) {
@@ -228,7 +229,7 @@ impl Client {
         self.lost(history);
     }
 
-    /// Some time has passed.
+    /// Runs one client tick.
     pub(super) fn act(&mut self, now: Time, history: &mut History) {
         if self.phase == Phase::Away {
             return;
@@ -303,7 +304,7 @@ impl Client {
         let Some(version) = self.counter else {
             return self.get(COUNTER.to_string(), false, floor, history);
         };
-        // The data stays as it is: the version counts.
+        // The version serves as the count, so the data stays empty.
         let op = Op::SetData { path: COUNTER, data: Some(b""), version };
         self.write(Asked::Increment, floor, opcode::SET_DATA, &op);
         self.seen_as(history.seen.increments(self.id, version));
@@ -315,7 +316,7 @@ impl Client {
         self.seen_as(seen);
     }
 
-    /// ZK-8: what is read on the heels of a `sync` is up to date.
+    /// ZK-8: a read that directly follows a `sync` is up to date.
     fn sync_and_get(&mut self, floor: i64, history: &mut History) {
         let path = if self.random.below(3) == 0 { COUNTER.to_string() } else { self.any_node() };
         let seen = history.seen.reads(self.id, &path, true);
@@ -332,14 +333,14 @@ impl Client {
         });
     }
 
-    /// What was asked last is for the checker, as this.
+    /// Links the latest request to an operation in the checker's history.
     fn seen_as(&mut self, seen: Seen) {
         if let Some(asked) = self.in_flight.back_mut() {
             asked.seen = Some(seen);
         }
     }
 
-    /// ZK-12: the configuration is changed with the ready file away, all in one pipeline.
+    /// ZK-12: deletes the ready file, updates the configuration and recreates the file, all pipelined.
     fn configure(&mut self, floor: i64, history: &mut History) {
         if !self.in_flight.is_empty() || self.random.chance_ppm(800_000) {
             return;
@@ -357,7 +358,7 @@ impl Client {
         self.write(Asked::Configure, floor, opcode::CREATE2, &ready);
     }
 
-    /// ZK-12: who watches the ready file, and is told nothing, has read one configuration.
+    /// ZK-12: reads the configuration, which must be consistent unless the watch on the ready file fires.
     fn read_configuration(&mut self, floor: i64, history: &mut History) {
         if self.in_flight.iter().any(|f| matches!(f.asked, Asked::Configuration { .. })) {
             return;
@@ -392,7 +393,7 @@ impl Client {
         self.wishes.push(Wish::Send(out.finish().slice(4..)));
     }
 
-    /// A packet came, without its length.
+    /// Handles a packet whose length prefix has been removed.
     pub(super) fn received(
         &mut self,
         now: Time,
@@ -434,7 +435,7 @@ impl Client {
         Ok(())
     }
 
-    /// ZK-13: the session is over, and so are its watches and ephemeral znodes.
+    /// ZK-13: handles session expiry, which ends the session's watches and ephemeral znodes.
     fn session_over(&mut self, history: &mut History) {
         history.expired += 1;
         (self.session, self.password) = (0, [0; 16]);
@@ -444,7 +445,7 @@ impl Client {
         }
     }
 
-    /// What everybody needs; whoever comes first makes it.
+    /// Creates the shared znodes, unless another client already has.
     fn prepare(&mut self, floor: i64) {
         for path in NODES.iter().chain(&CONFIG).chain(&[COUNTER, QUEUE]) {
             let op = create(path, b"", CreateMode::Persistent);
@@ -500,7 +501,7 @@ impl Client {
         self.told(asked, header.zxid.0, floor, &mut input, history)
     }
 
-    /// Tells the checker of an answer.
+    /// Records a reply in the checker's history.
     fn record(
         &self,
         seen: Seen,
@@ -528,14 +529,14 @@ impl Client {
         Ok(())
     }
 
-    /// ZK-6.
+    /// Builds the failure for an out-of-order reply (ZK-6).
     fn out_of_order(&self, got: i32, expected: Option<i32>) -> Failure {
         let what = format!("{:?} got an answer to {got}, not to {expected:?}", self.id);
         Failure::safety("ZK-6: answers come in the order of the requests", what)
     }
 
-    /// ZK-7: never backwards, also on another server. An answer that shows a transaction puts an end to the watches that
-    /// must have told of it before.
+    /// ZK-7: zxids never decrease, even across servers. Watch events for a transaction must arrive before any reply
+    /// that reflects it.
     fn saw(&mut self, zxid: i64) -> Result<(), Failure> {
         if zxid < self.last_zxid {
             let what = format!("{:?} saw {:#x}, then {zxid:#x}", self.id, self.last_zxid);
@@ -563,7 +564,7 @@ impl Client {
         Ok(())
     }
 
-    /// A refusal that makes sense, or not.
+    /// Handles an error reply, failing the run if it is unexpected.
     fn refused(&mut self, asked: &Asked, error: i32, history: &mut History) -> Result<(), Failure> {
         match (asked, error) {
             (_, error::SESSION_EXPIRED | error::SESSION_MOVED) => {
@@ -572,10 +573,10 @@ impl Client {
                 }
                 self.hang_up(history);
             }
-            // The log had no room, and nothing happened. Another server may have some.
+            // The log was full and the request had no effect. Another server may have space.
             (_, error::THROTTLED) => self.hang_up(history),
             (Asked::Increment, error::BAD_VERSION) => self.counter = None,
-            // The ready file is away.
+            // The ready file does not exist.
             (Asked::Configuration { step: 0 }, error::NO_NODE) => {
                 self.reading = Reading { generation: None, ..Reading::default() };
             }
@@ -666,7 +667,7 @@ impl Client {
         }
     }
 
-    /// A write of this client: in order (ZK-6), and after all that was told of before (ZK-5).
+    /// Checks that a write follows this client's earlier writes (ZK-6) and all previously acknowledged writes (ZK-5).
     fn wrote(
         &mut self,
         path: &str,

@@ -1,7 +1,7 @@
-//! What clients were told, and what it must add up to: ZooKeeper's promises as checks that cost little.
+//! Records replies and checks them cheaply against ZooKeeper's guarantees.
 //!
-//! Each value is written once, so that a value names its write. The order of writes is that of their zxids, which are
-//! told with every answer; what no client was told is not known here and proves nothing.
+//! Values are unique, so each identifies its write. Writes are ordered by the zxids in the replies. The checks use only
+//! information that clients received.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::Failure;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct ClientId(pub(super) usize);
 
-/// A read of data: what it found, and up to which transaction its server was.
+/// A data read, with the znode's mzxid and the server's zxid.
 #[derive(Clone, Debug)]
 struct Read {
     client: ClientId,
@@ -23,40 +23,40 @@ struct Read {
     zxid: i64,
 }
 
-/// A watch: what was read when it was set, and the newest transaction that its client saw before it was told.
+/// The zxid at which a watch was set, and the highest zxid that its client saw before it fired.
 #[derive(Clone, Debug)]
 pub(super) struct Watch {
     pub(super) set_at: i64,
     pub(super) seen: i64,
 }
 
-/// Everything that clients were told.
+/// All client observations.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// Highest zxid of a write that a client was told of.
+    /// The highest zxid of an acknowledged write.
     acknowledged: i64,
-    /// By path and mzxid: the value.
+    /// Values, keyed by path and mzxid.
     values: BTreeMap<(String, i64), String>,
-    /// Writes that were told of, by path.
+    /// The acknowledged writes to each path.
     writes: BTreeMap<String, Vec<i64>>,
     reads: Vec<Read>,
     watches: Vec<(ClientId, String, Watch)>,
-    /// Times of day that znodes have, by the transactions that gave them.
+    /// Znode timestamps, keyed by the zxid that set them.
     times: BTreeMap<i64, i64>,
     /// Numbers of sequential znodes, with the transactions that made them.
     numbers: BTreeMap<u64, i64>,
-    /// Increments of the counter that were told of, and those of which nobody knows.
+    /// The numbers of acknowledged increments and of those with an unknown outcome.
     pub(super) incremented: i32,
     pub(super) perhaps_incremented: i32,
-    /// Answers of all kinds.
+    /// The number of replies.
     pub(super) answers: u64,
-    /// Events that clients were told of.
+    /// The number of watch events received.
     pub(super) events: u64,
-    /// Configurations that were read whole, without a word that they changed meanwhile.
+    /// The number of configurations read completely without a change notification.
     pub(super) configurations: u64,
-    /// Sessions that clients were told are over.
+    /// The number of session expirations reported to clients.
     pub(super) expired: u64,
-    /// For the checker.
+    /// The histories for the checker.
     pub(super) seen: Seen,
 }
 
@@ -65,12 +65,12 @@ fn broken<T>(property: &str, what: String) -> Result<T, Failure> {
 }
 
 impl History {
-    /// What has been acknowledged to anybody so far: a request that begins now comes after it.
+    /// The highest acknowledged zxid, which any new request must follow.
     pub(super) fn floor(&self) -> i64 {
         self.acknowledged
     }
 
-    /// ZK-5: a write is told of with a zxid above all that were told of before it began.
+    /// ZK-5: a write's zxid exceeds all zxids acknowledged before it began.
     pub(super) fn wrote(
         &mut self,
         client: ClientId,
@@ -93,7 +93,7 @@ impl History {
         Ok(())
     }
 
-    /// A path holds the same value after the same write, whoever looks.
+    /// Checks that all clients see the same value for a given path and mzxid.
     fn holds(&mut self, path: &str, mzxid: i64, value: &str) -> Result<(), Failure> {
         let key = (path.to_string(), mzxid);
         let known = self.values.entry(key).or_insert_with(|| value.to_string());
@@ -104,7 +104,7 @@ impl History {
         broken("ZK-5: one order of writes", what)
     }
 
-    /// Data was read, as of `mzxid`, on a server that was at `zxid`.
+    /// Records a read of data written at `mzxid` from a server at `zxid`.
     pub(super) fn read(
         &mut self,
         client: ClientId,
@@ -120,7 +120,7 @@ impl History {
         self.holds(path, mzxid, value)
     }
 
-    /// ZK-2: numbers of sequential znodes are never used again and grow with the order of writes.
+    /// ZK-2: sequence numbers are unique and increase in write order.
     pub(super) fn numbered(&mut self, number: u64, zxid: i64) -> Result<(), Failure> {
         let before = self.numbers.range(..number).next_back().map(|(n, z)| (*n, *z));
         let after = self.numbers.range(number..).next().map(|(n, z)| (*n, *z));
@@ -134,7 +134,7 @@ impl History {
         Ok(())
     }
 
-    /// ZK-1: times of znodes never go back in the order of writes, whatever the servers' clocks show.
+    /// ZK-1: znode timestamps never decrease in write order, regardless of the servers' clocks.
     pub(super) fn dated(&mut self, stat: &Stat) -> Result<(), Failure> {
         for (zxid, time) in [(stat.czxid.0, stat.ctime), (stat.mzxid.0, stat.mtime)] {
             let before = self.times.range(..=zxid).next_back().map(|(z, t)| (*z, *t));
@@ -148,18 +148,18 @@ impl History {
         Ok(())
     }
 
-    /// A watch ends: its event came, or its session is over, or the run is.
+    /// Records the end of a watch, because it fired or its session or the run ended.
     pub(super) fn watch_ended(&mut self, client: ClientId, path: &str, watch: Watch) {
         self.watches.push((client, path.to_string(), watch));
     }
 
-    /// Whether a path was written between two transactions, as far as clients were told.
+    /// Finds an acknowledged write to a path between two zxids.
     pub(super) fn written_between(&self, path: &str, after: i64, up_to: i64) -> Option<i64> {
         let writes = self.writes.get(path)?;
         writes.iter().copied().find(|zxid| (after + 1..=up_to).contains(zxid))
     }
 
-    /// What can only be told once all is known.
+    /// Runs the checks that need the complete history.
     pub(super) fn adds_up(&self) -> Result<(), Failure> {
         for Read { client, path, mzxid, zxid } in &self.reads {
             if let Some(missed) = self.written_between(path, *mzxid, *zxid) {

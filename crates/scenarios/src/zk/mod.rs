@@ -1,12 +1,11 @@
-//! The coordination service under every fault: clients with requests in flight, watches, ephemeral znodes and the
-//! ready-file protocol, whose connections break and whose servers crash, stop and lose touch.
+//! The coordination service under all faults. Clients use pipelining, watches, ephemeral znodes and the ready-file
+//! protocol during disconnections, crashes, pauses and partitions.
 //!
-//! What clients are told is held against ZooKeeper's promises (`history`, `client`): one order of writes (ZK-5), a
-//! client's own order (ZK-6), no reads backwards (ZK-7), sync and linearizable reads (ZK-8), sequence numbers (ZK-2),
-//! versions (ZK-3), the event before its effect (ZK-12). In the end the checker judges the histories of the data (`seen`).
-//! Raft's own properties are checked after every step as in the raft scenario. Then the faults
-//! stop: everybody is served again, all trees are equal, no watch was lost, ephemeral znodes are there exactly if their
-//! session is (ZK-11).
+//! Replies are checked against ZooKeeper's guarantees (`history`, `client`): total write order (ZK-5), FIFO client
+//! order (ZK-6), monotonic reads (ZK-7), sync and linearizable reads (ZK-8), sequence numbers (ZK-2), versions (ZK-3)
+//! and watch ordering (ZK-12). Raft's properties are checked after every step, and the checker verifies the data
+//! histories at the end (`seen`). Once faults stop, all clients must be served, all trees must be equal and no watch
+//! may be lost. Ephemeral znodes must exist exactly as long as their sessions (ZK-11).
 
 mod cables;
 mod client;
@@ -32,20 +31,20 @@ use history::{ClientId, History};
 
 /// The scenario's name.
 pub const NAME: &str = "zk";
-/// The name of the ready-file protocol alone (ZK-12).
+/// The name of the variant that runs only the ready-file protocol (ZK-12).
 pub const READY_FILE: &str = "ready-file";
 
 /// How long recovery may take once faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(150);
 const CLIENTS: usize = 6;
 
-/// Runs one seed. A failure is made smaller if `options` allow for the runs that it takes.
+/// Runs one seed, shrinking any failure if `options` allows it.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_with(NAME, Diet::All, seed, options)
 }
 
-/// Runs one seed of the ready-file protocol: who sees the ready file, is told nothing of it, and reads the configuration,
-/// has read one configuration and not pieces of two (ZK-12).
+/// Runs one seed of the ready-file protocol. If a client sees the ready file and its watch does not fire, it must have
+/// read a single consistent configuration (ZK-12).
 pub fn run_ready_file(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_with(READY_FILE, Diet::ReadyFile, seed, options)
 }
@@ -61,7 +60,7 @@ fn run_with(
     script::run(script, options, |script, keep| Run::new(script, diet, keep))
 }
 
-/// What each server begins with.
+/// Builds a server's initial tree and service.
 pub(crate) fn service(node: NodeId, seed: u64) -> (Tree, Server) {
     (Tree::new(), Server::new(ServerConfig::new(node, RequestId(seed & !0xffff_ffff))))
 }
@@ -103,7 +102,7 @@ impl Run {
         }
     }
 
-    /// Servers, cables and clients, each in their turn.
+    /// Runs the servers, connections and clients until the given time.
     pub(crate) fn live_until(&mut self, until: Time) -> Result<(), Failure> {
         loop {
             let acts = self.act_at.iter().copied().min();
@@ -153,7 +152,7 @@ impl Run {
         Ok(())
     }
 
-    /// Does what a client wants done.
+    /// Performs a client's requested actions.
     fn grant(&mut self, nth: usize) {
         let (now, id) = (self.world.now(), ClientId(nth));
         for wish in std::mem::take(&mut self.clients[nth].wishes) {
@@ -171,12 +170,12 @@ impl Run {
         self.ephemerals_have_owners()
     }
 
-    /// What clients were told, in the end.
+    /// Runs the final checks on the client history.
     pub(crate) fn judge(&mut self) -> Result<(), Failure> {
         self.history.adds_up()
     }
 
-    /// ZK-11: no ephemeral znode without its session, on any server, at any time.
+    /// ZK-11: on every server, each ephemeral znode always belongs to an existing session.
     fn ephemerals_have_owners(&self) -> Result<(), Failure> {
         for replica in self.world.up() {
             let tree = replica.machine();
@@ -192,13 +191,13 @@ impl Run {
         Ok(())
     }
 
-    /// Faults stop; clients are served until they owe nothing, then everything must agree.
+    /// Stops the faults, drains the clients' requests and checks that all state agrees.
     pub(crate) fn calm(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
         let end = self.world.now() + CALM_MAX;
         let answered = self.history.answers;
-        // Everybody is served again, and not only what was asked before.
+        // Keep the workload running, to show that new requests are served too.
         let some_time = self.world.now() + Duration::from_secs(12);
         self.live_until(some_time)?;
         self.clients.iter_mut().for_each(|client| client.quiet = true);
@@ -243,7 +242,7 @@ impl Run {
         self.world.up().next().map(|replica| replica.machine())
     }
 
-    /// ZK-11: what a living session was told that it has is there; what belonged to one that is over is not.
+    /// ZK-11: the acknowledged ephemeral znodes of live sessions exist, and those of ended sessions do not.
     fn sessions_and_ephemerals(&self) -> Result<(), Failure> {
         let Some(tree) = self.tree() else { return Ok(()) };
         let broken = |what: String| {
@@ -263,7 +262,7 @@ impl Run {
         Ok(())
     }
 
-    /// ZK-12: whoever watches, and is served by a server that is up to date, was told.
+    /// ZK-12: every triggered watch has fired once its server is up to date.
     fn watches_told(&self) -> Result<(), Failure> {
         for client in self.clients.iter().filter(|client| client.session().is_some()) {
             for (path, watch) in client.watches() {
@@ -279,7 +278,7 @@ impl Run {
         Ok(())
     }
 
-    /// ZK-3: conditional writes lose nothing, and nothing is done twice.
+    /// ZK-3: conditional writes are neither lost nor duplicated.
     fn counter_adds_up(&self) -> Result<(), Failure> {
         let Some(counter) = self.tree().and_then(|tree| tree.znode(COUNTER)) else { return Ok(()) };
         let (version, sure) = (counter.stat().version, self.history.incremented);
@@ -330,7 +329,7 @@ impl Scripted for Run {
 mod tests {
     use super::*;
 
-    /// ZK-12: the ready-file protocol, alone and thus much more often; the storms do not keep everybody from reading.
+    /// ZK-12: runs only the ready-file protocol, to exercise it more often. Some reads must succeed despite the faults.
     #[test]
     fn ten_storms_over_the_ready_file() {
         for seed in 1..=10 {
@@ -347,7 +346,7 @@ mod tests {
         assert!(read > 100, "{read} configurations were read whole");
     }
 
-    /// ZK-2, ZK-3, ZK-5 to ZK-8, ZK-11, ZK-12: a few storms; the command line runs thousands.
+    /// ZK-2, ZK-3, ZK-5 to ZK-8, ZK-11, ZK-12: runs a few seeds. The command line can run thousands.
     #[test]
     fn twenty_storms_keep_every_promise() {
         for seed in 1..=20 {

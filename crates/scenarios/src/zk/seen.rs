@@ -1,6 +1,6 @@
-//! What clients asked and were told, for the checker (LIN-3, LIN-5): each znode with data is a variable of a map.
+//! Records client histories for the checker (LIN-3, LIN-5), modelling each data znode as a key in a map.
 //!
-//! Every value is written once and every answer says at which zxid it stands, so that all can be decided, and fast.
+//! Values are unique and every reply has a zxid, so the checks are fast and conclusive.
 
 use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
@@ -16,21 +16,21 @@ use crate::{Failure, judged};
 /// Two histories of one run.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// Writes, conditional writes, and reads on the heels of a `sync` (ZK-8): linearizable.
+    /// Writes, conditional writes and reads after a `sync` (ZK-8), which must be linearizable.
     strict: HistoryOf<Kv>,
-    /// Writes, and all reads: as good as is promised to each client.
+    /// Writes and all reads, which must satisfy the per-client guarantees.
     all: HistoryOf<Kv>,
     now: Nanos,
 }
 
-/// An operation under way, in the histories that it is in.
+/// A pending operation's id in each history that includes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Op {
     strict: Option<OpId>,
     all: Option<OpId>,
 }
 
-/// Who answered, and at which zxid the answer stands.
+/// A reply's server and zxid.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Answerer {
     pub(super) server: NodeId,
@@ -46,14 +46,14 @@ impl Seen {
         self.begin(client, path, register::Input::Write(value.into()), (true, true))
     }
 
-    /// A read; one that began with a `sync` must be up to date.
+    /// Records the start of a read. A synced read must be up to date.
     pub(super) fn reads(&mut self, client: Who, path: &str, synced: bool) -> Op {
         let counts = path == super::client::COUNTER;
         self.begin(client, path, register::Input::Read, (synced, !counts))
     }
 
-    /// The counter from one version to the next, if it still has it. Several clients may want the same step, of which one gets it; so
-    /// this is for the search alone.
+    /// Records a compare-and-set on the counter's version. Several clients can attempt the same value, so only the
+    /// search can check it.
     pub(super) fn increments(&mut self, client: Who, version: i32) -> Op {
         let step = register::Input::Cas(counted(version), counted(version + 1));
         self.begin(client, super::client::COUNTER, step, (true, false))
@@ -82,19 +82,19 @@ impl Seen {
         self.returned(op, &Output::Swapped(swapped), by);
     }
 
-    /// Znodes are made empty, and only then written to.
+    /// Records a read's result. Znodes are created empty, so empty data is the initial value.
     pub(super) fn found(&mut self, op: Op, value: Value, by: Answerer) {
         let value = if value == Value::from("") { Value::Nil } else { value };
         self.returned(op, &Output::Value(value), by);
     }
 
-    /// It did not happen, or was a read that tells nothing.
+    /// Records an operation that had no effect and returned no data.
     pub(super) fn refused(&mut self, op: Op) {
         let now = self.now;
         self.each(op, |history, id| history.refused(id, now));
     }
 
-    /// It may have happened.
+    /// Records an unknown outcome.
     pub(super) fn unknown(&mut self, op: Op) {
         let now = self.now;
         self.each(op, |history, id| history.unknown(id, now));
@@ -114,19 +114,19 @@ impl Seen {
         op.all.into_iter().for_each(|id| tell(&mut self.all, id));
     }
 
-    /// What must be linearizable, as `quorate check` reads it.
+    /// The history that must be linearizable, in the format that `quorate check` reads.
     pub(super) fn lines(&self) -> String {
         json_lines::write(&Kv::default(), &self.strict)
     }
 
-    /// The verdict of the checker.
+    /// Runs the checker on both histories.
     pub(super) fn judge(&self) -> Result<(), Failure> {
         judged::linearizable(&Kv::default(), &self.strict)?;
         judged::promised(&Kv::default(), &self.all, &Promise::OF_ZOOKEEPER)
     }
 }
 
-/// The counter's value is its version, and it is made with 0.
+/// The counter's value is its version, which starts at 0.
 pub(super) fn counted(version: i32) -> Value {
     if version == 0 { Value::Nil } else { Value::Int(version.into()) }
 }
@@ -156,7 +156,7 @@ mod tests {
         seen.judge().err().map(|failure| failure.property)
     }
 
-    /// ZK-8, LIN-5: an old value is fine for a plain read, and for none that was synced.
+    /// ZK-8, LIN-5: a plain read may be stale, but a synced read may not.
     #[test]
     fn a_synced_read_is_up_to_date() {
         for (synced, expected) in [(false, None), (true, Some("linearizable".to_owned()))] {
@@ -168,7 +168,7 @@ mod tests {
         }
     }
 
-    /// ZK-7, LIN-5: backwards at another server; and a server that shows another state than its zxid says.
+    /// ZK-7, LIN-5: the check detects reads that go backwards across servers or contradict their zxid.
     #[test]
     fn nobody_goes_back_from_server_to_server() {
         let mut seen = Seen::default();
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(broken(&seen).as_deref(), Some("session-order"));
     }
 
-    /// ZK-3: two clients cannot both take one step of the counter.
+    /// ZK-3: two clients cannot both increment the counter from the same version.
     #[test]
     fn one_step_is_taken_once() {
         for (second, fine) in [(false, true), (true, false)] {
