@@ -8,7 +8,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// No server accepted the session, so the request had no effect.
-    #[error("no server of {servers} took a session: {last}")]
+    #[error("none of {servers} accepted a session: {last}")]
     Unreachable {
         /// The servers that were tried.
         servers: String,
@@ -22,7 +22,7 @@ pub enum ClientError {
     #[error("the connection was lost before the answer came: {0}")]
     Unknown(#[source] io::Error),
     /// The server sent an unexpected reply.
-    #[error("the server's answer does not read: {0}")]
+    #[error("the server's answer is malformed: {0}")]
     Malformed(&'static str),
 }
 

@@ -35,7 +35,7 @@ pub enum Refusal {
     #[error("too many requests are in flight; wait for some of them")]
     TooManyInFlight,
     /// The request exceeds the maximum packet size.
-    #[error("the request takes {bytes} bytes, a packet may have {limit}")]
+    #[error("the request is {bytes} bytes, but the packet limit is {limit}")]
     TooLarge {
         /// Size of the request.
         bytes: usize,
@@ -69,7 +69,7 @@ pub enum ConnectError {
     #[error("no server was named")]
     NoServers,
     /// A server address is invalid.
-    #[error("`{0}` is no address; write HOST:PORT")]
+    #[error("`{0}` is not a valid address; use HOST:PORT")]
     BadAddress(String),
     /// No server responded.
     #[error("none of {servers} could be reached within {patience:?}")]

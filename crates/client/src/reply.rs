@@ -19,7 +19,7 @@ pub enum MultiReply {
 
 /// A transaction that failed and had no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("operation {at} of the transaction failed, so nothing of it happened: {error}")]
+#[error("operation {at} of the transaction failed, so nothing was changed: {error}")]
 pub struct MultiRefused {
     /// The zero-based index of the failed operation.
     pub at: usize,

@@ -79,10 +79,10 @@ fn revision_name(at: crate::store::Position) -> [u8; REVISION_BYTES] {
 pub enum DbError {
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    #[error("this is no database of etcd's: neither of its first pages is whole")]
+    #[error("not an etcd database: neither meta page is valid")]
     NoDatabase,
     #[error("page {page}: {what}")]
     Damaged { page: u64, what: &'static str },
-    #[error("the database says what this build cannot take over: {0}")]
+    #[error("the database contains data that this build cannot import: {0}")]
     Content(String),
 }

@@ -67,7 +67,7 @@ pub enum WalError {
     Gap { applied: u64, index: u64 },
     #[error("file {number} is missing")]
     Missing { number: u64 },
-    #[error("entry {index} is no request that is known here")]
+    #[error("entry {index} contains an unknown request")]
     Unknown { index: u64 },
 }
 
@@ -137,7 +137,7 @@ impl Wal {
     fn take(&mut self, bytes: &[u8]) -> Result<(), WalError> {
         let damaged = |what| WalError::Damaged { at: 0, what };
         let Record { kind, checksum, data } =
-            Record::decode(bytes).map_err(|_| damaged("a record does not read"))?;
+            Record::decode(bytes).map_err(|_| damaged("a record is malformed"))?;
         if kind == kind::CHECKSUM {
             // Each file begins with the checksum that the one before it ended with.
             let goes_on = self.checksum.is_none_or(|before| before == checksum);
@@ -153,7 +153,7 @@ impl Wal {
             return Err(damaged("a record fails its checksum"));
         }
         self.checksum = Some(checksum);
-        let unread = |_| damaged("a record does not read");
+        let unread = |_| damaged("a record is malformed");
         match kind {
             kind::ENTRY => self.entry(WalEntry::decode(data).map_err(unread)?),
             kind::STATE => {

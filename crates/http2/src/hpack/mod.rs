@@ -28,11 +28,11 @@ pub(crate) enum HpackError {
     Cut,
     #[error("a number in a block of headers is too large")]
     Number,
-    #[error("an index of no field")]
+    #[error("a header index is out of range")]
     Index,
-    #[error("a string is not in Huffman's code")]
+    #[error("a string has an invalid Huffman encoding")]
     Huffman,
-    #[error("a change of the table's size that was not agreed on")]
+    #[error("a dynamic table size update is invalid")]
     TableSize,
 }
 
