@@ -247,7 +247,7 @@ impl<'a> Context<'a> {
 
     /// A blocked XREADGROUP must fail when its stream is gone.
     fn wake_stream_readers(&mut self, removed: &Entry) {
-        if removed.value().type_name() == "stream" {
+        if matches!(removed.value(), ValueRef::Stream(_)) {
             self.wake(removed.key());
         }
     }

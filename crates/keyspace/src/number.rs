@@ -38,7 +38,7 @@ pub(crate) fn format_double(value: f64) -> String {
     }
 }
 
-fn trim_zeros(text: &str) -> &str {
+pub(crate) fn trim_zeros(text: &str) -> &str {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
 }
 

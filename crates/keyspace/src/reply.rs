@@ -114,8 +114,11 @@ impl Reply {
 
     /// A floating-point number.
     pub fn double(&mut self, value: f64) {
-        let text = format_double(value);
-        if self.is_resp3() { self.line(b',', &text) } else { self.bulk(text.as_bytes()) }
+        self.formatted_double(&format_double(value));
+    }
+
+    pub(crate) fn formatted_double(&mut self, text: &str) {
+        if self.is_resp3() { self.line(b',', text) } else { self.bulk(text.as_bytes()) }
     }
 
     /// Plain text that a client shows as it is.

@@ -2,7 +2,7 @@
 
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
-use crate::types::{Hash, List, Set};
+use crate::types::{Hash, List, Set, SortedSet, Stream};
 
 /// A type of value other than string. Its [`Wire`] form goes into snapshots and the digest. Decoding must give a value
 /// that behaves the same in every way, including order, encoding and memory.
@@ -123,6 +123,8 @@ values! {
     List = 1, "list";
     Set = 2, "set";
     Hash = 3, "hash";
+    SortedSet = 4, "zset";
+    Stream = 5, "stream";
 }
 
 impl<'a> ValueRef<'a> {

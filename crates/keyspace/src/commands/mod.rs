@@ -1,10 +1,13 @@
 //! The commands, one module for each family. A module starts with its rows of the command table.
 
+mod bitmaps;
 mod config;
 mod connection;
 mod databases;
 mod expiry;
+mod geo;
 mod hashes;
+mod hyperloglog;
 mod introspection;
 mod keys;
 mod list_pops;
@@ -15,6 +18,9 @@ pub(crate) mod sampling;
 pub(crate) mod scan;
 mod set_algebra;
 mod sets;
+mod sort;
+mod sorted_sets;
+mod streams;
 mod strings;
 
 use crate::command::{Command, category};
@@ -30,6 +36,12 @@ pub(crate) const FAMILIES: &[(u32, &[Command])] = &[
     (category::LIST, list_pops::COMMANDS),
     (category::SET, sets::COMMANDS),
     (category::SET, set_algebra::COMMANDS),
+    (category::SORTED_SET, sorted_sets::COMMANDS),
+    (category::GEO, geo::COMMANDS),
+    (category::STREAM, streams::COMMANDS),
+    (category::HYPERLOGLOG, hyperloglog::COMMANDS),
+    (category::BITMAP, bitmaps::COMMANDS),
+    (sort::CATEGORIES, sort::COMMANDS),
     (category::PUBSUB, pubsub::COMMANDS),
     (category::CONNECTION, introspection::COMMANDS),
     (category::CONNECTION, connection::CLIENT),

@@ -4,10 +4,14 @@ mod hash;
 mod list;
 mod packed;
 mod set;
+pub(crate) mod sorted_set;
+pub(crate) mod stream;
 
 pub(crate) use hash::Hash;
 pub(crate) use list::{End, List};
 pub(crate) use set::Set;
+pub(crate) use sorted_set::SortedSet;
+pub(crate) use stream::Stream;
 
 /// Iterates over whichever of a collection's two representations is present.
 fn either<T>(

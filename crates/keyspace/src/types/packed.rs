@@ -26,6 +26,15 @@ impl Packed {
         Items(&self.bytes)
     }
 
+    /// The strings that were pushed after the sequence had this size.
+    pub(super) fn iter_at(&self, size: usize) -> Items<'_> {
+        Items(&self.bytes[size..])
+    }
+
+    pub(super) fn range(&self, range: Range<usize>) -> Items<'_> {
+        Items(&self.bytes[self.offset(range.start)..self.offset(range.end)])
+    }
+
     pub(super) fn push(&mut self, item: &[u8]) {
         self.insert(self.length, item);
     }

@@ -1,0 +1,106 @@
+//! The sparse encoding of HyperLogLog registers: runs of equal values.
+//!
+//! ```text
+//! 00nnnnnn            n + 1 zeros
+//! 01nnnnnn nnnnnnnn   n + 1 zeros
+//! 1vvvvvnn            n + 1 registers with the value v + 1
+//! ```
+
+use std::ops::Range;
+
+use super::registers::{REGISTERS, Registers};
+
+/// The largest register value that the encoding can hold.
+pub(super) const VALUE_MAX: u8 = 32;
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Run {
+    pub(super) value: u8,
+    pub(super) len: usize,
+}
+
+/// Decodes runs up to the end of `bytes` or an incomplete run. Each comes with its place in `bytes`.
+fn runs(bytes: &[u8]) -> impl Iterator<Item = (Run, Range<usize>)> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let first = *bytes.get(at)?;
+        let (value, count, size) = match first >> 6 {
+            0 => (0, u16::from(first), 1),
+            1 => (0, u16::from_be_bytes([first & 63, *bytes.get(at + 1)?]), 2),
+            _ => ((first >> 2 & 31) + 1, u16::from(first & 3), 1),
+        };
+        at += size;
+        Some((Run { value, len: usize::from(count) + 1 }, at - size..at))
+    })
+}
+
+/// Whether `bytes` describe each register exactly once.
+pub(super) fn is_valid(bytes: &[u8]) -> bool {
+    let totals = runs(bytes)
+        .take(REGISTERS)
+        .fold((0, 0), |(len, _), (run, place)| (len + run.len, place.end));
+    totals == (REGISTERS, bytes.len())
+}
+
+/// Raises each of `registers` to at least its value in `bytes`, which must be valid.
+pub(super) fn merge_into(bytes: &[u8], registers: &mut Registers) {
+    let mut start = 0;
+    for (Run { value, len }, _) in runs(bytes) {
+        if value > 0 {
+            registers[start..start + len]
+                .iter_mut()
+                .for_each(|register| *register = value.max(*register));
+        }
+        start += len;
+    }
+}
+
+/// The edit that raises a register to `value`: a part of `bytes` and its replacement. `None` if none is needed.
+pub(super) fn raise(bytes: &[u8], mut index: usize, value: u8) -> Option<(Range<usize>, Vec<u8>)> {
+    let mut runs = runs(bytes);
+    let (mut previous, mut start) = (Run::default(), 0);
+    let (run, end) = loop {
+        let (run, place) = runs.next()?;
+        if index < run.len {
+            break (run, place.end);
+        }
+        index -= run.len;
+        (previous, start) = (run, place.start);
+    };
+    if run.value >= value {
+        return None;
+    }
+    // The neighbours are encoded again too, because the new value may continue their runs.
+    let (next, end) = runs.next().map_or((Run::default(), end), |(next, place)| (next, place.end));
+    let (before, after) = (Run { len: index, ..run }, Run { len: run.len - index - 1, ..run });
+    Some((start..end, encode([previous, before, Run { value, len: 1 }, after, next])))
+}
+
+/// Encodes runs with values up to [`VALUE_MAX`], and joins adjacent runs of the same value.
+pub(super) fn encode(runs: impl IntoIterator<Item = Run>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut runs = runs.into_iter().filter(|run| run.len > 0).peekable();
+    while let Some(Run { value, mut len }) = runs.next() {
+        while let Some(next) = runs.next_if(|next| next.value == value) {
+            len += next.len;
+        }
+        match (value, len) {
+            (0, ..=64) => bytes.push(len as u8 - 1),
+            (0, _) => bytes.extend((0x4000 | (len as u16 - 1)).to_be_bytes()),
+            _ => bytes.extend(
+                (0..len).rev().step_by(4).map(|more| 0x80 | (value - 1) << 2 | more.min(3) as u8),
+            ),
+        }
+    }
+    bytes
+}
+
+/// The runs in the notation of PFDEBUG DECODE.
+pub(super) fn describe(bytes: &[u8]) -> String {
+    let words = runs(bytes).map(|(Run { value, len }, place)| match (value, place.len()) {
+        (0, 1) => format!("z:{len}"),
+        (0, _) => format!("Z:{len}"),
+        _ => format!("v:{value},{len}"),
+    });
+    words.collect::<Vec<_>>().join(" ")
+}

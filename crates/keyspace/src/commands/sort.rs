@@ -1,0 +1,226 @@
+//! SORT and SORT_RO. Their patterns can name any key, so their routes are `WriteAny` and `ReadAny`.
+//!
+//! ALPHA compares bytes. Redis uses the server's locale, which could differ between replicas.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use crate::args::{Keyword, Options};
+use crate::command::Access::{Overwrite, Read};
+use crate::command::category::{DANGEROUS, LIST, SET, SORTED_SET};
+use crate::command::flag::DENY_OOM;
+use crate::command::{Command, Keys, Route, read, write};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::notify::Class;
+use crate::number::parse_double;
+use crate::types::List;
+use crate::value::ValueRef;
+use crate::view::View;
+use crate::{Args, Reply};
+
+pub(super) const CATEGORIES: u32 = LIST | SET | SORTED_SET | DANGEROUS;
+
+pub(super) const COMMANDS: &[Command] = &[
+    read("sort_ro", -2, sort_ro).route(Route::ReadAny).key(1, Read),
+    write("sort", -2, sort)
+        .route(Route::WriteAny)
+        .key(1, Read)
+        .keys_at(Keys::Found(store_position), Overwrite)
+        .flags(DENY_OOM),
+];
+
+fn sort_ro(view: View, args: Args, reply: &mut Reply) -> Result {
+    let query = Query::parse(&args[2..])?;
+    if query.destination.is_some() {
+        return Err(Error::SYNTAX);
+    }
+    query.run(view, args[1], |values| {
+        reply.array(values.len());
+        values.into_iter().for_each(|value| reply.bulk_or_null(value));
+    })
+}
+
+fn sort(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    let query = Query::parse(&args[2..])?;
+    let Some(destination) = query.destination else { return sort_ro(context.view(), args, reply) };
+    let mut list = List::default();
+    query.run(context.view(), args[1], |values| {
+        values.into_iter().for_each(|value| list.push_back(value.unwrap_or_default()));
+    })?;
+    reply.count(list.len());
+    context.store(destination, list, Class::List, "sortstore");
+    Ok(())
+}
+
+/// The position of the key after the last STORE.
+fn store_position(args: Args) -> Range<usize> {
+    let (mut at, mut found) = (2, 0..0);
+    while let Some(word) = args.get(at).map(|arg| Keyword::new(arg)) {
+        if word.as_str() == "store" {
+            found = at + 1..at + 2;
+        }
+        at += if matches!(word.as_str(), "store" | "by" | "get") { 2 } else { 1 };
+    }
+    found
+}
+
+#[derive(Default)]
+struct Query<'a> {
+    by: Option<Pattern<'a>>,
+    gets: Vec<Pattern<'a>>,
+    /// BY with a pattern that has no `*`.
+    keeps_order: bool,
+    is_alphabetical: bool,
+    is_descending: bool,
+    offset: usize,
+    count: Option<usize>,
+    destination: Option<&'a [u8]>,
+}
+
+impl<'a> Query<'a> {
+    fn parse(args: Args<'a>) -> Result<Self> {
+        let (mut query, mut options) = (Self::default(), Options::new(args));
+        while let Some(word) = options.keyword() {
+            match word.as_str() {
+                "asc" => query.is_descending = false,
+                "desc" => query.is_descending = true,
+                "alpha" => query.is_alphabetical = true,
+                "limit" => {
+                    query.offset = options.integer()?.max(0) as usize;
+                    query.count = options.integer()?.try_into().ok();
+                }
+                "by" => match Pattern::parse(options.value()?) {
+                    pattern @ Pattern::Key { .. } => query.by = Some(pattern),
+                    _ => query.keeps_order = true,
+                },
+                "get" => query.gets.push(Pattern::parse(options.value()?)),
+                "store" => query.destination = Some(options.value()?),
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        Ok(query)
+    }
+
+    fn run(&self, view: View, key: &[u8], output: impl FnOnce(Vec<Option<&[u8]>>)) -> Result {
+        let mut members: Vec<_>;
+        let elements = match view.value(key) {
+            None => Vec::new(),
+            Some(ValueRef::List(list)) => self.select(view, list.iter())?,
+            Some(ValueRef::SortedSet(set)) => {
+                self.select(view, set.iter().map(|(member, _)| member))?
+            }
+            Some(ValueRef::Set(set)) => {
+                members = set.iter().collect();
+                // A set has no order to keep. Scripts and STORE rely on an alphabetical one.
+                if self.keeps_order {
+                    members.sort_unstable();
+                }
+                self.select(view, members.iter().map(|member| &**member))?
+            }
+            Some(_) => return Err(Error::WRONG_TYPE),
+        };
+        let gets = if self.gets.is_empty() { &[Pattern::Element] } else { self.gets.as_slice() };
+        output(
+            elements
+                .into_iter()
+                .flat_map(|element| gets.iter().map(move |get| get.fetch(view, element)))
+                .collect(),
+        );
+        Ok(())
+    }
+
+    /// Orders the elements and applies LIMIT.
+    fn select<'v>(
+        &self,
+        view: View<'v>,
+        elements: impl DoubleEndedIterator<Item = &'v [u8]>,
+    ) -> Result<Vec<&'v [u8]>> {
+        let end = self.offset.saturating_add(self.count.unwrap_or(usize::MAX));
+        Ok(match (self.keeps_order, self.is_descending) {
+            (true, false) => elements.take(end).skip(self.offset).collect(),
+            (true, true) => elements.rev().take(end).skip(self.offset).collect(),
+            (false, is_descending) => {
+                let mut rows =
+                    elements.map(|element| self.row(view, element)).collect::<Result<Vec<_>>>()?;
+                let order =
+                    |a: &Row, b: &Row| if is_descending { b.compare(a) } else { a.compare(b) };
+                if end < rows.len() {
+                    rows.select_nth_unstable_by(end, order);
+                    rows.truncate(end);
+                }
+                rows.sort_unstable_by(order);
+                rows.into_iter().skip(self.offset).map(|row| row.element).collect()
+            }
+        })
+    }
+
+    fn row<'v>(&self, view: View<'v>, element: &'v [u8]) -> Result<Row<'v>> {
+        let weight = self.by.unwrap_or(Pattern::Element).fetch(view, element);
+        if self.is_alphabetical {
+            return Ok(Row { number: 0.0, text: weight, element });
+        }
+        let number = match weight.unwrap_or_default() {
+            [] => Some(0.0),
+            text => parse_double(text.trim_ascii_start()),
+        };
+        let number = number.ok_or("ERR One or more scores can't be converted into double")?;
+        Ok(Row { number, text: None, element })
+    }
+}
+
+/// An element with its sort key. The element breaks ties, so the result does not depend on the sorting algorithm.
+#[derive(PartialEq, PartialOrd)]
+struct Row<'a> {
+    /// Never NaN.
+    number: f64,
+    text: Option<&'a [u8]>,
+    element: &'a [u8],
+}
+
+impl Row<'_> {
+    fn compare(&self, other: &Self) -> Ordering {
+        self.partial_cmp(other).unwrap_or(Ordering::Equal)
+    }
+}
+
+/// The argument of BY or GET.
+#[derive(Clone, Copy)]
+enum Pattern<'a> {
+    /// `#`
+    Element,
+    /// `prefix*suffix` for a string, `prefix*suffix->field` for a field of a hash.
+    Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
+    /// Any other text, which finds nothing.
+    Constant,
+}
+
+impl<'a> Pattern<'a> {
+    fn parse(text: &'a [u8]) -> Self {
+        let Some(star) = text.iter().position(|&byte| byte == b'*') else {
+            return if text == b"#" { Self::Element } else { Self::Constant };
+        };
+        let (prefix, rest) = (&text[..star], &text[star + 1..]);
+        // An arrow at the very end is part of the key.
+        match rest.windows(3).position(|window| window.starts_with(b"->")) {
+            Some(arrow) => {
+                Self::Key { prefix, suffix: &rest[..arrow], field: Some(&rest[arrow + 2..]) }
+            }
+            None => Self::Key { prefix, suffix: rest, field: None },
+        }
+    }
+
+    fn fetch<'v>(self, view: View<'v>, element: &'v [u8]) -> Option<&'v [u8]> {
+        match self {
+            Self::Element => Some(element),
+            Self::Key { prefix, suffix, field } => {
+                match (view.value(&[prefix, element, suffix].concat())?, field) {
+                    (ValueRef::String(value), None) => Some(value),
+                    (ValueRef::Hash(hash), Some(field)) => hash.get(field),
+                    _ => None,
+                }
+            }
+            Self::Constant => None,
+        }
+    }
+}

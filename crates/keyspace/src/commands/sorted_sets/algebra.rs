@@ -1,0 +1,204 @@
+//! Union, intersection and difference. A plain set is a valid input; its members have the score 1.
+
+use std::borrow::Cow;
+
+use hashbrown::{HashMap, HashSet};
+
+use super::{Layout, store};
+use crate::args::{Keyword, Options, at_least};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::number::parse_double;
+use crate::types::SortedSet;
+use crate::value::ValueRef;
+use crate::view::View;
+use crate::{Args, Reply};
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// A member and its score. A set of integers has no text to borrow.
+type Scored<'a> = (Cow<'a, [u8]>, f64);
+
+/// Combines two scores of one member.
+type Aggregate = fn(f64, f64) -> f64;
+
+impl Operation {
+    pub(super) fn reply(self, view: View, args: Args, reply: &mut Reply) -> Result {
+        let (members, with_scores) = self.evaluate(view, args[0], &args[1..])?;
+        Layout::new(with_scores, reply)
+            .reply(members.iter().map(|(member, score)| (&**member, *score)), reply);
+        Ok(())
+    }
+
+    pub(super) fn store(self, context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+        let (members, with_scores) = self.evaluate(context.view(), args[0], &args[2..])?;
+        if with_scores {
+            return Err(Error::SYNTAX);
+        }
+        let result = SortedSet::new(members, context.limits());
+        store(context, args[1], result, Keyword::new(args[0]).as_str(), reply);
+        Ok(())
+    }
+
+    /// Returns the sorted result of `numkeys key... [options]`, and whether WITHSCORES is among the options.
+    fn evaluate<'a>(
+        self,
+        view: View<'a>,
+        command: &[u8],
+        args: Args,
+    ) -> Result<(Vec<Scored<'a>>, bool)> {
+        let mut options = Options::new(args);
+        let mut inputs = parse_inputs(view, command, &mut options)?;
+        let (mut aggregate, mut with_scores): (Aggregate, _) = (sum, false);
+        while let Some(word) = options.keyword() {
+            match word.as_str() {
+                "withscores" => with_scores = true,
+                "weights" if self != Self::Difference => {
+                    for (weight, input) in options.values(inputs.len())?.iter().zip(&mut inputs) {
+                        input.weight =
+                            parse_double(weight).ok_or("ERR weight value is not a float")?;
+                    }
+                }
+                "aggregate" if self != Self::Difference => {
+                    aggregate = parse_aggregate(options.value()?)?
+                }
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        let mut members = match self {
+            Self::Union => union(inputs, aggregate),
+            Self::Intersection => intersection(inputs, aggregate).collect(),
+            Self::Difference => difference(inputs[0], &inputs[1..]),
+        };
+        members.sort_unstable_by(|a, b| a.1.total_cmp(&b.1).then_with(|| a.0.cmp(&b.0)));
+        Ok((members, with_scores))
+    }
+}
+
+pub(super) fn zintercard(view: View, args: Args, reply: &mut Reply) -> Result {
+    let (mut options, mut limit) = (Options::new(&args[1..]), 0);
+    let inputs = parse_inputs(view, args[0], &mut options)?;
+    while options.accept("limit") {
+        limit = at_least(options.value()?, 0, "ERR LIMIT can't be negative")?;
+    }
+    options.finish()?;
+    reply
+        .count(intersection(inputs, sum).take(if limit == 0 { usize::MAX } else { limit }).count());
+    Ok(())
+}
+
+/// The result is in no particular order.
+fn union(mut inputs: Vec<Input>, aggregate: Aggregate) -> Vec<Scored> {
+    // Rounding depends on the order of addition. Redis starts with the smallest input.
+    inputs.sort_by_key(Input::len);
+    let mut scores = HashMap::new();
+    for (member, score) in inputs.into_iter().flat_map(Input::members) {
+        scores.entry(member).and_modify(|total| *total = aggregate(*total, score)).or_insert(score);
+    }
+    scores.into_iter().collect()
+}
+
+fn intersection(mut inputs: Vec<Input>, aggregate: Aggregate) -> impl Iterator<Item = Scored> {
+    inputs.sort_by_key(Input::len);
+    inputs[0].members().filter_map(move |(member, score)| {
+        let total = inputs[1..]
+            .iter()
+            .try_fold(score, |total, input| Some(aggregate(total, input.score(&member)?)));
+        Some((member, total?))
+    })
+}
+
+fn difference<'a>(first: Input<'a>, others: &[Input<'a>]) -> Vec<Scored<'a>> {
+    // Small inputs are merged, so that many of them cost one lookup per member.
+    let (small, large): (Vec<Input>, _) =
+        others.iter().partition(|other| other.len() < first.len());
+    let merged: HashSet<_> =
+        small.into_iter().flat_map(Input::members).map(|(member, _)| member).collect();
+    let is_excluded = |member: &[u8]| {
+        merged.contains(member) || large.iter().any(|other| other.score(member).is_some())
+    };
+    first.members().filter(|(member, _)| !is_excluded(member)).collect()
+}
+
+fn parse_inputs<'a>(
+    view: View<'a>,
+    command: &[u8],
+    options: &mut Options,
+) -> Result<Vec<Input<'a>>> {
+    let count = options.integer()?;
+    if count < 1 {
+        let command = Keyword::new(command);
+        return Err(format!(
+            "ERR at least 1 input key is needed for '{}' command",
+            command.as_str()
+        )
+        .into());
+    }
+    let inputs = options.values(count as usize)?.iter().map(|key| match view.value(key) {
+        value @ (None | Some(ValueRef::Set(_) | ValueRef::SortedSet(_))) => {
+            Ok(Input { value, weight: 1.0 })
+        }
+        Some(_) => Err(Error::WRONG_TYPE),
+    });
+    inputs.collect()
+}
+
+fn parse_aggregate(arg: &[u8]) -> Result<Aggregate> {
+    match Keyword::new(arg).as_str() {
+        "sum" => Ok(sum),
+        "min" => Ok(f64::min),
+        "max" => Ok(f64::max),
+        _ => Err(Error::SYNTAX),
+    }
+}
+
+fn sum(a: f64, b: f64) -> f64 {
+    to_score(a + b)
+}
+
+/// Turns NaN, from ∞ - ∞ or ∞ × 0, and -0 into 0.
+fn to_score(value: f64) -> f64 {
+    if value.is_nan() { 0.0 } else { value + 0.0 }
+}
+
+/// A set, a sorted set or a missing key. Its scores come multiplied by `weight`.
+#[derive(Clone, Copy)]
+struct Input<'a> {
+    value: Option<ValueRef<'a>>,
+    weight: f64,
+}
+
+impl<'a> Input<'a> {
+    fn len(&self) -> usize {
+        match self.value {
+            Some(ValueRef::Set(set)) => set.len(),
+            Some(ValueRef::SortedSet(set)) => set.len(),
+            _ => 0,
+        }
+    }
+
+    fn score(&self, member: &[u8]) -> Option<f64> {
+        let score = match self.value? {
+            ValueRef::Set(set) if set.contains(member) => 1.0,
+            ValueRef::SortedSet(set) => set.score(member)?,
+            _ => return None,
+        };
+        Some(to_score(score * self.weight))
+    }
+
+    fn members(self) -> impl Iterator<Item = Scored<'a>> {
+        let members: Box<dyn Iterator<Item = Scored>> = match self.value {
+            Some(ValueRef::Set(set)) => Box::new(set.iter().map(|member| (member, 1.0))),
+            Some(ValueRef::SortedSet(set)) => {
+                Box::new(set.iter().map(|(member, score)| (member.into(), score)))
+            }
+            _ => Box::new(std::iter::empty()),
+        };
+        members.map(move |(member, score)| (member, to_score(score * self.weight)))
+    }
+}

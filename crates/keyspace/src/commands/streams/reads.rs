@@ -1,0 +1,249 @@
+//! Commands that read the entries of streams, alone or as a consumer of a group.
+
+use std::ops::Range;
+
+use super::groups::{find_group, no_key_or_group, update_group};
+use super::{count_or_all, parse_first, parse_id, parse_last, reply_each, reply_entry};
+use crate::args::{Keyword, Options};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::number::parse_integer;
+use crate::types::stream::{Entries, Group, Stream, StreamId};
+use crate::view::View;
+use crate::{Args, Block, Caller, Reply};
+
+const NEW_WITHOUT_GROUP: Error = Error::new(
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+);
+const LAST_WITH_GROUP: Error = Error::new(
+    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+     specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
+);
+const UNBALANCED: Error = Error::new(
+    "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+);
+
+pub(super) fn xlen(view: View, args: Args, reply: &mut Reply) -> Result {
+    reply.count(view.get::<Stream>(args[1])?.map_or(0, |stream| stream.entries.len()));
+    Ok(())
+}
+
+pub(super) fn xrange<const REVERSE: bool>(view: View, args: Args, reply: &mut Reply) -> Result {
+    let (first, last) = if REVERSE { (args[3], args[2]) } else { (args[2], args[3]) };
+    let (first, last) = (parse_first(first)?, parse_last(last)?);
+    let (mut options, mut count) = (Options::new(&args[4..]), usize::MAX);
+    while options.accept("count") {
+        count = options.integer()?.max(0) as usize;
+    }
+    options.finish()?;
+    match view.get::<Stream>(args[1])?.map(|stream| stream.entries.range(first, last)) {
+        None => reply.array(0),
+        Some(_) if count == 0 => reply.null_array(),
+        Some(entries) if REVERSE => reply_each(entries.rev().take(count), reply, reply_entry),
+        Some(entries) => reply_each(entries.take(count), reply, reply_entry),
+    }
+    Ok(())
+}
+
+pub(super) fn xread(view: View, args: Args, reply: &mut Reply) -> Result {
+    let request = Request::parse(args, view.caller.now_ms)?;
+    if let Some(option) = request.reader.map(|_| "GROUP").or(request.no_ack.then_some("NOACK")) {
+        return Err(format!(
+            "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+        )
+        .into());
+    }
+    let (mut served, mut positions) = (Served::new(reply), Vec::new());
+    for (key, &id) in request.keys.iter().zip(request.ids) {
+        let entries = view.get::<Stream>(key)?.map(|stream| &stream.entries);
+        let after = match id {
+            b"$" => entries.map_or(StreamId::MIN, |entries| entries.last_id),
+            b">" => return Err(NEW_WITHOUT_GROUP),
+            _ => parse_id(id)?,
+        };
+        let new: Vec<_> =
+            entries.iter().flat_map(|entries| entries.after(after)).take(request.count).collect();
+        if !new.is_empty() {
+            reply_each(new, served.add(key), reply_entry);
+        }
+        positions.push(after);
+    }
+    // A retry must not evaluate `$` again, or it would skip the entries that woke it.
+    let before_ids = args[..args.len() - positions.len()].iter().map(|arg| arg.to_vec());
+    let retry = || Some(before_ids.chain(positions.into_iter().map(StreamId::text)).collect());
+    request.finish(served, view.caller, retry, reply)
+}
+
+pub(super) fn xreadgroup(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+    let now_ms = context.caller.now_ms;
+    let request = Request::parse(args, now_ms)?;
+    let (name, consumer) = request.reader.ok_or("ERR Missing GROUP option for XREADGROUP")?;
+    let mut positions = Vec::new();
+    for (key, &id) in request.keys.iter().zip(request.ids) {
+        find_group(context.view(), key, name)?
+            .ok_or_else(|| no_key_or_group(key, name) + " in XREADGROUP with GROUP option")?;
+        positions.push(match id {
+            b"$" => return Err(LAST_WITH_GROUP),
+            b">" => None,
+            _ => Some(parse_id(id)?),
+        });
+    }
+    let reader = Reader { consumer, count: request.count, no_ack: request.no_ack, now_ms };
+    let mut served = Served::new(reply);
+    for (key, position) in request.keys.iter().zip(positions) {
+        update_group(context, key, name, |entries, group| {
+            let has_new =
+                position.is_none() && entries.after(group.last_delivered_id).next().is_some();
+            group.record_consumer(consumer, now_ms, has_new.then_some(now_ms));
+            if let Some(after) = position {
+                reader.read_pending(entries, group, after, served.add(key));
+            } else if has_new {
+                reader.read_new(entries, group, served.add(key));
+            }
+        })?;
+    }
+    request.finish(served, &context.caller, || None, reply)
+}
+
+/// The keys of XREAD and XREADGROUP are the first half of the arguments after STREAMS.
+pub(super) fn key_positions(args: Args) -> Range<usize> {
+    let mut at = 1;
+    while let Some(arg) = args.get(at) {
+        at += 1;
+        match Keyword::new(arg).as_str() {
+            "streams" => return at..at.midpoint(args.len()),
+            "group" => at += 2,
+            _ => {}
+        }
+    }
+    0..0
+}
+
+/// The arguments of XREAD and XREADGROUP.
+#[derive(Default)]
+struct Request<'a> {
+    /// The names of the group and the consumer.
+    reader: Option<(&'a [u8], &'a [u8])>,
+    no_ack: bool,
+    count: usize,
+    /// 0 waits for ever.
+    block_ms: Option<u64>,
+    keys: Args<'a>,
+    ids: Args<'a>,
+}
+
+impl<'a> Request<'a> {
+    fn parse(args: Args<'a>, now_ms: i64) -> Result<Self> {
+        let (mut request, mut options) =
+            (Self { count: usize::MAX, ..Self::default() }, Options::new(&args[1..]));
+        loop {
+            match options.keyword().ok_or(Error::SYNTAX)?.as_str() {
+                "group" => request.reader = Some((options.value()?, options.value()?)),
+                "noack" => request.no_ack = true,
+                "count" => request.count = count_or_all(options.integer()?),
+                "block" => request.block_ms = Some(parse_timeout(options.value()?, now_ms)?),
+                "streams" if !options.rest.is_empty() => break,
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        (request.keys, request.ids) = options.rest.split_at(options.rest.len() / 2);
+        if request.keys.len() == request.ids.len() { Ok(request) } else { Err(UNBALANCED) }
+    }
+
+    /// Replies with the streams that were served. If there are none, the request can block.
+    fn finish(
+        &self,
+        served: Served,
+        caller: &Caller,
+        retry: impl FnOnce() -> Option<Vec<Vec<u8>>>,
+        reply: &mut Reply,
+    ) -> Result {
+        match served.streams {
+            0 if self.block_ms.is_some() && caller.may_block => {
+                let keys = self.keys.iter().map(|key| key.to_vec()).collect();
+                let timeout_ms = self.block_ms.filter(|&ms| ms > 0);
+                return Err(Error::Blocked(Box::new(Block { keys, timeout_ms, retry: retry() })));
+            }
+            0 => reply.null_array(),
+            streams if reply.is_resp3() => reply.map(streams),
+            streams => reply.array(streams),
+        }
+        reply.bytes.extend(served.body.bytes);
+        Ok(())
+    }
+}
+
+fn parse_timeout(arg: &[u8], now_ms: i64) -> Result<u64> {
+    let ms = parse_integer(arg).ok_or("ERR timeout is not an integer or out of range")?;
+    ms.checked_add(now_ms).ok_or("ERR timeout is out of range")?;
+    u64::try_from(ms).map_err(|_| "ERR timeout is negative".into())
+}
+
+/// The reply of XREAD and XREADGROUP without its header.
+struct Served {
+    streams: usize,
+    body: Reply,
+}
+
+impl Served {
+    fn new(reply: &Reply) -> Self {
+        Self { streams: 0, body: Reply::new(reply.protocol) }
+    }
+
+    /// Starts the part for one stream. Its entries must follow.
+    fn add(&mut self, key: &[u8]) -> &mut Reply {
+        self.streams += 1;
+        if !self.body.is_resp3() {
+            self.body.array(2);
+        }
+        self.body.bulk(key);
+        &mut self.body
+    }
+}
+
+/// A consumer during one XREADGROUP.
+struct Reader<'a> {
+    consumer: &'a [u8],
+    count: usize,
+    no_ack: bool,
+    now_ms: i64,
+}
+
+impl Reader<'_> {
+    fn read_new(&self, entries: &Entries, group: &mut Group, reply: &mut Reply) {
+        reply_each(
+            entries.after(group.last_delivered_id).take(self.count),
+            reply,
+            |entry, reply| {
+                group.advance(entries, entry.id);
+                if !self.no_ack {
+                    group.deliver(entry.id, self.consumer, self.now_ms, 1);
+                }
+                reply_entry(entry, reply);
+            },
+        );
+    }
+
+    /// Delivers the consumer's pending entries again. A deleted entry has null in place of its fields.
+    fn read_pending(
+        &self,
+        entries: &Entries,
+        group: &mut Group,
+        after: StreamId,
+        reply: &mut Reply,
+    ) {
+        let pending =
+            group.pending_of(self.consumer, after).map(|(&id, delivery)| (id, delivery.count));
+        let pending: Vec<_> = pending.skip_while(|&(id, _)| id == after).take(self.count).collect();
+        reply_each(pending, reply, |(id, count), reply| {
+            if let Some(entry) = entries.get(id) {
+                group.deliver(id, self.consumer, self.now_ms, count.saturating_add(1));
+                reply_entry(entry, reply);
+            } else {
+                reply.array(2);
+                reply.bulk(&id.text());
+                reply.null_array();
+            }
+        });
+    }
+}

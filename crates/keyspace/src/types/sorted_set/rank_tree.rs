@@ -1,0 +1,269 @@
+//! A sequence with O(log n) insertion, removal and search by rank: a B+ tree that counts the items of each subtree.
+//!
+//! The tree never compares items. The caller finds a rank with [`RankTree::partition_point`] and inserts there.
+//! The shape of the tree has no effect on any result, so snapshots do not record it.
+
+use std::mem;
+use std::ops::Range;
+
+/// The most items in a leaf, and the most children of a branch.
+const WIDTH_MAX: usize = 63;
+/// A narrower node is merged with a sibling.
+const WIDTH_MIN: usize = WIDTH_MAX / 4;
+
+/// A sequence of small items, addressed by rank (the first has rank 0).
+#[derive(Clone)]
+pub(super) struct RankTree<T> {
+    root: Node<T>,
+}
+
+#[derive(Clone)]
+enum Node<T> {
+    Leaf(Vec<T>),
+    Branch(Vec<Child<T>>),
+}
+
+/// A subtree, which is never empty, with its item count and its last item.
+#[derive(Clone)]
+struct Child<T> {
+    len: usize,
+    last: T,
+    node: Node<T>,
+}
+
+impl<T> Default for RankTree<T> {
+    fn default() -> Self {
+        Self { root: Node::Leaf(Vec::new()) }
+    }
+}
+
+impl<T: Copy> RankTree<T> {
+    /// The rank of the first item for which `is_before` is false, as in [`slice::partition_point`].
+    pub(super) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
+        let (mut node, mut rank) = (&self.root, 0);
+        loop {
+            match node {
+                Node::Leaf(items) => return rank + items.partition_point(is_before),
+                Node::Branch(children) => {
+                    let at = children.partition_point(|child| is_before(&child.last));
+                    rank += total_len(&children[..at]);
+                    let Some(child) = children.get(at) else { return rank };
+                    node = &child.node;
+                }
+            }
+        }
+    }
+
+    pub(super) fn range(&self, ranks: Range<usize>) -> Iter<'_, T> {
+        Iter { tree: self, ranks, front: &[], back: &[] }
+    }
+
+    pub(super) fn insert(&mut self, rank: usize, item: T) {
+        self.edit(rank, 1, |items, at| items.insert(at, item));
+    }
+
+    pub(super) fn replace(&mut self, rank: usize, item: T) {
+        self.edit(rank, 0, |items, at| items[at] = item);
+    }
+
+    pub(super) fn remove(&mut self, rank: usize) -> T {
+        self.edit(rank, -1, Vec::remove)
+    }
+
+    /// The leaf that holds `rank`, and the index within it.
+    fn leaf(&self, mut rank: usize) -> (&[T], usize) {
+        let mut node = &self.root;
+        loop {
+            match node {
+                Node::Leaf(items) => return (items, rank),
+                Node::Branch(children) => node = &children[descend(children, &mut rank)].node,
+            }
+        }
+    }
+
+    /// Applies `change`, which adds `growth` items, to the leaf that holds `rank`. Then rebalances the tree.
+    fn edit<R>(
+        &mut self,
+        rank: usize,
+        growth: isize,
+        change: impl FnOnce(&mut Vec<T>, usize) -> R,
+    ) -> R {
+        let result = self.root.edit(rank, growth, change);
+        if self.root.width() > WIDTH_MAX {
+            let mut children = vec![Child::new(mem::take(self).root)];
+            rebalance(&mut children, 0);
+            self.root = Node::Branch(children);
+        } else if let Node::Branch(children) = &mut self.root
+            && children.len() == 1
+        {
+            self.root = children.remove(0).node;
+        }
+        result
+    }
+}
+
+impl<T: Copy> Node<T> {
+    fn edit<R>(
+        &mut self,
+        mut rank: usize,
+        growth: isize,
+        change: impl FnOnce(&mut Vec<T>, usize) -> R,
+    ) -> R {
+        match self {
+            Self::Leaf(items) => change(items, rank),
+            Self::Branch(children) => {
+                let at = descend(children, &mut rank);
+                let child = &mut children[at];
+                let result = child.node.edit(rank, growth, change);
+                child.len = child.len.wrapping_add_signed(growth);
+                child.last = child.node.last();
+                rebalance(children, at);
+                result
+            }
+        }
+    }
+
+    fn width(&self) -> usize {
+        match self {
+            Self::Leaf(items) => items.len(),
+            Self::Branch(children) => children.len(),
+        }
+    }
+
+    fn last(&self) -> T {
+        match self {
+            Self::Leaf(items) => items[items.len() - 1],
+            Self::Branch(children) => children[children.len() - 1].last,
+        }
+    }
+
+    fn split(self) -> [Self; 2] {
+        match self {
+            Self::Leaf(items) => halves(items).map(Self::Leaf),
+            Self::Branch(children) => halves(children).map(Self::Branch),
+        }
+    }
+
+    fn join(mut self, right: Self) -> Self {
+        match (&mut self, right) {
+            (Self::Leaf(left), Self::Leaf(right)) => left.extend(right),
+            (Self::Branch(left), Self::Branch(right)) => left.extend(right),
+            _ => unreachable!("siblings have the same height"),
+        }
+        self
+    }
+}
+
+impl<T: Copy> Child<T> {
+    fn new(node: Node<T>) -> Self {
+        let len = match &node {
+            Node::Leaf(items) => items.len(),
+            Node::Branch(children) => total_len(children),
+        };
+        Self { len, last: node.last(), node }
+    }
+}
+
+/// Brings the width of the child at `at` back within its bounds.
+fn rebalance<T: Copy>(children: &mut Vec<Child<T>>, mut at: usize) {
+    if children[at].node.width() < WIDTH_MIN {
+        at = at.saturating_sub(1);
+        let (left, right) = (children.remove(at).node, children.remove(at).node);
+        children.insert(at, Child::new(left.join(right)));
+    }
+    if children[at].node.width() > WIDTH_MAX {
+        let halves = children.remove(at).node.split();
+        children.splice(at..at, halves.map(Child::new));
+    }
+}
+
+/// Finds the child that holds `rank` and makes `rank` relative to it. The end of the sequence is in the last child.
+fn descend<T>(children: &[Child<T>], rank: &mut usize) -> usize {
+    let mut at = 0;
+    while at + 1 < children.len() && *rank >= children[at].len {
+        *rank -= children[at].len;
+        at += 1;
+    }
+    at
+}
+
+fn total_len<T>(children: &[Child<T>]) -> usize {
+    children.iter().map(|child| child.len).sum()
+}
+
+fn halves<T>(mut left: Vec<T>) -> [Vec<T>; 2] {
+    let right = left.split_off(left.len() / 2);
+    // With ascending scores, such as timestamps, the left half never grows again.
+    left.shrink_to_fit();
+    [left, right]
+}
+
+/// The items in a range of ranks. It descends from the root once per leaf.
+pub(super) struct Iter<'a, T> {
+    tree: &'a RankTree<T>,
+    ranks: Range<usize>,
+    front: &'a [T],
+    back: &'a [T],
+}
+
+impl<T: Copy> Iterator for Iter<'_, T> {
+    type Item = T;
+
+    fn next(&mut self) -> Option<T> {
+        let rank = self.ranks.next()?;
+        if self.front.is_empty() {
+            let (items, at) = self.tree.leaf(rank);
+            self.front = &items[at..];
+        }
+        self.front.split_off_first().copied()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.ranks.size_hint()
+    }
+}
+
+impl<T: Copy> DoubleEndedIterator for Iter<'_, T> {
+    fn next_back(&mut self) -> Option<T> {
+        let rank = self.ranks.next_back()?;
+        if self.back.is_empty() {
+            let (items, at) = self.tree.leaf(rank);
+            self.back = &items[..=at];
+        }
+        self.back.split_off_last().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Random;
+
+    use super::*;
+
+    #[test]
+    fn matches_a_sorted_vector_while_it_grows_to_three_levels_and_empties() {
+        let mut random = Random::new(1);
+        let (mut tree, mut model) = (RankTree::default(), Vec::new());
+        for _ in 0..3 * WIDTH_MAX * WIDTH_MAX {
+            let item = random.below(5_000);
+            let rank = tree.partition_point(|&other| other < item);
+            assert_eq!(rank, model.partition_point(|&other| other < item));
+            tree.insert(rank, item);
+            model.insert(rank, item);
+        }
+        while !model.is_empty() {
+            let rank = random.below(model.len() as u64) as usize;
+            let item = model[rank];
+            assert_eq!(
+                tree.partition_point(|&other| other <= item),
+                model.partition_point(|&other| other <= item)
+            );
+            if model.len() % 500 == 0 {
+                assert!(tree.range(rank..model.len()).eq(model[rank..].iter().copied()));
+                assert!(tree.range(0..rank).rev().eq(model[..rank].iter().rev().copied()));
+            }
+            assert_eq!(tree.remove(rank), model.remove(rank));
+        }
+        assert_eq!(tree.root.width(), 0);
+    }
+}

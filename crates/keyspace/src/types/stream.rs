@@ -1,0 +1,93 @@
+//! A stream: a log of entries with ascending IDs, and the consumer groups that read it.
+
+mod entries;
+mod group;
+mod id;
+mod node;
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+pub(crate) use self::entries::{Entries, Threshold};
+pub(crate) use self::group::{Consumer, Delivery, Group};
+pub(crate) use self::id::StreamId;
+pub(crate) use self::node::StreamEntry;
+use crate::value::Collection;
+
+#[derive(Clone, Default)]
+pub(crate) struct Stream {
+    pub(crate) entries: Entries,
+    groups: BTreeMap<Box<[u8]>, Group>,
+    groups_memory: usize,
+}
+
+impl Stream {
+    /// By name.
+    pub(crate) fn groups(&self) -> &BTreeMap<Box<[u8]>, Group> {
+        &self.groups
+    }
+
+    /// Returns false if the name is taken.
+    pub(crate) fn add_group(&mut self, name: &[u8], group: Group) -> bool {
+        let is_new = !self.groups.contains_key(name);
+        if is_new {
+            self.groups_memory += name.len() + group.memory();
+            self.groups.insert(name.into(), group);
+        }
+        is_new
+    }
+
+    /// Returns whether the group existed.
+    pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
+        let Some(group) = self.groups.remove(name) else { return false };
+        self.groups_memory -= name.len() + group.memory();
+        true
+    }
+
+    /// Applies `change` to the group, if it exists.
+    pub(crate) fn update_group<T>(
+        &mut self,
+        name: &[u8],
+        change: impl FnOnce(&Entries, &mut Group) -> T,
+    ) -> Option<T> {
+        let group = self.groups.get_mut(name)?;
+        self.groups_memory -= group.memory();
+        let result = change(&self.entries, group);
+        self.groups_memory += group.memory();
+        Some(result)
+    }
+}
+
+impl Collection for Stream {
+    fn encoding(&self) -> &'static str {
+        "stream"
+    }
+
+    fn memory(&self) -> usize {
+        128 + self.entries.memory() + self.groups_memory
+    }
+
+    fn is_exhausted(&self) -> bool {
+        false
+    }
+}
+
+impl Wire for Stream {
+    fn encode(&self, out: &mut WireWriter) {
+        self.entries.encode(out);
+        out.u32(self.groups.len() as u32);
+        for (name, group) in &self.groups {
+            out.bytes(name);
+            group.encode(out);
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut stream = Self { entries: Entries::decode(input)?, ..Self::default() };
+        for _ in 0..input.u32()? {
+            stream.add_group(input.bytes()?, Group::decode(input)?);
+        }
+        Ok(stream)
+    }
+}

@@ -1,0 +1,186 @@
+//! The entries of a stream, and the counters that outlive them.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use super::node::Node;
+use super::{StreamEntry, StreamId};
+use crate::Args;
+use crate::settings::Limits;
+
+#[derive(Clone, Default)]
+pub(crate) struct Entries {
+    /// In ID order. No node is empty.
+    nodes: VecDeque<Node>,
+    len: usize,
+    memory: usize,
+    /// The next entry must have a greater ID. No stored entry has one.
+    pub(crate) last_id: StreamId,
+    /// The greatest ID that XDEL removed. Trimming does not count.
+    pub(crate) max_deleted_id: StreamId,
+    /// How many entries the stream has ever held.
+    pub(crate) added: i64,
+}
+
+/// Which entries trimming keeps.
+#[derive(Clone, Copy)]
+pub(crate) enum Threshold {
+    MaxLen(usize),
+    MinId(StreamId),
+}
+
+impl Entries {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.memory
+    }
+
+    /// 0-0 if the stream is empty.
+    pub(crate) fn first_id(&self) -> StreamId {
+        self.nodes.front().map_or(StreamId::MIN, Node::first_id)
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = StreamEntry<'_>> {
+        self.range(StreamId::MIN, StreamId::MAX)
+    }
+
+    /// Both ends are inclusive.
+    pub(crate) fn range(
+        &self,
+        first: StreamId,
+        last: StreamId,
+    ) -> impl DoubleEndedIterator<Item = StreamEntry<'_>> {
+        let (start, end) =
+            (self.node_for(first), self.nodes.partition_point(|node| node.first_id() <= last));
+        self.nodes
+            .range(start.min(end)..end)
+            .flat_map(move |node| node.positions(first, last).map(|at| node.entry(at)))
+    }
+
+    pub(crate) fn after(&self, id: StreamId) -> impl Iterator<Item = StreamEntry<'_>> {
+        self.range(id, StreamId::MAX).skip_while(move |entry| entry.id == id)
+    }
+
+    pub(crate) fn get(&self, id: StreamId) -> Option<StreamEntry<'_>> {
+        self.range(id, id).next()
+    }
+
+    /// `id` must be greater than `last_id`. `items` alternate between field and value.
+    pub(crate) fn append(&mut self, id: StreamId, items: Args, limits: Limits) {
+        let node = match self.nodes.back_mut() {
+            Some(node) if node.has_room(items, limits) => {
+                self.memory -= node.memory();
+                node
+            }
+            full => {
+                if let Some(full) = full {
+                    full.shrink_to_fit();
+                }
+                self.nodes.push_back_mut(Node::new(items.iter().copied().step_by(2)))
+            }
+        };
+        node.push(id, items);
+        self.memory += node.memory();
+        self.len += 1;
+        self.last_id = id;
+        self.added = self.added.saturating_add(1);
+    }
+
+    /// Returns whether the entry existed.
+    pub(crate) fn delete(&mut self, id: StreamId) -> bool {
+        let at = self.node_for(id);
+        let positions = self.nodes.get(at).map_or(0..0, |node| node.positions(id, id));
+        if positions.is_empty() {
+            return false;
+        }
+        self.remove(at, positions);
+        self.max_deleted_id = self.max_deleted_id.max(id);
+        true
+    }
+
+    /// Removes at most `limit` of the oldest entries and returns how many. Approximate trimming removes whole nodes only.
+    pub(crate) fn trim(
+        &mut self,
+        threshold: Threshold,
+        is_approximate: bool,
+        limit: usize,
+    ) -> usize {
+        let mut removed = 0;
+        while let Some(node) = self.nodes.front() {
+            let excess = match threshold {
+                Threshold::MaxLen(len) => self.len.saturating_sub(len).min(node.len()),
+                Threshold::MinId(id) => node.positions(id, id).start,
+            };
+            if excess == 0 || removed + excess > limit || (is_approximate && excess < node.len()) {
+                break;
+            }
+            self.remove(0, 0..excess);
+            removed += excess;
+        }
+        removed
+    }
+
+    /// Whether XDEL may have left a gap at or after `id`.
+    pub(super) fn has_gap_from(&self, id: StreamId) -> bool {
+        self.len > 0 && self.max_deleted_id >= id.max(self.first_id())
+    }
+
+    /// How many entries were ever added up to and including `id`, if the counters reveal that.
+    pub(crate) fn added_up_to(&self, id: StreamId) -> Option<i64> {
+        if self.added == 0 || id == self.last_id || (self.len == 0 && id < self.last_id) {
+            return Some(self.added);
+        }
+        let is_known = id <= self.first_id() && !self.has_gap_from(id);
+        is_known
+            .then(|| self.added.saturating_sub(self.len as i64) + i64::from(id == self.first_id()))
+    }
+
+    /// The position of the first node that holds `id` or a greater ID.
+    fn node_for(&self, id: StreamId) -> usize {
+        self.nodes.partition_point(|node| node.last_id() < id)
+    }
+
+    fn remove(&mut self, at: usize, positions: Range<usize>) {
+        let node = &mut self.nodes[at];
+        self.len -= positions.len();
+        self.memory -= node.memory();
+        if positions.len() == node.len() {
+            self.nodes.remove(at);
+        } else {
+            node.remove(positions);
+            self.memory += node.memory();
+        }
+    }
+}
+
+impl Wire for Entries {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u32(self.nodes.len() as u32);
+        self.nodes.iter().for_each(|node| node.encode(out));
+        self.last_id.encode(out);
+        self.max_deleted_id.encode(out);
+        out.u64(self.added as u64);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let nodes =
+            (0..input.u32()?).map(|_| Node::decode(input)).collect::<Result<VecDeque<_>, _>>()?;
+        Ok(Self {
+            len: nodes.iter().map(Node::len).sum(),
+            memory: nodes.iter().map(Node::memory).sum(),
+            nodes,
+            last_id: StreamId::decode(input)?,
+            max_deleted_id: StreamId::decode(input)?,
+            added: input.u64()? as i64,
+        })
+    }
+}

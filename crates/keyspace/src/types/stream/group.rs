@@ -1,0 +1,186 @@
+//! A consumer group: its position in the stream, its consumers, and the entries that await an acknowledgement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use super::{Entries, StreamId};
+
+const GROUP_BYTES: usize = 160;
+const CONSUMER_BYTES: usize = 128;
+const DELIVERY_BYTES: usize = 112;
+
+/// An ID is in `pending` exactly if it is in the `pending` of the consumer that its delivery names.
+#[derive(Clone, Default)]
+pub(crate) struct Group {
+    pub(crate) last_delivered_id: StreamId,
+    /// How many entries the stream has ever held up to `last_delivered_id`, if that is known.
+    pub(crate) entries_read: Option<i64>,
+    pending: BTreeMap<StreamId, Delivery>,
+    consumers: BTreeMap<Rc<[u8]>, Consumer>,
+    consumers_memory: usize,
+}
+
+/// The latest delivery of an entry that is not acknowledged.
+#[derive(Clone)]
+pub(crate) struct Delivery {
+    pub(crate) consumer: Rc<[u8]>,
+    pub(crate) at_ms: i64,
+    /// How often the entry was delivered.
+    pub(crate) count: i64,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Consumer {
+    /// When it last tried to read or claim.
+    pub(crate) seen_ms: i64,
+    /// When it last received a new or a claimed entry.
+    pub(crate) active_ms: Option<i64>,
+    pub(crate) pending: BTreeSet<StreamId>,
+}
+
+impl Group {
+    pub(crate) fn new(last_delivered_id: StreamId, entries_read: Option<i64>) -> Self {
+        Self { last_delivered_id, entries_read, ..Self::default() }
+    }
+
+    /// The pending entries list (PEL).
+    pub(crate) fn pending(&self) -> &BTreeMap<StreamId, Delivery> {
+        &self.pending
+    }
+
+    /// One consumer's part of the PEL, from the ID `first` on.
+    pub(crate) fn pending_of<'a>(
+        &'a self,
+        consumer: &[u8],
+        first: StreamId,
+    ) -> impl Iterator<Item = (&'a StreamId, &'a Delivery)> + use<'a> {
+        let ids = self
+            .consumers
+            .get(consumer)
+            .into_iter()
+            .flat_map(move |consumer| consumer.pending.range(first..));
+        ids.filter_map(|id| self.pending.get_key_value(id))
+    }
+
+    /// By name.
+    pub(crate) fn consumers(&self) -> &BTreeMap<Rc<[u8]>, Consumer> {
+        &self.consumers
+    }
+
+    /// How many entries await their first delivery. Deletions can make that unknown.
+    pub(crate) fn lag(&self, entries: &Entries) -> Option<i64> {
+        let counted = self
+            .entries_read
+            .filter(|_| entries.added != 0 && !entries.has_gap_from(self.last_delivered_id));
+        Some(
+            entries
+                .added
+                .saturating_sub(counted.or_else(|| entries.added_up_to(self.last_delivered_id))?),
+        )
+    }
+
+    /// Moves the group's position to the next entry, which has the ID `id`.
+    pub(crate) fn advance(&mut self, entries: &Entries, id: StreamId) {
+        self.entries_read = match self.entries_read {
+            Some(read) if !entries.has_gap_from(id) => Some(read.saturating_add(1)),
+            _ => entries.added_up_to(id),
+        };
+        self.last_delivered_id = id;
+    }
+
+    /// Creates the consumer if it is new, and sets its times. `None` keeps the time of its last activity.
+    pub(crate) fn record_consumer(&mut self, name: &[u8], seen_ms: i64, active_ms: Option<i64>) {
+        let (_, consumer) = self.consumer_or_new(name);
+        consumer.seen_ms = seen_ms;
+        consumer.active_ms = active_ms.or(consumer.active_ms);
+    }
+
+    /// Returns how many pending entries the consumer had, if it existed.
+    pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
+        let consumer = self.consumers.remove(name)?;
+        self.consumers_memory -= CONSUMER_BYTES + name.len();
+        for id in &consumer.pending {
+            self.pending.remove(id);
+        }
+        Some(consumer.pending.len())
+    }
+
+    /// Makes an entry pending for `consumer`, and takes it from its previous consumer.
+    pub(crate) fn deliver(&mut self, id: StreamId, consumer: &[u8], at_ms: i64, count: i64) {
+        self.acknowledge(id);
+        let (name, consumer) = self.consumer_or_new(consumer);
+        consumer.pending.insert(id);
+        self.pending.insert(id, Delivery { consumer: name, at_ms, count });
+    }
+
+    /// Returns whether the entry was pending.
+    pub(crate) fn acknowledge(&mut self, id: StreamId) -> bool {
+        let consumer = self
+            .pending
+            .remove(&id)
+            .and_then(|delivery| self.consumers.get_mut(&delivery.consumer));
+        consumer.is_some_and(|consumer| consumer.pending.remove(&id))
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        GROUP_BYTES + self.consumers_memory + self.pending.len() * DELIVERY_BYTES
+    }
+
+    fn consumer_or_new(&mut self, name: &[u8]) -> (Rc<[u8]>, &mut Consumer) {
+        let name = match self.consumers.get_key_value(name) {
+            Some((name, _)) => Rc::clone(name),
+            None => {
+                self.consumers_memory += CONSUMER_BYTES + name.len();
+                name.into()
+            }
+        };
+        (Rc::clone(&name), self.consumers.entry(name).or_default())
+    }
+}
+
+impl Wire for Group {
+    fn encode(&self, out: &mut WireWriter) {
+        self.last_delivered_id.encode(out);
+        encode_optional(self.entries_read, out);
+        out.u32(self.consumers.len() as u32);
+        for (name, consumer) in &self.consumers {
+            out.bytes(name);
+            out.u64(consumer.seen_ms as u64);
+            encode_optional(consumer.active_ms, out);
+            out.u32(consumer.pending.len() as u32);
+            for (id, delivery) in self.pending_of(name, StreamId::MIN) {
+                id.encode(out);
+                out.u64(delivery.at_ms as u64);
+                out.u64(delivery.count as u64);
+            }
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut group = Self::new(StreamId::decode(input)?, decode_optional(input)?);
+        for _ in 0..input.u32()? {
+            let name = input.bytes()?;
+            group.record_consumer(name, input.u64()? as i64, decode_optional(input)?);
+            for _ in 0..input.u32()? {
+                group.deliver(
+                    StreamId::decode(input)?,
+                    name,
+                    input.u64()? as i64,
+                    input.u64()? as i64,
+                );
+            }
+        }
+        Ok(group)
+    }
+}
+
+fn encode_optional(value: Option<i64>, out: &mut WireWriter) {
+    out.bool(value.is_some());
+    out.u64(value.unwrap_or_default() as u64);
+}
+
+fn decode_optional(input: &mut WireReader<'_>) -> Result<Option<i64>, Malformed> {
+    Ok(input.bool()?.then_some(input.u64()? as i64))
+}

@@ -1,0 +1,51 @@
+//! The ID of a stream entry.
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+/// Written as `ms-sequence`. No entry has the ID 0-0.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct StreamId {
+    pub(crate) ms: u64,
+    pub(crate) sequence: u64,
+}
+
+impl StreamId {
+    pub(crate) const MIN: Self = Self { ms: 0, sequence: 0 };
+    pub(crate) const MAX: Self = Self { ms: u64::MAX, sequence: u64::MAX };
+
+    /// Parses `ms-sequence`, or `ms` alone, which gets `default_sequence`.
+    pub(crate) fn parse(text: &[u8], default_sequence: u64) -> Option<Self> {
+        let text = str::from_utf8(text).ok()?;
+        Some(match text.split_once('-') {
+            Some((ms, sequence)) => Self { ms: ms.parse().ok()?, sequence: sequence.parse().ok()? },
+            None => Self { ms: text.parse().ok()?, sequence: default_sequence },
+        })
+    }
+
+    pub(crate) fn text(self) -> Vec<u8> {
+        [itoa::Buffer::new().format(self.ms), "-", itoa::Buffer::new().format(self.sequence)]
+            .concat()
+            .into_bytes()
+    }
+
+    pub(crate) fn next(self) -> Option<Self> {
+        let (sequence, carry) = self.sequence.overflowing_add(1);
+        Some(Self { ms: self.ms.checked_add(carry.into())?, sequence })
+    }
+
+    pub(crate) fn previous(self) -> Option<Self> {
+        let (sequence, borrow) = self.sequence.overflowing_sub(1);
+        Some(Self { ms: self.ms.checked_sub(borrow.into())?, sequence })
+    }
+}
+
+impl Wire for StreamId {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u64(self.ms);
+        out.u64(self.sequence);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self { ms: input.u64()?, sequence: input.u64()? })
+    }
+}
