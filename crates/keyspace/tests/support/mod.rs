@@ -1,0 +1,151 @@
+//! What the tests share: a client of one keyspace, and commands and replies as text.
+
+use std::io::BufRead;
+use std::path::PathBuf;
+
+use quorate_keyspace::{Caller, Event, Keyspace, Outcome, Protocol, Reply, Route, lookup};
+
+pub(crate) type Words = Vec<Vec<u8>>;
+
+pub(crate) struct Session {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) caller: Caller<'static>,
+    pub(crate) protocol: Protocol,
+    pub(crate) events: Vec<Event>,
+    /// Whether reads go through the log too, as in a transaction.
+    pub(crate) logs_reads: bool,
+}
+
+impl Session {
+    pub(crate) fn new() -> Self {
+        Self {
+            keyspace: Keyspace::default(),
+            caller: Caller { db: 0, user: "default", now_ms: 1_700_000_000_000, may_block: true },
+            protocol: Protocol::Resp2,
+            events: Vec::new(),
+            logs_reads: false,
+        }
+    }
+
+    /// Runs a command as a server does, and checks that it writes exactly one reply unless it blocks.
+    pub(crate) fn call(&mut self, words: &[Vec<u8>]) -> String {
+        let args: Vec<_> = words.iter().map(Vec::as_slice).collect();
+        let mut reply = Reply::new(self.protocol);
+        let outcome = self.dispatch(&args, &mut reply);
+        let mut rest = &reply.bytes[..];
+        let text = match outcome {
+            Outcome::Done => read_reply(&mut rest),
+            Outcome::Blocked(block) => {
+                let timeout = block.timeout_ms.map_or("ever".to_owned(), |ms| format!("{ms} ms"));
+                let retry = block.retry.map(|args| format!(", retry {}", join(&args)));
+                format!(
+                    "(blocked) on {} for {timeout}{}",
+                    join(&block.keys),
+                    retry.unwrap_or_default()
+                )
+            }
+            Outcome::NeedsLog => panic!("a logged command asked for the log"),
+        };
+        assert!(rest.is_empty(), "{}: bytes after the reply {text}", join(words));
+        text
+    }
+
+    fn dispatch(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        let Ok(command) = lookup(args).map_err(|text| reply.error(&text)) else {
+            return Outcome::Done;
+        };
+        if matches!(command.route, Route::Read | Route::ReadAny) && !self.logs_reads {
+            match self.keyspace.read(&self.caller, command, args, reply) {
+                Outcome::NeedsLog => {}
+                outcome => return outcome,
+            }
+        }
+        self.keyspace.execute(&mut self.caller, command, args, reply, &mut self.events)
+    }
+}
+
+/// The path and text of each golden script.
+pub(crate) fn scripts() -> Vec<(PathBuf, String)> {
+    let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts")).unwrap();
+    let mut paths: Vec<_> = folder.map(|file| file.unwrap().path()).collect();
+    paths.sort();
+    paths.into_iter().map(|path| (path.clone(), std::fs::read_to_string(path).unwrap())).collect()
+}
+
+/// The command on a line of a script, if it has one.
+pub(crate) fn command_on(line: &str) -> Option<Words> {
+    line.strip_prefix("> ").or(line.strip_prefix("! ")).map(split)
+}
+
+/// Splits at spaces. A word in double quotes can hold spaces and escapes.
+pub(crate) fn split(line: &str) -> Words {
+    let (mut bytes, mut words) = (line.bytes(), Vec::new());
+    while let Some(first) = bytes.find(|byte| *byte != b' ') {
+        words.push(match first {
+            b'"' => std::iter::from_fn(|| quoted_byte(&mut bytes)).collect(),
+            _ => {
+                [first].into_iter().chain(bytes.by_ref().take_while(|byte| *byte != b' ')).collect()
+            }
+        });
+    }
+    words
+}
+
+fn quoted_byte(bytes: &mut impl Iterator<Item = u8>) -> Option<u8> {
+    match bytes.next().expect("a closing quote") {
+        b'"' => None,
+        b'\\' => Some(match bytes.next()? {
+            b'n' => b'\n',
+            b'r' => b'\r',
+            b't' => b'\t',
+            b'x' => {
+                u8::from_str_radix(&String::from_iter(bytes.take(2).map(char::from)), 16).unwrap()
+            }
+            other => other,
+        }),
+        byte => Some(byte),
+    }
+}
+
+pub(crate) fn join(words: &[Vec<u8>]) -> String {
+    words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" ")
+}
+
+pub(crate) fn quote(bytes: &[u8]) -> String {
+    format!("\"{}\"", bytes.escape_ascii())
+}
+
+/// Reads one RESP reply and writes it on one line.
+pub(crate) fn read_reply(input: &mut dyn BufRead) -> String {
+    let mut line = Vec::new();
+    input.read_until(b'\n', &mut line).unwrap();
+    let line = String::from_utf8_lossy(line.strip_suffix(b"\r\n").expect("a complete reply"));
+    let (kind, text) = line.split_at(1);
+    match (kind, text.parse::<usize>()) {
+        ("+" | ":", _) => text.to_owned(),
+        ("-", _) => format!("(error) {}", text.trim_end()),
+        (",", _) => format!("(double) {text}"),
+        ("(", _) => format!("(big number) {text}"),
+        ("#", _) => format!("({})", text == "t"),
+        ("_" | "$", Err(_)) => "(nil)".to_owned(),
+        ("*", Err(_)) => "(nil array)".to_owned(),
+        ("$", Ok(length)) => read_bulk(input, length),
+        ("=", Ok(length)) => format!("(verbatim) {}", read_bulk(input, length)),
+        ("*", Ok(length)) => format!("[{}]", list(length, || read_reply(input))),
+        ("~", Ok(length)) => format!("(set) [{}]", list(length, || read_reply(input))),
+        ("%", Ok(length)) => {
+            format!("{{{}}}", list(length, || read_reply(input) + ": " + &read_reply(input)))
+        }
+        _ => panic!("not RESP: {line}"),
+    }
+}
+
+fn read_bulk(input: &mut dyn BufRead, length: usize) -> String {
+    let mut bytes = vec![0; length + 2];
+    input.read_exact(&mut bytes).unwrap();
+    quote(bytes.strip_suffix(b"\r\n").expect("a terminated string"))
+}
+
+fn list(length: usize, item: impl FnMut() -> String) -> String {
+    std::iter::repeat_with(item).take(length).collect::<Vec<_>>().join(", ")
+}
