@@ -19,6 +19,18 @@ pub(crate) fn shown(arg: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&arg[..arg.len().min(128)])
 }
 
+/// The optional last argument of a subcommand, at position `at`.
+pub(crate) fn last_optional<'a>(args: Args<'a>, at: usize) -> Result<Option<&'a [u8]>> {
+    if args.len() <= at + 1 {
+        return Ok(args.get(at).copied());
+    }
+    let (command, name) = (shown(args[0]).to_uppercase(), shown(args[1]));
+    Err(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try {command} HELP."
+    )
+    .into())
+}
+
 pub(crate) fn integer(arg: &[u8]) -> Result<i64> {
     parse_integer(arg).ok_or(Error::NOT_INTEGER)
 }

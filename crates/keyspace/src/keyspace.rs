@@ -4,10 +4,12 @@ use std::cell::{Cell, RefCell};
 
 use quorate_contracts::Random;
 
+use crate::acl::Users;
 use crate::command::Handler;
 use crate::context::Context;
 use crate::error::{Error, OUT_OF_MEMORY, Result};
 use crate::notify::Class;
+use crate::scripts::Scripts;
 use crate::settings::Settings;
 use crate::snapshot::Snapshot;
 use crate::store::{Database, Garbage};
@@ -102,6 +104,10 @@ pub struct Stats {
     pub misses: u64,
     /// Changes to keys.
     pub changes: u64,
+    /// Scripts in the cache.
+    pub cached_scripts: usize,
+    /// The heap of the Lua interpreter, with its garbage.
+    pub lua_bytes: usize,
     /// For each database that is not empty: its number, its keys, and its keys with a deadline.
     pub databases: Vec<(usize, usize, usize)>,
 }
@@ -128,6 +134,8 @@ pub struct Keyspace {
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
     pub(crate) subscriptions: Subscriptions,
+    pub(crate) users: Users,
+    pub(crate) scripts: Scripts,
 
     /// Seeded anew for each log entry.
     pub(crate) random: RefCell<Random>,
@@ -149,6 +157,8 @@ impl Default for Keyspace {
             settings: Settings::default(),
             watches: Watches::default(),
             subscriptions: Subscriptions::default(),
+            users: Users::default(),
+            scripts: Scripts::default(),
             random: Random::new(0).into(),
             overdue: RefCell::default(),
             local_random: Random::new(1).into(),
@@ -260,6 +270,11 @@ impl Keyspace {
         (EMPTY_BYTES + self.databases.iter().map(Database::memory).sum::<usize>()) as u64
     }
 
+    /// The ACL users.
+    pub fn users(&self) -> &Users {
+        &self.users
+    }
+
     /// The current figures.
     pub fn stats(&self) -> Stats {
         let sizes = self
@@ -274,6 +289,8 @@ impl Keyspace {
             hits: self.counters.hits.get(),
             misses: self.counters.misses.get(),
             changes: self.counters.changes.get(),
+            cached_scripts: self.scripts.cached(),
+            lua_bytes: self.scripts.engine.heap_bytes(),
             databases: sizes.filter(|(_, keys, _)| *keys > 0).collect(),
         }
     }

@@ -10,6 +10,7 @@
 //! To follow a command, start at its row in `commands/`. `keyspace.rs` runs its handler, which reads through `view.rs`
 //! and writes through `context.rs`. `store/` holds the keys and `types/` the values.
 
+mod acl;
 mod args;
 mod command;
 mod commands;
@@ -18,9 +19,12 @@ mod error;
 mod eviction;
 mod glob;
 mod keyspace;
+mod lua;
 mod notify;
 mod number;
+pub mod rdb;
 mod reply;
+mod scripts;
 mod settings;
 mod snapshot;
 mod store;
@@ -31,6 +35,7 @@ mod value;
 mod view;
 mod watch;
 
+pub use acl::{Denial, Users};
 pub use args::Args;
 pub use command::{Command, Route};
 pub use glob::glob_matches;

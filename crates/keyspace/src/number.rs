@@ -28,14 +28,26 @@ pub(crate) fn format_double(value: f64) -> String {
     if value.is_infinite() || (value.fract() == 0.0 && value.abs() < 1e15) {
         return value.to_string();
     }
-    let scientific = format!("{value:.16e}");
+    format_general(value, 17)
+}
+
+/// C's `%.{precision}g` for a finite number.
+pub(crate) fn format_general(value: f64, precision: usize) -> String {
+    let scientific = format!("{value:.*e}", precision - 1);
     let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
     match exponent.parse::<i32>().unwrap_or_default() {
-        exponent @ -4..17 => {
-            trim_zeros(&format!("{value:.*}", (16 - exponent) as usize)).to_owned()
+        exponent if (-4..precision as i32).contains(&exponent) => {
+            trim_zeros(&format!("{value:.*}", (precision as i32 - 1 - exponent) as usize))
+                .to_owned()
         }
         exponent => format!("{}e{exponent:+03}", trim_zeros(digits)),
     }
+}
+
+/// Two digits in lower case for each byte.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0x0f]);
+    nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect()
 }
 
 pub(crate) fn trim_zeros(text: &str) -> &str {

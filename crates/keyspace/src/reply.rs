@@ -87,6 +87,12 @@ impl Reply {
         self.terminated(if self.is_resp3() { b"_" } else { b"$-1" });
     }
 
+    /// A key of a map; its value must follow.
+    pub fn field(&mut self, name: &str) -> &mut Self {
+        self.bulk(name.as_bytes());
+        self
+    }
+
     /// A missing array.
     pub fn null_array(&mut self) {
         self.terminated(if self.is_resp3() { b"_" } else { b"*-1" });

@@ -220,12 +220,16 @@ impl Keyspace {
         self.settings.encode(out);
         self.watches.encode(out);
         self.subscriptions.encode(out);
+        self.users.encode(out);
+        self.scripts.encode(out);
     }
 
     fn decode_header(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
         self.settings = Wire::decode(input)?;
         self.watches = Wire::decode(input)?;
         self.subscriptions = Wire::decode(input)?;
+        self.users = Wire::decode(input)?;
+        self.scripts = Wire::decode(input)?;
         Ok(())
     }
 }

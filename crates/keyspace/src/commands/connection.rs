@@ -73,6 +73,7 @@ pub(super) const SERVER: &[Command] = &[
     connection("cluster|keyslot", 3),
     connection("cluster|myid", 2),
     connection("cluster|nodes", 2),
+    connection("cluster|reset", -2).flags(ADMIN | NO_SCRIPT),
     connection("cluster|shards", 2),
     connection("cluster|slots", 2),
     connection("slowlog|get", -2).flags(ADMIN),

@@ -1,10 +1,13 @@
 //! The commands, one module for each family. A module starts with its rows of the command table.
 
+mod acl;
 mod bitmaps;
 mod config;
 mod connection;
 mod databases;
+mod dump;
 mod expiry;
+mod functions;
 mod geo;
 mod hashes;
 mod hyperloglog;
@@ -16,6 +19,7 @@ mod objects;
 mod pubsub;
 pub(crate) mod sampling;
 pub(crate) mod scan;
+mod scripting;
 mod set_algebra;
 mod sets;
 mod sort;
@@ -49,4 +53,8 @@ pub(crate) const FAMILIES: &[(u32, &[Command])] = &[
     (0, connection::SERVER),
     (0, config::COMMANDS),
     (0, objects::COMMANDS),
+    (0, acl::COMMANDS),
+    (category::KEYSPACE, dump::COMMANDS),
+    (category::SCRIPTING, scripting::COMMANDS),
+    (category::SCRIPTING, functions::COMMANDS),
 ];

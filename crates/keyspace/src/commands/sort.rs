@@ -17,7 +17,7 @@ use crate::number::parse_double;
 use crate::types::List;
 use crate::value::ValueRef;
 use crate::view::View;
-use crate::{Args, Reply};
+use crate::{Args, Reply, lookup};
 
 pub(super) const CATEGORIES: u32 = LIST | SET | SORTED_SET | DANGEROUS;
 
@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn sort_ro(view: View, args: Args, reply: &mut Reply) -> Result {
-    let query = Query::parse(&args[2..])?;
+    let query = Query::parse(&args[2..])?.authorize(view, args)?;
     if query.destination.is_some() {
         return Err(Error::SYNTAX);
     }
@@ -42,7 +42,7 @@ fn sort_ro(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn sort(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let query = Query::parse(&args[2..])?;
+    let query = Query::parse(&args[2..])?.authorize(context.view(), args)?;
     let Some(destination) = query.destination else { return sort_ro(context.view(), args, reply) };
     let mut list = List::default();
     query.run(context.view(), args[1], |values| {
@@ -100,6 +100,21 @@ impl<'a> Query<'a> {
             }
         }
         Ok(query)
+    }
+
+    /// Patterns can name any key, so the user must be allowed to read all keys.
+    fn authorize(self, view: View, args: Args) -> Result<Self> {
+        let has_patterns = self.by.is_some() || !self.gets.is_empty();
+        if has_patterns
+            && !view.keyspace.users.may_read_any_key(view.caller.user, lookup(args)?, args)
+        {
+            let option = if self.by.is_some() { "BY" } else { "GET" };
+            return Err(format!(
+                "ERR {option} option of SORT denied due to insufficient ACL permissions."
+            )
+            .into());
+        }
+        Ok(self)
     }
 
     fn run(&self, view: View, key: &[u8], output: impl FnOnce(Vec<Option<&[u8]>>)) -> Result {

@@ -89,6 +89,7 @@ pub(crate) struct Settings {
     pub(crate) limits: Limits,
     pub(crate) policy: Policy,
     pub(crate) notifications: Notifications,
+    pub(crate) script_steps_max: i64,
 }
 
 impl Default for Settings {
@@ -102,7 +103,8 @@ impl Settings {
         let notifications =
             values.get("notify-keyspace-events").and_then(Notifications::parse).unwrap_or_default();
         let (limits, policy) = (values.limits(), values.policy());
-        Self { values, version, expires_actively, limits, policy, notifications }
+        let script_steps_max = values.number("script-max-steps") as i64;
+        Self { values, version, expires_actively, limits, policy, notifications, script_steps_max }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {

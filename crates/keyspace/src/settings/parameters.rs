@@ -60,7 +60,10 @@ const PARAMETERS: &[Parameter] = &[
     row("hll-sparse-max-bytes", "3000", BYTES),
     row("stream-node-max-entries", "100", COUNT),
     row("stream-node-max-bytes", "4096", BYTES),
+    row("requirepass", "", Kind::Text),
+    row("script-max-steps", "50000000", Kind::Integer(10_000, INT_MAX)),
     // The connection layer acts on these.
+    row("acllog-max-len", "128", COUNT),
     row("slowlog-log-slower-than", "10000", Kind::Integer(-1, i64::MAX)),
     row("slowlog-max-len", "128", COUNT),
     row("timeout", "0", SMALL_COUNT),

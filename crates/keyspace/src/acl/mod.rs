@@ -1,0 +1,165 @@
+//! Access control lists: users, their passwords, and the commands, keys and channels that they may use.
+//!
+//! Users are replicated state. A snapshot stores each user as the rules that ACL LIST shows.
+
+mod command_rules;
+mod selector;
+mod user;
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+pub(crate) use selector::Selector;
+pub(crate) use user::User;
+
+use crate::error::Result;
+use crate::{Args, Command};
+
+pub(crate) const DEFAULT_USER: &str = "default";
+
+/// The result of applying one rule. The error completes the message of ACL SETUSER.
+type Applied<T = ()> = Result<T, &'static str>;
+
+const SYNTAX: &str = "Syntax error";
+
+/// All users by name. The user `default` always exists.
+pub struct Users(BTreeMap<String, User>);
+
+/// What a user lacks permission for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Denial<'a> {
+    /// The command with this name.
+    Command(&'static str),
+    /// A key.
+    Key(&'a [u8]),
+    /// A channel or a pattern of channels.
+    Channel(&'a [u8]),
+}
+
+impl<'a> Denial<'a> {
+    /// The kind of object and its name, as ACL LOG shows them.
+    pub fn parts(self) -> (&'static str, &'a [u8]) {
+        match self {
+            Self::Command(name) => ("command", name.as_bytes()),
+            Self::Key(key) => ("key", key),
+            Self::Channel(channel) => ("channel", channel),
+        }
+    }
+
+    /// The error reply.
+    pub fn message(self) -> String {
+        let action = match self {
+            Self::Command(name) => format!("run the '{name}' command"),
+            _ => format!("access one of the {}s used as arguments", self.parts().0),
+        };
+        format!("NOPERM this user has no permissions to {action}")
+    }
+}
+
+impl Default for Users {
+    fn default() -> Self {
+        Self(BTreeMap::from([(DEFAULT_USER.to_owned(), User::unrestricted())]))
+    }
+}
+
+impl Users {
+    /// Whether the user is enabled and accepts the password.
+    pub fn authenticate(&self, name: &[u8], password: &[u8]) -> bool {
+        self.get(name).is_some_and(|user| user.accepts(password))
+    }
+
+    /// Whether a new connection is the default user without AUTH.
+    pub fn is_open(&self) -> bool {
+        self.0.get(DEFAULT_USER).is_some_and(User::is_open)
+    }
+
+    /// Whether there is such a user.
+    pub fn exists(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// Checks that the user may run a command. The error is the reply.
+    pub fn check(&self, user: &str, command: &Command, args: Args) -> Result<(), String> {
+        self.denial(user, command, args).map_or(Ok(()), |denial| Err(denial.message()))
+    }
+
+    /// Why the user may not run a command. A deleted user may only authenticate again.
+    pub fn denial<'a>(&self, user: &str, command: &Command, args: Args<'a>) -> Option<Denial<'a>> {
+        match self.0.get(user) {
+            _ if command.allows_no_auth() => None,
+            Some(user) => user.denial(command, args),
+            None => Some(Denial::Command(command.name)),
+        }
+    }
+
+    /// Whether the command may read keys that it does not name, as SORT does with BY and GET.
+    pub(crate) fn may_read_any_key(&self, user: &str, command: &Command, args: Args) -> bool {
+        let mut selectors = self.0.get(user).into_iter().flat_map(User::all_selectors);
+        selectors
+            .any(|selector| selector.reads_any_key() && selector.denial(command, args).is_none())
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&User> {
+        self.0.get(str::from_utf8(name).ok()?)
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&String, &User)> {
+        self.0.iter()
+    }
+
+    /// Creates or changes a user. If a rule is invalid, nothing changes.
+    pub(crate) fn set(&mut self, name: &[u8], rules: Args) -> Result {
+        if has_separator(name) {
+            return Err("ERR Usernames can't contain spaces or null characters".into());
+        }
+        let mut user = self.get(name).cloned().unwrap_or_default();
+        user.apply_all(rules)?;
+        self.0.insert(
+            str::from_utf8(name).map_err(|_| "ERR Usernames must be UTF-8")?.to_owned(),
+            user,
+        );
+        Ok(())
+    }
+
+    /// Returns how many of the users existed.
+    pub(crate) fn remove(&mut self, names: Args) -> Result<usize> {
+        if names.contains(&DEFAULT_USER.as_bytes()) {
+            return Err("ERR The 'default' user cannot be removed".into());
+        }
+        Ok(names.iter().filter_map(|name| self.0.remove(str::from_utf8(name).ok()?)).count())
+    }
+
+    /// Applies the setting `requirepass`: the default user's only password, or none if it is empty.
+    pub(crate) fn require_password(&mut self, password: &[u8]) -> Result {
+        let rule = if password.is_empty() { b"nopass".to_vec() } else { [b">", password].concat() };
+        self.set(DEFAULT_USER.as_bytes(), &[b"resetpass", &rule])
+    }
+}
+
+impl Wire for Users {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u32(self.0.len() as u32);
+        for (name, user) in &self.0 {
+            let rules = user.rules();
+            out.bytes(name.as_bytes());
+            out.u32(rules.len() as u32);
+            rules.iter().for_each(|rule| out.bytes(rule));
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut users = Self(BTreeMap::new());
+        for _ in 0..input.u32()? {
+            let name = input.bytes()?;
+            let rules: Vec<_> =
+                (0..input.u32()?).map(|_| input.bytes()).collect::<Result<_, _>>()?;
+            users.set(name, &rules).map_err(|_| Malformed("an ACL rule is invalid"))?;
+        }
+        Ok(users)
+    }
+}
+
+/// Such a name or pattern could not be written as one word of a rule.
+fn has_separator(text: &[u8]) -> bool {
+    text.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0)
+}

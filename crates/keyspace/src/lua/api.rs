@@ -1,0 +1,206 @@
+//! The `redis` table: how a script calls commands.
+
+use std::ops::Range;
+
+use mlua::{Result, Value};
+use sha1::{Digest, Sha1};
+
+use super::convert::{from_reply, tagged};
+use super::failure::error_reply;
+use super::native::{Call, Library, as_integer, as_number};
+use crate::number::{format_double, hex};
+use crate::{Args, Protocol, Reply};
+
+/// The cost of a command, apart from its arguments and its reply.
+const STEPS_PER_COMMAND: usize = 50;
+
+const CONSTANTS: [(&str, i32); 10] = [
+    ("LOG_DEBUG", 0),
+    ("LOG_VERBOSE", 1),
+    ("LOG_NOTICE", 2),
+    ("LOG_WARNING", 3),
+    ("REPL_NONE", 0),
+    ("REPL_AOF", 1),
+    ("REPL_SLAVE", 2),
+    ("REPL_REPLICA", 2),
+    ("REPL_ALL", 3),
+    ("REDIS_VERSION_NUM", 0x07_02_00),
+];
+
+/// The keyspace as a script sees it. `args` is never empty.
+pub(crate) trait Host {
+    /// Runs a command and appends exactly one reply.
+    fn call(&mut self, args: Args, reply: &mut Reply);
+
+    /// Whether the script's user may run a command, or `None` if there is no such command.
+    fn may_call(&self, args: Args) -> Option<bool>;
+}
+
+/// Keeps the replies to a script's commands, so that the script can run again without repeating their effects.
+pub(super) struct Journal<'a> {
+    host: &'a mut dyn Host,
+    replies: Reply,
+    ranges: Vec<Range<usize>>,
+    next: usize,
+}
+
+impl<'a> Journal<'a> {
+    pub(super) fn new(host: &'a mut dyn Host) -> Self {
+        Self { host, replies: Reply::default(), ranges: Vec::new(), next: 0 }
+    }
+
+    pub(super) fn rewind(&mut self) {
+        self.next = 0;
+    }
+
+    fn call(&mut self, args: Args, protocol: Protocol) -> &[u8] {
+        if self.next == self.ranges.len() {
+            let start = self.replies.bytes.len();
+            self.replies.protocol = protocol;
+            self.host.call(args, &mut self.replies);
+            self.ranges.push(start..self.replies.bytes.len());
+        }
+        self.next += 1;
+        &self.replies.bytes[self.ranges[self.next - 1].clone()]
+    }
+}
+
+/// The name of a script in the cache.
+pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
+    hex(&Sha1::digest(bytes))
+}
+
+pub(super) fn install(library: &Library) -> Result<()> {
+    CONSTANTS.iter().try_for_each(|&(name, value)| library.table.raw_set(name, value))?;
+    library.table.raw_set("REDIS_VERSION", "7.2.0")?;
+    library.define("sha1hex", sha1hex)?;
+    library.define("status_reply", |call| reply_table(call, "ok", <[u8]>::to_vec))?;
+    library.define("error_reply", |call| reply_table(call, "err", with_error_code))?;
+    library.define("setresp", setresp)?;
+    library.define("set_repl", set_repl)?;
+    library.define("log", log)?;
+    library.define("replicate_commands", |_| Ok(true))?;
+    // What Redis returns outside a debugging session.
+    library.define("breakpoint", |_| Ok(false))?;
+    library.define("debug", |_| Ok(()))
+}
+
+pub(super) fn call(call: &Call, journal: &mut Journal) -> Result<Value> {
+    match with_args(call, |args| journal.call(args, call.run.protocol.get()))?
+        .map_err(error_reply)?
+    {
+        [b'-', text @ .., b'\r', b'\n'] => Err(error_reply(&String::from_utf8_lossy(text))),
+        mut reply => from_reply(call, &mut reply),
+    }
+}
+
+pub(super) fn pcall(call: &Call, journal: &mut Journal) -> Result<Value> {
+    match with_args(call, |args| journal.call(args, call.run.protocol.get()))? {
+        Ok(mut reply) => from_reply(call, &mut reply),
+        Err(text) => tagged(call, "err", text),
+    }
+}
+
+pub(super) fn acl_check_cmd(call: &Call, journal: &mut Journal) -> Result<Value> {
+    let allowed = with_args(call, |args| journal.host.may_call(args))?.map_err(error_reply)?;
+    allowed
+        .map(Value::Boolean)
+        .ok_or_else(|| error_reply("ERR Invalid command passed to redis.acl_check_cmd()"))
+}
+
+/// Passes the call's values to `run` as a command. The inner error is the reply to values that are no command.
+fn with_args<T>(
+    call: &Call,
+    run: impl FnOnce(Args) -> T,
+) -> Result<std::result::Result<T, &'static str>> {
+    if call.values.is_empty() {
+        return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
+    }
+    call.run.spend(STEPS_PER_COMMAND)?;
+    let (mut bytes, mut ranges) = (Vec::with_capacity(256), Vec::with_capacity(call.values.len()));
+    for value in &call.values {
+        let start = bytes.len();
+        match (value, as_number(value)) {
+            (Value::String(text), _) => call.run.append(&mut bytes, &text.as_bytes())?,
+            (_, Some(number)) => bytes.extend_from_slice(number_argument(number).as_bytes()),
+            _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
+        }
+        ranges.push(start..bytes.len());
+    }
+    Ok(Ok(run(&ranges.into_iter().map(|range| &bytes[range]).collect::<Vec<_>>())))
+}
+
+/// Lua's own conversion keeps only 14 digits.
+fn number_argument(number: f64) -> String {
+    as_integer(number).map_or_else(|| format_double(number), |integer| integer.to_string())
+}
+
+fn require(condition: bool, message: &str) -> Result<()> {
+    if condition { Ok(()) } else { Err(error_reply(message)) }
+}
+
+fn sha1hex(call: &Call) -> Result<String> {
+    require(call.values.len() == 1, "ERR wrong number of arguments")?;
+    let Some(text) = call.lua.coerce_string(call.values[0].clone())? else {
+        return Ok(sha1_hex(b""));
+    };
+    call.run.spend_bytes(text.as_bytes().len())?;
+    Ok(sha1_hex(&text.as_bytes()))
+}
+
+fn reply_table(call: &Call, tag: &str, prepare: fn(&[u8]) -> Vec<u8>) -> Result<Value> {
+    match (call.given(0), call.values.len()) {
+        (Some(Value::String(text)), 1) => {
+            tagged(call, tag, call.new_string(&prepare(&text.as_bytes()))?)
+        }
+        _ => tagged(call, "err", "ERR wrong number or type of arguments"),
+    }
+}
+
+/// The first of several words is the error code. A single word gets the generic code.
+fn with_error_code(text: &[u8]) -> Vec<u8> {
+    let text = text.strip_prefix(b"-").unwrap_or(text);
+    let text = text.strip_suffix(b"\r\n").unwrap_or(text);
+    if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
+}
+
+fn setresp(call: &Call) -> Result<()> {
+    require(call.values.len() == 1, "ERR redis.setresp() requires one argument.")?;
+    call.run.protocol.set(match call.integer(0) {
+        Ok(2) => Protocol::Resp2,
+        Ok(3) => Protocol::Resp3,
+        _ => return Err(error_reply("ERR RESP version must be 2 or 3.")),
+    });
+    Ok(())
+}
+
+/// Only checks the argument: every write is replicated.
+fn set_repl(call: &Call) -> Result<()> {
+    require(call.values.len() == 1, "ERR redis.set_repl() requires one argument.")?;
+    require(
+        matches!(call.integer(0), Ok(0..=3)),
+        "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
+    )
+}
+
+fn log(call: &Call) -> Result<()> {
+    require(call.values.len() >= 2, "ERR redis.log() requires two arguments or more.")?;
+    let level = call
+        .integer(0)
+        .map_err(|_| error_reply("ERR First argument must be a number (log level)."))?;
+    call.run.spend(20 * STEPS_PER_COMMAND)?;
+    let mut words = Vec::new();
+    for value in call.values.iter().skip(1) {
+        if let Some(word) = call.lua.coerce_string(value.clone())? {
+            call.run.spend(word.as_bytes().len())?;
+            words.push(word.to_string_lossy());
+        }
+    }
+    match level {
+        0 | 1 => tracing::debug!(text = words.join(" "), "message from a script"),
+        2 => tracing::info!(text = words.join(" "), "message from a script"),
+        3 => tracing::warn!(text = words.join(" "), "message from a script"),
+        _ => return Err(error_reply("ERR Invalid debug level.")),
+    }
+    Ok(())
+}

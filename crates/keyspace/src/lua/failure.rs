@@ -1,0 +1,115 @@
+//! Errors on their way to a script's `pcall` or to the client.
+//!
+//! mlua wraps a Rust error in userdata with a traceback. Scripts must see neither, so every catch calls `explain`.
+
+use mlua::{Error, Lua, Result, Value};
+
+use super::SHARED_BYTES_MAX;
+use super::run::Run;
+
+/// What Lua raises when an allocation fails.
+const NO_MEMORY: &str = "not enough memory";
+
+/// How far up the call stack to look for the script's own code.
+const FRAMES_MAX: usize = 12;
+
+/// Why a script has no result.
+pub(crate) enum Failure {
+    Syntax(String),
+    /// `message` starts with an error code. `position` is like `user_script:3`.
+    Raised {
+        message: String,
+        position: Option<String>,
+    },
+    OutOfSteps,
+    OutOfMemory,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match cause(&error) {
+            Error::MemoryError(_) | Error::StackError => Self::OutOfMemory,
+            Error::SyntaxError { message, .. } => Self::Syntax(message.clone()),
+            other => Self::Raised { message: format!("ERR {other}"), position: None },
+        }
+    }
+}
+
+/// An error that reaches the client with its own code, such as `WRONGTYPE`.
+pub(super) fn error_reply(text: &str) -> Error {
+    Error::external(text)
+}
+
+fn cause(error: &Error) -> &Error {
+    match error {
+        Error::CallbackError { cause: inner, .. } => cause(inner),
+        other => other,
+    }
+}
+
+/// The innermost line of the script that is being executed.
+fn position(lua: &Lua) -> Option<String> {
+    (0..FRAMES_MAX).find_map(|level| {
+        lua.inspect_stack(level, |frame| {
+            let name = frame.source().short_src.filter(|name| name.starts_with("user_"))?;
+            Some(format!("{name}:{}", frame.current_line()?))
+        })?
+    })
+}
+
+fn with_position(lua: &Lua, message: &str) -> String {
+    position(lua).map_or_else(|| message.to_owned(), |at| format!("{at}: {message}"))
+}
+
+/// Adds the caller's position to the error of a native function, as Lua does for its own functions.
+pub(super) fn locate(lua: &Lua, error: Error) -> Error {
+    let called_by_lua = lua.inspect_stack(1, |frame| frame.source().what != "C") == Some(true);
+    match error {
+        Error::RuntimeError(message) if called_by_lua => {
+            Error::runtime(with_position(lua, &message))
+        }
+        other => other,
+    }
+}
+
+/// Converts a caught error to the value that a script sees in Redis, and records a failed allocation.
+pub(super) fn explain(lua: &Lua, run: &Run, caught: Value) -> Result<Value> {
+    // If a stack cannot double in size, Lua reports an ordinary error. That needs a heap that is about half full.
+    if run.is_shared && lua.used_memory() > SHARED_BYTES_MAX / 3 {
+        run.out_of_memory.set(true);
+    }
+    let text = match &caught {
+        Value::Error(error) => match cause(error) {
+            Error::ExternalError(reply) => {
+                return lua.create_table_from([("err", reply.to_string())]).map(Value::Table);
+            }
+            Error::RuntimeError(message) => message.clone(),
+            Error::MemoryError(_) => NO_MEMORY.to_owned(),
+            Error::StackError if run.is_shared => NO_MEMORY.to_owned(),
+            other => other.to_string(),
+        },
+        Value::String(text) if *text == NO_MEMORY => NO_MEMORY.to_owned(),
+        Value::String(text) if text.as_bytes().starts_with(b"sandbox:") => {
+            let text = text.to_string_lossy();
+            with_position(lua, text.split_once(": ").map_or(&text, |(_, message)| message))
+        }
+        _ => return Ok(caught),
+    };
+    if text == NO_MEMORY {
+        run.out_of_memory.set(true);
+    }
+    lua.create_string(text).map(Value::String)
+}
+
+/// Describes an error that ends the script.
+pub(super) fn describe(lua: &Lua, run: &Run, caught: Value) -> Result<Failure> {
+    let (code, text) = match explain(lua, run, caught)? {
+        Value::Table(table) => ("", table.raw_get("err")?),
+        other => ("ERR ", other),
+    };
+    let message = match lua.coerce_string(text)? {
+        Some(text) => format!("{code}{}", text.to_string_lossy()),
+        None => "ERR unknown error".to_owned(),
+    };
+    Ok(Failure::Raised { message, position: position(lua) })
+}

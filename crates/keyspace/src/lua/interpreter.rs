@@ -1,0 +1,239 @@
+//! One Lua state with the sandbox installed, and the chunks that it has compiled.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use mlua::chunk::ChunkMode;
+use mlua::{
+    Function, HookTriggers, IntoLuaMulti, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState,
+};
+
+use super::api::{self, Journal};
+use super::native::{Call, Library, RESULTS_MAX};
+use super::run::Run;
+use super::{
+    Failure, Job, Registration, SCRIPT_BYTES_MAX, SHARED_BYTES_MAX, Source, bit, convert, failure,
+    json, math, msgpack, order, strings, structs,
+};
+use crate::{Args, Reply};
+
+/// Instructions are charged in batches of this size.
+const HOOK_INSTRUCTIONS: u32 = 1000;
+
+/// The budget for loading a library. It is not a setting: a stored library must always load again.
+const LOAD_STEPS_MAX: i64 = 5_000_000;
+
+const SANDBOX: &str =
+    concat!(include_str!("sandbox.lua"), include_str!("stdlib.lua"), include_str!("entry.lua"));
+
+type Install = fn(&Library) -> mlua::Result<()>;
+
+const LIBRARIES: [(&str, Install); 8] = [
+    ("bit", bit::install),
+    ("cjson", json::install),
+    ("cmsgpack", msgpack::install),
+    ("math", math::install),
+    ("native", install_support),
+    ("redis", api::install),
+    ("string", strings::install),
+    ("struct", structs::install),
+];
+
+pub(super) struct Interpreter {
+    run: Rc<Run>,
+    scripts: Chunks,
+    libraries: Chunks,
+    /// The three results of `entry.lua`.
+    environment: Table,
+    run_entry: Function,
+    register_entry: Function,
+    /// The size of the heap after the last collection.
+    live_bytes: usize,
+    lua: Lua,
+}
+
+/// Compiled chunks of one kind.
+struct Chunks {
+    /// What error messages call them.
+    name: &'static str,
+    by_sha: Table,
+}
+
+impl Interpreter {
+    pub(super) fn new(is_shared: bool) -> mlua::Result<Self> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let run = Rc::new(Run::new(is_shared));
+        install_libraries(&lua, &run)?;
+        let (environment, run_entry, register_entry) =
+            lua.load(SANDBOX).set_name("=sandbox").call(())?;
+        let scripts = Chunks { name: "@user_script", by_sha: lua.create_table()? };
+        let libraries = Chunks { name: "@user_function", by_sha: lua.create_table()? };
+        set_limits(&lua, Rc::clone(&run))?;
+        let live_bytes = lua.used_memory();
+        Ok(Self {
+            run,
+            scripts,
+            libraries,
+            environment,
+            run_entry,
+            register_entry,
+            live_bytes,
+            lua,
+        })
+    }
+
+    pub(super) fn check(&self, source: Source) -> Result<(), Failure> {
+        self.compile(&self.scripts, source)?;
+        Ok(())
+    }
+
+    pub(super) fn register(&self, source: Source) -> Result<Vec<Registration>, Failure> {
+        self.run.reset(0, LOAD_STEPS_MAX);
+        let chunk = self.compile(&self.libraries, source)?;
+        let functions = self.judge(self.enter(&self.register_entry, chunk))?;
+        let functions: Table = self.lua.unpack(functions)?;
+        functions.sequence_values().map(|function| Ok(registration(&function?)?)).collect()
+    }
+
+    pub(super) fn run(
+        &self,
+        job: &Job,
+        journal: &mut Journal,
+        reply: &mut Reply,
+    ) -> Result<(), Failure> {
+        self.run.reset(job.seed, job.steps_max);
+        let chunks = if job.function.is_some() { &self.libraries } else { &self.scripts };
+        let chunk = self.compile(chunks, job.source)?;
+        let (keys, arguments) = (self.array(job.keys)?, self.array(job.arguments)?);
+        let journal = &RefCell::new(journal);
+        let result = self.judge(self.lua.scope(|scope| {
+            let bind = |name, body: fn(&Call, &mut Journal) -> mlua::Result<Value>| {
+                scope.create_function(move |lua, values| {
+                    body(&Call::new(lua, &self.run, name, values)?, &mut journal.borrow_mut())
+                })
+            };
+            let (call, pcall) = (bind("call", api::call)?, bind("pcall", api::pcall)?);
+            let check = bind("acl_check_cmd", api::acl_check_cmd)?;
+            self.enter(&self.run_entry, (chunk, job.function, keys, arguments, call, pcall, check))
+        }))?;
+        let call = Call::new(&self.lua, &self.run, "return", Default::default());
+        self.judge(call.and_then(|call| convert::to_reply(&call, &result, reply, 0)))
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.lua.used_memory()
+    }
+
+    /// Collects garbage if the heap has doubled.
+    pub(super) fn collect_garbage(&mut self) -> mlua::Result<()> {
+        if self.heap_bytes() > 2 * self.live_bytes {
+            collect(&self.lua)?;
+            self.live_bytes = self.heap_bytes();
+        }
+        Ok(())
+    }
+
+    fn compile(&self, chunks: &Chunks, source: Source) -> mlua::Result<Function> {
+        if let Some(compiled) = chunks.by_sha.raw_get(source.sha)? {
+            return Ok(compiled);
+        }
+        let chunk = self.lua.load(source.code).set_name(chunks.name).set_mode(ChunkMode::Text);
+        let compiled = chunk.set_environment(self.environment.clone()).into_function()?;
+        chunks.by_sha.raw_set(source.sha, &compiled)?;
+        Ok(compiled)
+    }
+
+    fn array(&self, strings: Args) -> mlua::Result<Table> {
+        let array = self.lua.create_table_with_capacity(strings.len(), 0)?;
+        strings.iter().try_for_each(|text| array.raw_push(self.lua.create_string(text)?))?;
+        Ok(array)
+    }
+
+    /// Calls an entry point in a new coroutine, whose stack size and instruction count have no history.
+    fn enter(&self, entry: &Function, arguments: impl IntoLuaMulti) -> mlua::Result<Value> {
+        let (ok, result): (bool, Value) =
+            self.lua.create_thread(entry.clone())?.resume(arguments)?;
+        // The error handler returns nil. Lua skips it if memory or the C stack has run out.
+        if !ok && !result.is_nil() {
+            record_uncaught(&self.lua, &self.run, result.clone())?;
+        }
+        Ok(result)
+    }
+
+    /// An exceeded limit takes precedence over the errors that it caused.
+    fn judge<T>(&self, result: mlua::Result<T>) -> Result<T, Failure> {
+        match result.map_err(Failure::from) {
+            Err(Failure::OutOfMemory) => Err(Failure::OutOfMemory),
+            result => self.run.exceeded().or(self.run.uncaught.take()).map_or(result, Err),
+        }
+    }
+}
+
+fn install_libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<()> {
+    for (name, install) in LIBRARIES {
+        let table =
+            lua.globals().raw_get::<Option<Table>>(name)?.map_or_else(|| lua.create_table(), Ok)?;
+        lua.globals().raw_set(name, &table)?;
+        install(&Library { lua, run, table })?;
+    }
+    Ok(())
+}
+
+fn set_limits(lua: &Lua, run: Rc<Run>) -> mlua::Result<()> {
+    collect(lua)?;
+    lua.set_memory_limit(if run.is_shared { SHARED_BYTES_MAX } else { SCRIPT_BYTES_MAX })?;
+    let triggers = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
+    lua.set_global_hook(triggers, move |_, _| {
+        run.spend(HOOK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
+    })
+}
+
+/// Frees all garbage and leaves the collector stopped.
+fn collect(lua: &Lua) -> mlua::Result<()> {
+    // Userdata is finalized by the first cycle and freed by the second.
+    lua.gc_collect()?;
+    lua.gc_collect()?;
+    lua.gc_stop();
+    Ok(())
+}
+
+/// What the sandbox's Lua code needs from Rust. Scripts cannot reach this table.
+fn install_support(library: &Library) -> mlua::Result<()> {
+    let Library { lua, table, .. } = library;
+    table.raw_set("HOOK_INSTRUCTIONS", HOOK_INSTRUCTIONS)?;
+    table.raw_set("RESULTS_MAX", RESULTS_MAX)?;
+    library.define("spend", |call| call.run.spend(call.number(0)? as usize))?;
+    library.define("spend_bytes", |call| call.run.spend_bytes(call.number(0)? as usize))?;
+    library.define("metatable", |call| Ok(call.table(0)?.metatable()))?;
+    library.define("search", strings::search)?;
+    library.define("pairs", |call| order::keys(call, call.table(0)?))?;
+    library.define("next", |call| match call.given(1) {
+        Some(Value::Table(known)) => order::refresh(call, call.table(0)?, known),
+        _ => order::keys(call, call.table(0)?),
+    })?;
+    // These two run in error handlers, so they must not fail when the budget is spent.
+    let run = Rc::clone(library.run);
+    let explain = move |lua: &Lua, caught| {
+        Ok((failure::explain(lua, &run, caught)?, run.exceeded().is_some()))
+    };
+    table.raw_set("explain", lua.create_function(explain)?)?;
+    let run = Rc::clone(library.run);
+    table.raw_set(
+        "record_uncaught",
+        lua.create_function(move |lua, caught| record_uncaught(lua, &run, caught))?,
+    )
+}
+
+fn record_uncaught(lua: &Lua, run: &Run, caught: Value) -> mlua::Result<()> {
+    run.uncaught.set(Some(failure::describe(lua, run, caught)?));
+    Ok(())
+}
+
+fn registration(function: &Table) -> mlua::Result<Registration> {
+    let description: Option<LuaString> = function.raw_get("description")?;
+    Ok(Registration {
+        name: function.raw_get::<LuaString>("name")?.to_string_lossy(),
+        description: description.map(|text| text.as_bytes().to_vec()),
+        flags: function.raw_get("flags")?,
+    })
+}

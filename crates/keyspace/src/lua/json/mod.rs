@@ -1,0 +1,133 @@
+//! The `cjson` library, with the interface of Lua CJSON 2.1. Its settings last for one run of a script.
+
+mod decode;
+mod encode;
+
+use std::ops::RangeInclusive;
+
+use mlua::{IntoLuaMulti, Result, Value};
+
+use super::native::{Call, Library};
+
+/// Bounds the recursion, whatever the settings say.
+const DEPTH_MAX: usize = 1000;
+
+const INTEGER_MAX: usize = i32::MAX as usize;
+
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    encode_depth_max: usize,
+    decode_depth_max: usize,
+    precision: usize,
+    /// An array is too sparse if its last index is above `sparse_safe` and above `sparse_ratio` times its entries.
+    sparse_ratio: usize,
+    sparse_safe: usize,
+    sparse_as_object: bool,
+    encode_invalid: bool,
+    /// Takes precedence over `encode_invalid`.
+    encode_invalid_as_null: bool,
+    decode_invalid: bool,
+    /// Has no effect.
+    keep_buffer: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            encode_depth_max: DEPTH_MAX,
+            decode_depth_max: DEPTH_MAX,
+            precision: 14,
+            sparse_ratio: 2,
+            sparse_safe: 10,
+            sparse_as_object: false,
+            encode_invalid: false,
+            encode_invalid_as_null: false,
+            decode_invalid: true,
+            keep_buffer: true,
+        }
+    }
+}
+
+pub(super) fn install(library: &Library) -> Result<()> {
+    library.table.raw_set("null", Value::NULL)?;
+    library.table.raw_set("_NAME", "cjson")?;
+    library.table.raw_set("_VERSION", "2.1.0")?;
+    library.define("encode", |call| encode::encode(with_one_argument(call)?))?;
+    library.define("decode", |call| decode::decode(with_one_argument(call)?))?;
+    setting(library, "encode_max_depth", |call, it| {
+        integer(call, 0, &mut it.encode_depth_max, 1..=INTEGER_MAX)
+    })?;
+    setting(library, "decode_max_depth", |call, it| {
+        integer(call, 0, &mut it.decode_depth_max, 1..=INTEGER_MAX)
+    })?;
+    setting(library, "encode_number_precision", |call, it| {
+        integer(call, 0, &mut it.precision, 1..=14)
+    })?;
+    setting(library, "encode_keep_buffer", |call, it| switch(call, &mut it.keep_buffer))?;
+    setting(library, "decode_invalid_numbers", |call, it| switch(call, &mut it.decode_invalid))?;
+    setting(library, "encode_invalid_numbers", encode_invalid_numbers)?;
+    setting(library, "encode_sparse_array", encode_sparse_array)
+}
+
+fn with_one_argument<'a>(call: &'a Call<'a>) -> Result<&'a Call<'a>> {
+    if call.values.len() == 1 { Ok(call) } else { Err(call.bad_argument(0, "expected 1 argument")) }
+}
+
+/// Defines a function that changes the settings for which it has arguments, and returns their values.
+fn setting<R: IntoLuaMulti + 'static>(
+    library: &Library,
+    name: &'static str,
+    change: fn(&Call, &mut Settings) -> Result<R>,
+) -> Result<()> {
+    library.define(name, move |call| {
+        let mut settings = call.run.json.get();
+        change(call, &mut settings).inspect(|_| call.run.json.set(settings))
+    })
+}
+
+fn encode_invalid_numbers(call: &Call, settings: &mut Settings) -> Result<Value> {
+    if let Some(value) = call.given(0) {
+        settings.encode_invalid_as_null = matches!(value, Value::String(text) if *text == "null");
+    }
+    if settings.encode_invalid_as_null {
+        return call.new_string(b"null");
+    }
+    switch(call, &mut settings.encode_invalid).map(Value::Boolean)
+}
+
+fn encode_sparse_array(call: &Call, settings: &mut Settings) -> Result<(bool, usize, usize)> {
+    Ok((
+        switch(call, &mut settings.sparse_as_object)?,
+        integer(call, 1, &mut settings.sparse_ratio, 0..=INTEGER_MAX)?,
+        integer(call, 2, &mut settings.sparse_safe, 0..=INTEGER_MAX)?,
+    ))
+}
+
+fn integer(
+    call: &Call,
+    index: usize,
+    setting: &mut usize,
+    range: RangeInclusive<usize>,
+) -> Result<usize> {
+    let value = usize::try_from(call.integer_or(index, *setting as i64)?).ok();
+    *setting = value.filter(|value| range.contains(value)).ok_or_else(|| {
+        call.bad_argument(
+            index,
+            &format!("expected integer between {} and {}", range.start(), range.end()),
+        )
+    })?;
+    Ok(*setting)
+}
+
+fn switch(call: &Call, setting: &mut bool) -> Result<bool> {
+    *setting = match call.given(0) {
+        None => *setting,
+        Some(Value::Boolean(on)) => *on,
+        Some(_) => match call.string(0)?.to_string_lossy().as_str() {
+            "on" => true,
+            "off" => false,
+            other => return Err(call.bad_argument(0, &format!("invalid option '{other}'"))),
+        },
+    };
+    Ok(*setting)
+}

@@ -1,0 +1,80 @@
+//! The order in which scripts and encoders iterate over a table.
+//!
+//! Lua's own order depends on every key that the table ever had, and some keys are hashed by address. So the keys are
+//! sorted and inserted into a new table, whose order depends on nothing else. Arrays keep their order.
+
+use mlua::{Error, Result, Table, Value};
+
+use super::native::{Call, as_number};
+use super::run::STEPS_PER_VALUE;
+
+/// Returns a table that has the keys of `table` in the canonical order.
+pub(super) fn keys(call: &Call, table: &Table) -> Result<Table> {
+    let (mut numbers, mut strings, mut booleans) = (Vec::new(), Vec::new(), Vec::new());
+    let mut unordered = false;
+    // Visits every key before it fails, so that the charge does not depend on Lua's order.
+    table.for_each(|key: Value, _: Value| {
+        match (as_number(&key), key) {
+            (Some(number), _) => numbers.push(number),
+            (_, Value::String(text)) => strings.push(text.as_bytes().to_vec()),
+            (_, Value::Boolean(boolean)) => booleans.push(boolean),
+            _ => unordered = true,
+        }
+        call.run.spend(2 * STEPS_PER_VALUE)
+    })?;
+    if unordered {
+        return Err(Error::runtime(
+            "cannot iterate over a table with keys other than strings, numbers and booleans",
+        ));
+    }
+    numbers.sort_unstable_by(f64::total_cmp);
+    strings.sort_unstable();
+    booleans.sort_unstable();
+    let keys = call.lua.create_table_with_capacity(numbers.len(), strings.len())?;
+    numbers.iter().try_for_each(|&key| keys.raw_set(key, true))?;
+    strings.iter().try_for_each(|key| keys.raw_set(call.new_string(key)?, true))?;
+    booleans.iter().try_for_each(|&key| keys.raw_set(key, true))?;
+    Ok(keys)
+}
+
+/// Like `keys`, but keeps the order `known` unless the table has a new key. A traversal may delete keys as it goes.
+pub(super) fn refresh(call: &Call, table: &Table, known: &Table) -> Result<Table> {
+    let mut complete = true;
+    table.for_each(|key: Value, _: Value| {
+        complete &= known.raw_get::<bool>(key)?;
+        call.run.spend(STEPS_PER_VALUE)
+    })?;
+    if complete { Ok(known.clone()) } else { keys(call, table) }
+}
+
+/// Visits the entries of `table` in the canonical order.
+pub(super) fn for_each(
+    call: &Call,
+    table: &Table,
+    visit: &mut dyn FnMut(Value, Value) -> Result<()>,
+) -> Result<()> {
+    for entry in keys(call, table)?.pairs::<Value, bool>() {
+        let (key, _) = entry?;
+        let value = table.raw_get(&key)?;
+        visit(key, value)?;
+    }
+    Ok(())
+}
+
+/// What an encoder needs to choose between an array and a map.
+pub(super) struct Shape {
+    pub entries: usize,
+    /// The highest key, if all keys are positive integers.
+    pub last_index: Option<usize>,
+}
+
+pub(super) fn shape(call: &Call, table: &Table) -> Result<Shape> {
+    let mut shape = Shape { entries: 0, last_index: Some(0) };
+    table.for_each(|key: Value, _: Value| {
+        let index = key.as_usize().filter(|&index| index > 0);
+        shape.entries += 1;
+        shape.last_index = shape.last_index.zip(index).map(|(last, index)| last.max(index));
+        call.run.spend(STEPS_PER_VALUE)
+    })?;
+    Ok(shape)
+}

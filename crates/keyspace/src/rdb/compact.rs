@@ -1,0 +1,92 @@
+//! Reads the compact encodings that we never write: intset, ziplist (before Redis 7.0) and zipmap (before 2.6).
+
+use super::Items;
+
+/// Ends a ziplist, zipmap or listpack.
+pub(super) const END: u8 = 0xff;
+
+/// Takes fields from the front of a slice. Integers are little-endian.
+pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
+
+impl<'a> Cursor<'a> {
+    pub(super) fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+        self.0.split_off(..length)
+    }
+
+    pub(super) fn unsigned(&mut self, width: usize) -> Option<usize> {
+        self.bits(width).map(|bits| bits as usize)
+    }
+
+    /// A signed integer of 1 to 8 bytes, as text.
+    pub(super) fn decimal(&mut self, width: usize) -> Option<Vec<u8>> {
+        Some(signed_decimal(self.bits(width)?, 8 * width))
+    }
+
+    /// Reads a 16-bit count, then items up to the end marker. The highest count stands for any number.
+    pub(super) fn items(mut self, item: fn(&mut Self) -> Option<Vec<u8>>) -> Option<Items> {
+        let (count, mut items) = (self.unsigned(2)?, Vec::new());
+        while self.0 != [END] {
+            items.push(item(&mut self)?);
+        }
+        (count == items.len() || count == u16::MAX.into()).then_some(items)
+    }
+
+    fn bits(&mut self, width: usize) -> Option<u64> {
+        Some(self.take(width)?.iter().rfold(0, |bits, &byte| bits << 8 | u64::from(byte)))
+    }
+
+    /// One byte, or a marker and four bytes.
+    fn zip_length(&mut self) -> Option<usize> {
+        match self.unsigned(1)? {
+            255 => None,
+            254 => self.unsigned(4),
+            short => Some(short),
+        }
+    }
+}
+
+/// The lowest `count` bits as a two's complement number.
+pub(super) fn signed_decimal(bits: u64, count: usize) -> Vec<u8> {
+    ((bits << (64 - count)) as i64 >> (64 - count)).to_string().into_bytes()
+}
+
+pub(super) fn intset(bytes: &[u8]) -> Option<Items> {
+    let mut input = Cursor(bytes);
+    let width = input.unsigned(4).filter(|width| matches!(width, 2 | 4 | 8))?;
+    let count = input.unsigned(4).filter(|count| count * width == input.0.len())?;
+    (0..count).map(|_| input.decimal(width)).collect()
+}
+
+pub(super) fn ziplist(bytes: &[u8]) -> Option<Items> {
+    let mut input = Cursor(bytes);
+    let (size, _last_offset) = (input.unsigned(4)?, input.unsigned(4)?);
+    input.items(ziplist_item).filter(|_| size == bytes.len())
+}
+
+fn ziplist_item(input: &mut Cursor) -> Option<Vec<u8>> {
+    let _previous_size = input.zip_length()?;
+    let length = match input.unsigned(1)? {
+        tag @ ..0x40 => tag,
+        tag @ 0x40..0x80 => (tag & 0x3f) << 8 | input.unsigned(1)?,
+        0x80 => (input.unsigned(4)? as u32).swap_bytes() as usize,
+        0xfe => return input.decimal(1),
+        0xc0 => return input.decimal(2),
+        0xf0 => return input.decimal(3),
+        0xd0 => return input.decimal(4),
+        0xe0 => return input.decimal(8),
+        tag @ 0xf1..=0xfd => return Some((tag - 0xf1).to_string().into_bytes()),
+        _ => return None,
+    };
+    input.take(length).map(<[u8]>::to_vec)
+}
+
+pub(super) fn zipmap(bytes: &[u8]) -> Option<Items> {
+    let (mut input, mut items) = (Cursor(bytes.get(1..)?), Vec::new());
+    while input.0 != [END] {
+        let field_length = input.zip_length()?;
+        items.push(input.take(field_length)?.to_vec());
+        let (value_length, padding) = (input.zip_length()?, input.unsigned(1)?);
+        items.push(input.take(value_length + padding)?[..value_length].to_vec());
+    }
+    Some(items)
+}

@@ -1,0 +1,240 @@
+//! RDB files: a header, records that each start with an opcode or the kind of a value, and a checksum.
+
+use std::io::{self, Read, Write};
+
+use crc::{Digest, Table};
+
+use super::input::Input;
+use super::output::Output;
+use super::{
+    CHECKSUM, LIBRARY, Problem, Result, VERSION_MAX, VERSION_WRITTEN, payload, require, values,
+};
+use crate::Keyspace;
+use crate::settings::Limits;
+use crate::store::{Database, Entry};
+
+const SLOT_SIZES: u8 = 244;
+const PRERELEASE_FUNCTION: u8 = 246;
+const MODULE_STATE: u8 = 247;
+const IDLE_TIME: u8 = 248;
+const FREQUENCY: u8 = 249;
+const METADATA: u8 = 250;
+const DATABASE_SIZES: u8 = 251;
+const DEADLINE_MS: u8 = 252;
+const DEADLINE_SECONDS: u8 = 253;
+const SELECT: u8 = 254;
+const END: u8 = 255;
+
+const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
+const WRITE_BUFFER_BYTES: usize = 64 << 10;
+
+/// What an RDB file holds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Record {
+    /// A key with its value.
+    Key {
+        /// The database. Redis can be configured to have more than [`DATABASES`](crate::DATABASES).
+        db: usize,
+        /// The key.
+        key: Vec<u8>,
+        /// When the key expires, in Unix time. It can be in the past.
+        deadline_ms: Option<i64>,
+        /// The value, for RESTORE.
+        payload: Vec<u8>,
+    },
+    /// The text of a function library, for FUNCTION LOAD.
+    Library(Vec<u8>),
+}
+
+/// Where and why reading failed.
+#[derive(Debug, thiserror::Error)]
+#[error("byte {offset}{}: {problem}", key.as_ref().map(|key| format!(", key \"{}\"", key.escape_ascii())).unwrap_or_default())]
+pub struct ReadError {
+    /// How many bytes had been read.
+    pub offset: u64,
+    /// The key whose value was being read.
+    pub key: Option<Vec<u8>>,
+    /// The cause.
+    pub problem: Problem,
+}
+
+/// Iterates over an RDB file with one value in memory at a time, and ends after the first error.
+///
+/// The structure of each value is checked before it is returned, but the file's checksum only at the end. The reader
+/// takes no byte beyond that. It makes many small reads, so the source should be buffered.
+pub struct Reader<R> {
+    source: R,
+    parser: Parser,
+}
+
+struct Parser {
+    /// Zero until the header is read.
+    version: u16,
+    ended: bool,
+    offset: u64,
+    checksum: Digest<'static, u64, Table<16>>,
+    limits: Limits,
+    db: usize,
+    /// Of the next key.
+    deadline_ms: Option<i64>,
+    /// The key whose value could not be read.
+    failed_key: Option<Vec<u8>>,
+}
+
+impl<R: Read> Reader<R> {
+    /// Starts at the header.
+    pub fn new(source: R) -> Self {
+        let (checksum, limits) = (CHECKSUM.digest(), Limits::default());
+        let parser = Parser {
+            version: 0,
+            ended: false,
+            offset: 0,
+            checksum,
+            limits,
+            db: 0,
+            deadline_ms: None,
+            failed_key: None,
+        };
+        Self { source, parser }
+    }
+}
+
+impl<R: Read> Iterator for Reader<R> {
+    type Item = Result<Record, ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while !self.parser.ended {
+            if let Some(result) = self.parser.step(Input::new(&mut self.source)).transpose() {
+                return Some(result);
+            }
+        }
+        None
+    }
+}
+
+impl Parser {
+    fn step(&mut self, mut input: Input) -> Result<Option<Record>, ReadError> {
+        let result = if self.version == 0 {
+            self.header(&mut input).map(|()| None)
+        } else {
+            self.record(&mut input)
+        };
+        self.checksum.update(&input.consumed);
+        self.offset += input.consumed.len() as u64;
+        self.ended |= result.is_err();
+        result.map_err(|problem| ReadError {
+            offset: self.offset,
+            key: self.failed_key.take(),
+            problem,
+        })
+    }
+
+    fn header(&mut self, input: &mut Input) -> Result {
+        let header = String::from_utf8_lossy(input.bytes(9)?);
+        self.version = header
+            .strip_prefix("REDIS")
+            .and_then(|digits| digits.parse().ok())
+            .ok_or(Problem::NotRdb)?;
+        if (1..=VERSION_MAX).contains(&self.version) {
+            Ok(())
+        } else {
+            Err(Problem::Version(self.version))
+        }
+    }
+
+    fn record(&mut self, input: &mut Input) -> Result<Option<Record>> {
+        match input.byte()? {
+            SELECT => self.db = input.length()? as usize,
+            DEADLINE_MS => self.deadline_ms = Some(input.time_ms()?),
+            DEADLINE_SECONDS => {
+                self.deadline_ms = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1000)
+            }
+            FREQUENCY => _ = input.byte()?,
+            IDLE_TIME => _ = input.length()?,
+            DATABASE_SIZES => _ = (input.length()?, input.length()?),
+            SLOT_SIZES => _ = (input.length()?, input.length()?, input.length()?),
+            METADATA => _ = (input.string()?, input.string()?),
+            END => self.end(input)?,
+            MODULE_STATE => return Err(Problem::Module(input.module_name()?)),
+            PRERELEASE_FUNCTION => {
+                return Err(Problem::Unsupported("functions from release candidates of Redis 7.0"));
+            }
+            LIBRARY => return Ok(Some(Record::Library(input.string()?))),
+            kind => return self.key(kind, input),
+        }
+        Ok(None)
+    }
+
+    /// Skips an empty collection, as Redis does.
+    fn key(&mut self, kind: u8, input: &mut Input) -> Result<Option<Record>> {
+        let (key, deadline_ms) = (input.string()?, self.deadline_ms.take());
+        let start = input.consumed.len();
+        let value = values::read(kind, input, self.limits)
+            .inspect_err(|_| self.failed_key = Some(key.clone()))?;
+        let payload = payload::seal([&[kind], &input.consumed[start..]].concat(), self.version);
+        Ok((!value.borrowed().is_exhausted()).then_some(Record::Key {
+            db: self.db,
+            key,
+            deadline_ms,
+            payload,
+        }))
+    }
+
+    /// With `rdbchecksum no`, Redis stores zero.
+    fn end(&mut self, input: &mut Input) -> Result {
+        self.ended = true;
+        if self.version < FIRST_VERSION_WITH_CHECKSUM {
+            return Ok(());
+        }
+        let mut computed = self.checksum.clone();
+        computed.update(&[END]);
+        let stored = u64::from_le_bytes(input.array()?);
+        require(stored == 0 || stored == computed.finalize(), "wrong checksum")
+    }
+}
+
+/// Writes all keys and function libraries as an RDB file. The format has no place for users, settings or scripts.
+pub fn write(keyspace: &Keyspace, target: &mut dyn Write) -> io::Result<()> {
+    let out = Output(format!("REDIS{VERSION_WRITTEN:04}").into_bytes());
+    let mut writer = Writer { target, out, checksum: CHECKSUM.digest() };
+    writer.out.libraries(&keyspace.scripts.libraries);
+    for (db, database) in
+        keyspace.databases.iter().enumerate().filter(|(_, database)| database.len() > 0)
+    {
+        writer.database(db, database)?;
+    }
+    writer.out.byte(END);
+    writer.flush()?;
+    writer.target.write_all(&writer.checksum.finalize().to_le_bytes())
+}
+
+struct Writer<'a> {
+    target: &'a mut dyn Write,
+    out: Output,
+    checksum: Digest<'static, u64, Table<16>>,
+}
+
+impl Writer<'_> {
+    fn database(&mut self, db: usize, database: &Database) -> io::Result<()> {
+        self.out.byte(SELECT).count(db);
+        self.out.byte(DATABASE_SIZES).count(database.len());
+        self.out.count(database.volatile_len());
+        database.iter().try_for_each(|entry| self.key(entry, database.deadline(entry)))
+    }
+
+    fn key(&mut self, entry: &Entry, deadline_ms: Option<i64>) -> io::Result<()> {
+        if let Some(deadline_ms) = deadline_ms {
+            self.out.byte(DEADLINE_MS).time_ms(deadline_ms);
+        }
+        self.out.byte(values::kind_of(entry.value())).string(entry.key());
+        values::write(entry.value(), &mut self.out);
+        if self.out.0.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.checksum.update(&self.out.0);
+        self.target.write_all(&self.out.0)?;
+        self.out.0.clear();
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads RDB's lengths, numbers and strings.
+
+use std::io::Read;
+
+use super::compact::Cursor;
+use super::{Problem, Result, lzf};
+use crate::number::parse_double;
+
+pub(super) struct Input<'a> {
+    source: &'a mut dyn Read,
+    /// All bytes read so far, for checksums and payloads.
+    pub(super) consumed: Vec<u8>,
+}
+
+impl<'a> Input<'a> {
+    pub(super) fn new(source: &'a mut dyn Read) -> Self {
+        Self { source, consumed: Vec::new() }
+    }
+
+    pub(super) fn bytes(&mut self, length: u64) -> Result<&[u8]> {
+        let start = self.consumed.len();
+        let read = (&mut self.source).take(length).read_to_end(&mut self.consumed)?;
+        if read as u64 == length { Ok(&self.consumed[start..]) } else { Err(Problem::Truncated) }
+    }
+
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        self.bytes(N as u64)?.try_into().map_err(|_| Problem::Truncated)
+    }
+
+    pub(super) fn byte(&mut self) -> Result<u8> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    pub(super) fn time_ms(&mut self) -> Result<i64> {
+        self.array().map(i64::from_le_bytes)
+    }
+
+    pub(super) fn length(&mut self) -> Result<u64> {
+        let first = self.byte()?;
+        self.length_from(first)
+    }
+
+    pub(super) fn string(&mut self) -> Result<Vec<u8>> {
+        match self.byte()? {
+            first @ 0xc0..=0xc2 => {
+                let bytes = self.bytes(1 << (first - 0xc0))?;
+                Cursor(bytes).decimal(bytes.len()).ok_or(Problem::Truncated)
+            }
+            0xc3 => {
+                let (compressed, original) = (self.length()?, self.length()?);
+                lzf::decompress(self.bytes(compressed)?, original as usize)
+                    .ok_or(Problem::Damaged("invalid LZF data"))
+            }
+            first => {
+                let length = self.length_from(first)?;
+                self.bytes(length).map(<[u8]>::to_vec)
+            }
+        }
+    }
+
+    /// A score as versions before 8 store it. An invalid one is NaN.
+    pub(super) fn text_score(&mut self) -> Result<f64> {
+        Ok(match self.byte()? {
+            253 => f64::NAN,
+            254 => f64::INFINITY,
+            255 => f64::NEG_INFINITY,
+            length => parse_double(self.bytes(length.into())?).unwrap_or(f64::NAN),
+        })
+    }
+
+    /// Reads a count, then that many items.
+    pub(super) fn counted<T>(
+        &mut self,
+        mut item: impl FnMut(&mut Self) -> Result<T>,
+    ) -> Result<Vec<T>> {
+        (0..self.length()?).map(|_| item(self)).collect()
+    }
+
+    /// Reads the id with which a module's data starts: nine characters of six bits each, then a version.
+    pub(super) fn module_name(&mut self) -> Result<String> {
+        let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+        let id = self.length()?;
+        Ok((1..=9)
+            .map(|place| char::from(alphabet[(id >> (64 - 6 * place)) as usize % 64]))
+            .collect())
+    }
+
+    fn length_from(&mut self, first: u8) -> Result<u64> {
+        match first {
+            ..0x40 => Ok(first.into()),
+            0x40..0x80 => Ok(u16::from_be_bytes([first & 0x3f, self.byte()?]).into()),
+            0x80 => Ok(u32::from_be_bytes(self.array()?).into()),
+            0x81 => self.array().map(u64::from_be_bytes),
+            _ => Err(Problem::Damaged("invalid length")),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Redis' RDB format, for files and for the payloads of DUMP and RESTORE.
+//!
+//! [`Reader`] reads versions 1 to 12 (Redis 8.0). [`write()`] writes version 10, which Redis 7.0 and later load. Module
+//! data and hash fields with their own expiry are refused. No length in the input is trusted: memory grows only as
+//! data arrives.
+//!
+//! | File | Contents |
+//! | --- | --- |
+//! | `file.rs`, `payload.rs` | the two containers |
+//! | `values.rs`, `streams.rs`, `stream_nodes.rs` | the value of one key |
+//! | `input.rs`, `output.rs` | lengths, numbers and strings |
+//! | `listpack.rs`, `compact.rs`, `lzf.rs` | encodings inside a string |
+
+mod compact;
+mod file;
+mod input;
+mod listpack;
+mod lzf;
+mod output;
+pub(crate) mod payload;
+mod stream_nodes;
+mod streams;
+mod values;
+
+use std::io;
+
+use crc::{CRC_64_REDIS, Crc, Table};
+pub use file::{ReadError, Reader, Record, write};
+
+const VERSION_WRITTEN: u16 = 10;
+const VERSION_MAX: u16 = 12;
+
+/// Precedes the text of a function library.
+const LIBRARY: u8 = 245;
+
+static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+
+/// Why RDB data cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum Problem {
+    /// The source failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The data does not start with `REDIS` and a version.
+    #[error("this is not an RDB file")]
+    NotRdb,
+    /// The format's version is unknown.
+    #[error("RDB version {0} is not supported, only 1 to {VERSION_MAX}")]
+    Version(u16),
+    /// The data is incomplete.
+    #[error("the data ends too early")]
+    Truncated,
+    /// The data breaks the format.
+    #[error("the data is damaged: {0}")]
+    Damaged(&'static str),
+    /// The data belongs to the module type with this name.
+    #[error("data of the Redis module type {0} is not supported")]
+    Module(String),
+    /// The data uses a feature that the keyspace lacks.
+    #[error("{0} are not supported")]
+    Unsupported(&'static str),
+}
+
+type Result<T = (), E = Problem> = std::result::Result<T, E>;
+
+/// The elements of a collection. Integers are in decimal.
+type Items = Vec<Vec<u8>>;
+
+fn require(condition: bool, damage: &'static str) -> Result {
+    if condition { Ok(()) } else { Err(Problem::Damaged(damage)) }
+}

@@ -1,0 +1,52 @@
+//! Writes RDB's lengths, numbers and strings. Nothing is compressed.
+
+use super::LIBRARY;
+use crate::number::parse_integer;
+use crate::scripts::Libraries;
+
+#[derive(Default)]
+pub(super) struct Output(pub(super) Vec<u8>);
+
+impl Output {
+    pub(super) fn byte(&mut self, byte: u8) -> &mut Self {
+        self.0.push(byte);
+        self
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    pub(super) fn time_ms(&mut self, time_ms: i64) {
+        self.bytes(&time_ms.to_le_bytes());
+    }
+
+    pub(super) fn length(&mut self, length: u64) {
+        match length {
+            ..0x40 => self.0.push(length as u8),
+            0x40..0x4000 => self.bytes(&(0x4000 | length as u16).to_be_bytes()),
+            0x4000..=0xffff_ffff => self.byte(0x80).bytes(&(length as u32).to_be_bytes()),
+            _ => self.byte(0x81).bytes(&length.to_be_bytes()),
+        }
+    }
+
+    pub(super) fn count(&mut self, count: usize) {
+        self.length(count as u64);
+    }
+
+    pub(super) fn string(&mut self, text: &[u8]) {
+        match parse_integer(text).and_then(|integer| i32::try_from(integer).ok()) {
+            Some(integer @ -0x80..0x80) => self.byte(0xc0).bytes(&integer.to_le_bytes()[..1]),
+            Some(integer @ -0x8000..0x8000) => self.byte(0xc1).bytes(&integer.to_le_bytes()[..2]),
+            Some(integer) => self.byte(0xc2).bytes(&integer.to_le_bytes()),
+            None => {
+                self.count(text.len());
+                self.bytes(text);
+            }
+        }
+    }
+
+    pub(super) fn libraries(&mut self, libraries: &Libraries) {
+        libraries.iter().for_each(|library| self.byte(LIBRARY).string(&library.script.text));
+    }
+}

@@ -1,0 +1,125 @@
+//! A stream in RDB: its nodes, its counters, and its consumer groups.
+//!
+//! `STREAM_2` (Redis 7.0) added the counters behind a group's lag. `STREAM_3` (7.2) added each consumer's time of last
+//! activity, which is lost when we write.
+
+use std::collections::BTreeMap;
+
+use super::input::Input;
+use super::output::Output;
+use super::values::{STREAM_2, STREAM_3};
+use super::{Problem, Result, require, stream_nodes};
+use crate::settings::Limits;
+use crate::types::stream::{Entries, Group, Stream, StreamId};
+
+/// Stands for an unknown count or time.
+const UNKNOWN: i64 = -1;
+
+pub(super) fn write(stream: &Stream, out: &mut Output) {
+    let entries = &stream.entries;
+    stream_nodes::write(entries, out);
+    out.count(entries.len());
+    [entries.last_id, entries.first_id(), entries.max_deleted_id]
+        .into_iter()
+        .for_each(|id| write_id(id, out));
+    out.length(entries.added as u64);
+    out.count(stream.groups().len());
+    for (name, group) in stream.groups() {
+        out.string(name);
+        write_group(group, out);
+    }
+}
+
+fn write_group(group: &Group, out: &mut Output) {
+    write_id(group.last_delivered_id, out);
+    out.length(group.entries_read.unwrap_or(UNKNOWN) as u64);
+    out.count(group.pending().len());
+    for (id, delivery) in group.pending() {
+        out.bytes(&id_to_bytes(*id));
+        out.time_ms(delivery.at_ms);
+        out.length(delivery.count as u64);
+    }
+    out.count(group.consumers().len());
+    for (name, consumer) in group.consumers() {
+        out.string(name);
+        out.time_ms(consumer.seen_ms);
+        out.count(consumer.pending.len());
+        consumer.pending.iter().for_each(|id| out.bytes(&id_to_bytes(*id)));
+    }
+}
+
+pub(super) fn read(kind: u8, input: &mut Input, limits: Limits) -> Result<Stream> {
+    let mut stream = Stream::default();
+    stream.entries = stream_nodes::read(input, limits)?;
+    read_counters(kind, input, &mut stream.entries)?;
+    for _ in 0..input.length()? {
+        let (name, group) = (input.string()?, read_group(kind, input, &stream.entries)?);
+        require(stream.add_group(&name, group), "a repeated consumer group")?;
+    }
+    Ok(stream)
+}
+
+fn read_counters(kind: u8, input: &mut Input, entries: &mut Entries) -> Result {
+    require(input.length()? == entries.len() as u64, "a stream has the wrong length")?;
+    let newest = std::mem::replace(&mut entries.last_id, read_id(input)?);
+    if kind >= STREAM_2 {
+        let _first_id = read_id(input)?;
+        entries.max_deleted_id = read_id(input)?;
+        entries.added = input.length()? as i64;
+    }
+    require(
+        entries.last_id >= newest && entries.added >= entries.len() as i64,
+        "a stream's counters are behind its entries",
+    )
+}
+
+fn read_group(kind: u8, input: &mut Input, entries: &Entries) -> Result<Group> {
+    let last_id = read_id(input)?;
+    let entries_read =
+        if kind >= STREAM_2 { known(input.length()? as i64) } else { entries.added_up_to(last_id) };
+    let mut group = Group::new(last_id, entries_read);
+    let pending =
+        input.counted(|input| Ok((input.array()?, (read_time(input)?, input.length()? as i64))))?;
+    let mut unowned = BTreeMap::from_iter(pending);
+    for _ in 0..input.length()? {
+        let (name, seen_ms) = (input.string()?, read_time(input)?);
+        group.record_consumer(
+            &name,
+            seen_ms,
+            known(if kind >= STREAM_3 { input.time_ms()? } else { seen_ms }),
+        );
+        for id in input.counted(Input::array)? {
+            let (at_ms, count) =
+                unowned.remove(&id).ok_or(Problem::Damaged("a consumer's entry is not pending"))?;
+            group.deliver(id_from_bytes(id), &name, at_ms, count);
+        }
+    }
+    require(unowned.is_empty(), "a pending entry has no consumer").map(|()| group)
+}
+
+fn known(value: i64) -> Option<i64> {
+    (value > UNKNOWN).then_some(value)
+}
+
+/// Never negative, so that computing an idle time cannot overflow.
+fn read_time(input: &mut Input) -> Result<i64> {
+    Ok(input.time_ms()?.max(0))
+}
+
+fn write_id(id: StreamId, out: &mut Output) {
+    out.length(id.ms);
+    out.length(id.sequence);
+}
+
+fn read_id(input: &mut Input) -> Result<StreamId> {
+    Ok(StreamId { ms: input.length()?, sequence: input.length()? })
+}
+
+pub(super) fn id_to_bytes(id: StreamId) -> [u8; 16] {
+    (u128::from(id.ms) << 64 | u128::from(id.sequence)).to_be_bytes()
+}
+
+pub(super) fn id_from_bytes(bytes: [u8; 16]) -> StreamId {
+    let bits = u128::from_be_bytes(bytes);
+    StreamId { ms: (bits >> 64) as u64, sequence: bits as u64 }
+}

@@ -1,0 +1,118 @@
+//! Function libraries. Function names are unique across all libraries and ignore case.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Flags, Script, failed, header};
+use crate::error::{Error, Result};
+use crate::lua::{Engine, Failure, Registration};
+
+/// Cheap to clone, so that a command can prepare its change on a copy.
+#[derive(Clone, Default)]
+pub(crate) struct Libraries(BTreeMap<String, Arc<Library>>);
+
+pub(crate) struct Library {
+    pub(crate) name: String,
+    pub(crate) script: Script,
+    /// By name in lower case.
+    pub(crate) functions: BTreeMap<Vec<u8>, Function>,
+}
+
+pub(crate) struct Function {
+    pub(crate) name: String,
+    pub(crate) description: Option<Vec<u8>>,
+    pub(crate) flags: Flags,
+}
+
+impl Libraries {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Library>> {
+        self.0.values()
+    }
+
+    pub(crate) fn function_count(&self) -> usize {
+        self.iter().map(|library| library.functions.len()).sum()
+    }
+
+    /// The library that has a function, whose name must be in lower case.
+    pub(crate) fn owner(&self, function: &[u8]) -> Option<&Arc<Library>> {
+        self.iter().find(|library| library.functions.contains_key(function))
+    }
+
+    pub(crate) fn insert(&mut self, library: Library) -> Result {
+        if self.contains(&library.name) {
+            return Err(format!("ERR Library {} already exists", library.name).into());
+        }
+        if let Some((_, taken)) =
+            library.functions.iter().find(|(name, _)| self.owner(name).is_some())
+        {
+            return Err(format!("ERR Function {} already exists", taken.name).into());
+        }
+        self.0.insert(library.name.clone(), Arc::new(library));
+        Ok(())
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// Returns whether the library existed.
+    pub(crate) fn remove(&mut self, name: &str) -> bool {
+        self.0.remove(name).is_some()
+    }
+}
+
+impl Library {
+    /// Runs the library's body to learn its functions.
+    pub(crate) fn load(text: &[u8], engine: &mut Engine) -> Result<Self> {
+        let (name, script) = (header::library_name(text)?, Script::new(text));
+        check_name(&name)?;
+        let registered =
+            engine.register(script.source()).map_err(|failure| load_failed(failure, &name))?;
+        if registered.is_empty() {
+            return Err("ERR No functions registered".into());
+        }
+        let mut library = Self { name, script, functions: BTreeMap::new() };
+        registered
+            .into_iter()
+            .try_for_each(|function| library.add(function))
+            .map_err(not_registered)?;
+        Ok(library)
+    }
+
+    fn add(
+        &mut self,
+        Registration { name, description, flags }: Registration,
+    ) -> Result<(), &'static str> {
+        check_name(&name)?;
+        let flags =
+            Flags::parse(flags.iter().map(String::as_str)).map_err(|_| "ERR unknown flag given")?;
+        match self
+            .functions
+            .insert(name.as_bytes().to_ascii_lowercase(), Function { name, description, flags })
+        {
+            Some(_) => Err("ERR Function already exists in the library"),
+            None => Ok(()),
+        }
+    }
+}
+
+fn check_name(name: &str) -> Result<(), &'static str> {
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        return Err("ERR Library names can only contain letters, numbers, or underscores(_) \
+                    and must be at least one character long");
+    }
+    Ok(())
+}
+
+fn load_failed(failure: Failure, library: &str) -> Error {
+    match failure {
+        Failure::Syntax(message) => format!("ERR Error compiling function: {message}").into(),
+        Failure::Raised { message, .. } => not_registered(&message),
+        Failure::OutOfSteps => not_registered("ERR FUNCTION LOAD timeout"),
+        Failure::OutOfMemory => failed(failure, library),
+    }
+}
+
+fn not_registered(reason: &str) -> Error {
+    format!("ERR Error registering functions: {reason}").into()
+}

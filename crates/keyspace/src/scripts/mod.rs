@@ -1,0 +1,135 @@
+//! The replicated state of scripting: the script cache and the function libraries. `lua/` runs them.
+
+mod header;
+mod host;
+mod libraries;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+pub(crate) use header::Flags;
+pub(crate) use host::Invocation;
+pub(crate) use libraries::{Libraries, Library};
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+use crate::error::{Error, Result};
+use crate::lua::{Engine, Failure, SCRIPT_BYTES_MAX, Source, sha1_hex};
+
+/// How many scripts EVAL keeps in the cache. As in Redis 7.4, scripts from SCRIPT LOAD are never evicted.
+const EVICTABLE_MAX: usize = 10_000;
+
+#[derive(Default)]
+pub(crate) struct Scripts {
+    cache: BTreeMap<String, Arc<Script>>,
+    /// The cached scripts that only EVAL has sent, the oldest first.
+    evictable: VecDeque<String>,
+    pub(crate) libraries: Libraries,
+    /// Local to this replica.
+    pub(crate) engine: Engine,
+}
+
+/// The text of a script or library, with its header line if it has one.
+pub(crate) struct Script {
+    pub(crate) sha: String,
+    pub(crate) text: Vec<u8>,
+}
+
+impl Script {
+    fn new(text: &[u8]) -> Self {
+        Self { sha: sha1_hex(text), text: text.to_vec() }
+    }
+
+    /// `None` for a script without a header.
+    pub(crate) fn flags(&self) -> Result<Option<Flags>> {
+        header::script_flags(&self.text)
+    }
+
+    fn source(&self) -> Source<'_> {
+        Source { sha: &self.sha, code: header::body(&self.text) }
+    }
+}
+
+impl Scripts {
+    pub(crate) fn get(&self, sha: &[u8]) -> Option<&Arc<Script>> {
+        self.cache.get(&str::from_utf8(sha).ok()?.to_ascii_lowercase())
+    }
+
+    /// Caches a script if it compiles. It can be evicted until it is pinned.
+    pub(crate) fn add(&mut self, text: &[u8]) -> Result<Arc<Script>> {
+        let script = Arc::new(Script::new(text));
+        if !self.cache.contains_key(&script.sha) {
+            script.flags()?;
+            self.engine.compile(script.source()).map_err(|failure| failed(failure, &script.sha))?;
+            self.make_room();
+            self.evictable.push_back(script.sha.clone());
+            self.cache.insert(script.sha.clone(), Arc::clone(&script));
+        }
+        Ok(script)
+    }
+
+    pub(crate) fn pin(&mut self, script: &Script) {
+        self.evictable.retain(|sha| *sha != script.sha);
+    }
+
+    pub(crate) fn flush(&mut self) {
+        *self = Self { libraries: std::mem::take(&mut self.libraries), ..Self::default() };
+    }
+
+    pub(crate) fn cached(&self) -> usize {
+        self.cache.len()
+    }
+
+    fn make_room(&mut self) {
+        if self.evictable.len() >= EVICTABLE_MAX
+            && let Some(oldest) = self.evictable.pop_front()
+        {
+            self.cache.remove(&oldest);
+        }
+    }
+}
+
+impl Wire for Scripts {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u32(self.cache.len() as u32);
+        self.cache.values().for_each(|script| out.bytes(&script.text));
+        out.u32(self.evictable.len() as u32);
+        self.evictable.iter().for_each(|sha| out.bytes(sha.as_bytes()));
+        out.u32(self.libraries.iter().len() as u32);
+        self.libraries.iter().for_each(|library| out.bytes(&library.script.text));
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let mut scripts = Self::default();
+        for _ in 0..input.u32()? {
+            let script = Script::new(input.bytes()?);
+            scripts.cache.insert(script.sha.clone(), Arc::new(script));
+        }
+        for _ in 0..input.u32()? {
+            scripts.evictable.push_back(input.str()?.to_owned());
+        }
+        for _ in 0..input.u32()? {
+            Library::load(input.bytes()?, &mut scripts.engine)
+                .and_then(|library| scripts.libraries.insert(library))
+                .map_err(|_| Malformed("a function library does not load"))?;
+        }
+        Ok(scripts)
+    }
+}
+
+/// The error reply for the script or function `name`.
+fn failed(failure: Failure, name: &str) -> Error {
+    let stopped = |limit: &str| {
+        format!("ERR Script stopped: it {limit}. Its earlier writes remain. script: {name}")
+    };
+    Error::from(match failure {
+        Failure::Syntax(message) => format!("ERR Error compiling script (new function): {message}"),
+        Failure::Raised { message, position: Some(at) } => {
+            format!("{message} script: {name}, on @{at}.")
+        }
+        Failure::Raised { message, position: None } => format!("{message} script: {name}"),
+        Failure::OutOfSteps => stopped("took more steps than 'script-max-steps' allows"),
+        Failure::OutOfMemory => {
+            stopped(&format!("allocated more than {} MiB", SCRIPT_BYTES_MAX >> 20))
+        }
+    })
+}
