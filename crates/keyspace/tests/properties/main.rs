@@ -1,0 +1,50 @@
+//! Seeded tests of the keyspace through its public interface. `SEEDS=1000` runs more seeds.
+
+mod clients;
+mod eviction;
+mod generator;
+mod models;
+mod parsers;
+mod snapshots;
+#[path = "../support/mod.rs"]
+mod support;
+mod whole_table;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use quorate_contracts::Random;
+use support::{Session, split};
+
+fn for_seeds(default: u64, mut test: impl FnMut(&mut Random)) {
+    for seed in 0..std::env::var("SEEDS").map_or(default, |seeds| seeds.parse().unwrap()) {
+        let result = catch_unwind(AssertUnwindSafe(|| test(&mut Random::new(seed))));
+        assert!(result.is_ok(), "seed {seed} failed");
+    }
+}
+
+fn below(random: &mut Random, bound: usize) -> usize {
+    random.below(bound as u64) as usize
+}
+
+fn pick<'a, T>(random: &mut Random, items: &'a [T]) -> &'a T {
+    &items[below(random, items.len())]
+}
+
+impl Session {
+    fn run(&mut self, line: &str) -> String {
+        self.call(&split(line))
+    }
+
+    /// Runs commands that are separated by semicolons and must succeed.
+    fn run_all(&mut self, lines: &str) {
+        for line in lines.split_terminator(';') {
+            let reply = self.run(line);
+            assert!(!reply.starts_with("(error)"), "{line}: {reply}");
+        }
+    }
+
+    /// All strings in the reply. They must not hold quotes.
+    fn strings(&mut self, line: &str) -> Vec<String> {
+        self.run(line).split('"').skip(1).step_by(2).map(str::to_owned).collect()
+    }
+}

@@ -1,0 +1,74 @@
+//! Snapshots of many keys and of large values, and damaged snapshots.
+
+use quorate_contracts::{BadSnapshot, Progress};
+use quorate_keyspace::Keyspace;
+
+use crate::support::Session;
+
+const SLICE_BYTES: usize = 4096;
+
+pub(crate) fn restore(mut snapshot: &[u8]) -> Result<Keyspace, BadSnapshot> {
+    let mut keyspace = Keyspace::default();
+    while keyspace.restore_slice(&mut snapshot, 100)? == Progress::More {}
+    Ok(keyspace)
+}
+
+/// Runs `writes` before each slice, and checks the size of the slices.
+fn snapshot(session: &mut Session, writes: &str) -> Vec<u8> {
+    let (mut bytes, mut progress) = (Vec::new(), Progress::More);
+    session.keyspace.begin_snapshot();
+    while progress == Progress::More {
+        session.run_all(writes);
+        let before = bytes.len();
+        progress = session.keyspace.snapshot_slice(SLICE_BYTES, &mut bytes);
+        assert!(
+            bytes.len() - before < 2 * SLICE_BYTES,
+            "a slice of {} bytes",
+            bytes.len() - before
+        );
+    }
+    bytes
+}
+
+pub(crate) fn restored(session: &mut Session, writes: &str) -> Session {
+    let (digest, memory) = (session.keyspace.digest(), session.keyspace.stats().used_memory);
+    let keyspace = restore(&snapshot(session, writes)).unwrap();
+    assert_eq!((keyspace.digest(), keyspace.stats().used_memory), (digest, memory));
+    Session { keyspace, ..Session::new() }
+}
+
+#[test]
+fn many_keys_survive_a_flush_during_the_snapshot() {
+    let mut session = Session::new();
+    (0..20_000).for_each(|n| session.run_all(&format!("SET k{n} {n} EX {}", 1 + n % 97)));
+    let mut copy = restored(&mut session, "INCR k19999; DEL k7; FLUSHALL");
+    assert!(!session.keyspace.reclaim(), "later commands free what the flush left");
+    for n in (0..20_000).step_by(7) {
+        assert_eq!(copy.run(&format!("TTL k{n}")), (1 + n % 97).to_string());
+        assert_eq!(copy.strings(&format!("GETDEL k{n}")), [n.to_string()]);
+    }
+}
+
+#[test]
+fn a_damaged_snapshot_is_refused_without_a_panic() {
+    let mut session = Session::new();
+    session.run_all("SET k v EX 9; RPUSH l a; HSET h f v; SADD s 1; CONFIG SET maxmemory 1gb");
+    let bytes = snapshot(&mut session, "");
+    for at in 0..bytes.len() {
+        assert!(matches!(restore(&bytes[..at]), Err(BadSnapshot::Io(_))), "cut at {at}");
+        let mut damaged = bytes.clone();
+        damaged[at] ^= 0x81;
+        // The storage layer has the checksums, so damage to a value goes unnoticed here.
+        assert_eq!(matches!(restore(&damaged), Err(BadSnapshot::Version { .. })), at < 4);
+    }
+}
+
+#[test]
+fn every_change_shows_in_the_digest() {
+    let mut session = Session::new();
+    for line in ["SET k v", "SET k w", "EXPIRE k 9", "MOVE k 1", "CONFIG SET timeout 1"] {
+        let before = session.keyspace.digest();
+        session.run_all(line);
+        assert_ne!(session.keyspace.digest(), before, "{line}");
+    }
+}

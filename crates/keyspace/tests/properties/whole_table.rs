@@ -1,0 +1,197 @@
+//! What replication relies on, for every command of the table: no command panics, each keeps to its route, and a
+//! restored snapshot behaves exactly like the original.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use quorate_contracts::{Progress, Random};
+use quorate_keyspace::{
+    Caller, ClientId, Event, Keyspace, Outcome, Protocol, Reply, Route, Subscription, commands,
+    lookup,
+};
+
+use crate::generator::{Generator, command_of};
+use crate::snapshots::restore;
+use crate::support::{Session, Words, join, quote};
+use crate::{below, for_seeds, pick};
+
+/// Calls `test` with a new session and a variation of each golden script.
+fn for_workloads(seeds: u64, mut test: impl FnMut(Session, &[Words], &mut Random)) {
+    let generator = Generator::new();
+    for_seeds(seeds, |random| {
+        for script in &generator.scripts {
+            test(configured(random), &generator.vary(script, random), random);
+        }
+    });
+}
+
+/// Low limits keep strings short and bring the encodings of large collections into play.
+fn configured(random: &mut Random) -> Session {
+    let mut session = Session::new();
+    let policy = pick(random, &["allkeys-lru", "allkeys-lfu", "volatile-random", "volatile-ttl"]);
+    let memory = pick(random, &[0, 0, 6000]);
+    session.run_all(&format!(
+        "CONFIG SET proto-max-bulk-len 1mb maxmemory {memory} maxmemory-policy {policy}"
+    ));
+    for limit in session
+        .strings("CONFIG GET *-listpack-entries *-intset-entries *-max-entries")
+        .iter()
+        .step_by(2)
+    {
+        session.run_all(&format!("CONFIG SET {limit} {}", pick(random, &[0, 2, 100])));
+    }
+    session
+}
+
+/// Runs a command under conditions that follow from `random`.
+fn call(session: &mut Session, words: &Words, random: &mut Random) -> String {
+    session.keyspace.reseed(random.next_u64());
+    session.caller.now_ms += pick(random, &[0, 0, 0, 1, -1, 50, 2000]);
+    session.caller.may_block = random.below(2) == 0;
+    session.protocol = *pick(random, &[Protocol::Resp2, Protocol::Resp3]);
+    let reply = catch_unwind(AssertUnwindSafe(|| session.call(words)));
+    reply.unwrap_or_else(|_| panic!("this command panicked: {}", join(words)))
+}
+
+#[test]
+fn no_command_panics_or_loses_track_of_memory() {
+    let mut untried: BTreeSet<_> =
+        commands().filter(|row| row.has_handler()).map(|row| row.name).collect();
+    for_workloads(8, |mut session, workload, random| {
+        for words in workload {
+            call(&mut session, words, random);
+            untried.remove(command_of(words).map_or("", |command| command.name));
+        }
+        for (db, key) in contents(&session.keyspace).into_keys() {
+            session.caller.db = db;
+            session.call(&["DEL".into(), key]);
+        }
+        assert_eq!(session.keyspace.stats().used_memory, Keyspace::default().stats().used_memory);
+    });
+    assert_eq!(untried, BTreeSet::new());
+}
+
+#[test]
+fn commands_change_only_the_keys_that_their_route_allows() {
+    for_workloads(1, |mut session, workload, random| {
+        session.logs_reads = true;
+        let mut after = contents(&session.keyspace);
+        for words in workload {
+            call(&mut session, words, random);
+            let before = std::mem::replace(&mut after, contents(&session.keyspace));
+            for id @ (_, key) in
+                before.keys().chain(after.keys()).filter(|id| before.get(id) != after.get(id))
+            {
+                let expired = before
+                    .get(id)
+                    .is_some_and(|(_, at_ms)| (0..session.caller.now_ms).contains(at_ms));
+                assert!(may_change(words, key, expired), "{} changed {}", join(words), quote(key));
+            }
+        }
+    });
+}
+
+fn may_change(words: &Words, key: &[u8], expired: bool) -> bool {
+    let (command, mut is_named) = (command_of(words).unwrap(), false);
+    command.for_each_key(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), |named| {
+        is_named |= named == key
+    });
+    match command.route {
+        Route::Connection => false,
+        Route::Read => is_named && expired,
+        Route::ReadAny => expired,
+        Route::Write => is_named,
+        Route::WriteAny => true,
+    }
+}
+
+/// The digest and deadline of each key, by database and name.
+fn contents(keyspace: &Keyspace) -> BTreeMap<(usize, Vec<u8>), (Vec<u8>, i64)> {
+    let mut contents = BTreeMap::new();
+    for (db, ..) in keyspace.stats().databases {
+        let listing = peek(keyspace, db, &[b"KEYS", b"*"]);
+        let mut rest = &listing[..];
+        for _ in 0..take_number(&mut rest) {
+            let length = take_number(&mut rest) as usize;
+            let key = &rest.split_off(..length + 2).unwrap()[..length];
+            let digest = peek(keyspace, db, &[b"DEBUG", b"DIGEST-VALUE", key]);
+            let deadline = take_number(&mut &peek(keyspace, db, &[b"PEXPIRETIME", key])[..]);
+            contents.insert((db, key.to_vec()), (digest, deadline));
+        }
+    }
+    contents
+}
+
+/// Reads at time zero, when no key has expired.
+fn peek(keyspace: &Keyspace, db: usize, args: &[&[u8]]) -> Vec<u8> {
+    let (caller, mut reply) =
+        (Caller { db, user: "default", now_ms: 0, may_block: false }, Reply::default());
+    assert_eq!(keyspace.read(&caller, lookup(args).unwrap(), args, &mut reply), Outcome::Done);
+    reply.bytes
+}
+
+fn take_number(resp: &mut &[u8]) -> i64 {
+    let line = resp.split_off(..=resp.iter().position(|byte| *byte == b'\n').unwrap()).unwrap();
+    str::from_utf8(&line[1..]).unwrap().trim_end().parse().unwrap()
+}
+
+#[test]
+fn a_snapshot_taken_during_writes_replays_identically() {
+    for_workloads(3, |mut original, workload, random| {
+        original.logs_reads = true;
+        let (before, after) = workload.split_at(below(random, workload.len()));
+        before.iter().for_each(|words| drop(apply(&mut original, words, random)));
+        let (digest, caller, mut same_random) =
+            (original.keyspace.digest(), original.caller, random.clone());
+
+        original.keyspace.begin_snapshot();
+        let (mut snapshot, mut effects) = (Vec::new(), Vec::new());
+        for words in after {
+            effects.push(apply(&mut original, words, random));
+            if effects.len() % 4 == 0 {
+                original.keyspace.snapshot_slice(1, &mut snapshot);
+            }
+        }
+        assert_eq!(original.keyspace.snapshot_slice(usize::MAX, &mut snapshot), Progress::Done);
+
+        let mut copy = Session {
+            keyspace: restore(&snapshot).unwrap(),
+            caller,
+            logs_reads: true,
+            ..Session::new()
+        };
+        assert_eq!(copy.keyspace.digest(), digest);
+        for (words, effect) in after.iter().zip(effects) {
+            // Only the copy serves local reads, which must leave no trace.
+            peek(&copy.keyspace, 0, &[b"RANDOMKEY"]);
+            assert_eq!(apply(&mut copy, words, &mut same_random), effect, "{}", join(words));
+        }
+        assert_eq!(copy.keyspace.digest(), original.keyspace.digest());
+    });
+}
+
+/// Applies a log entry: the command, and one of the other things that a server logs. Returns what can be observed.
+fn apply(session: &mut Session, words: &Words, random: &mut Random) -> (String, Vec<Event>, u64) {
+    let mut reply = call(session, words, random);
+    let Session { keyspace, caller, events, .. } = session;
+    let (client, name) =
+        (ClientId { node: random.below(2), client: random.below(2) }, pick(random, words));
+    match random.below(16) {
+        0..3 => keyspace.watch(client, caller.db, name, caller.now_ms),
+        3..5 => reply += &keyspace.unwatch(client, caller.now_ms).to_string(),
+        5 => keyspace.subscribe(client.node, Subscription::Channel, name, 1),
+        6 => keyspace.forget_node(client.node),
+        7 => keyspace.expire(caller.now_ms, 1, events),
+        _ => keyspace.evict(caller.now_ms, events),
+    }
+    (reply, std::mem::take(events), keyspace.stats().used_memory)
+}
+
+#[test]
+fn commands_have_distinct_names_and_dense_indexes() {
+    let mut names = BTreeSet::new();
+    for (index, command) in commands().enumerate() {
+        assert!(names.insert(command.name), "{} has two rows", command.name);
+        assert_eq!(command.index(), index);
+    }
+}
