@@ -22,6 +22,7 @@ mod keyspace;
 mod lua;
 mod notify;
 mod number;
+mod parts;
 pub mod rdb;
 mod reply;
 mod scripts;

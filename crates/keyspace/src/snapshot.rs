@@ -1,10 +1,11 @@
 //! Snapshots, written and restored in slices, and the digest.
 //!
 //! A snapshot shares the databases' copy-on-write chunks, so writes go on while it is written. It releases each chunk
-//! as soon as that is written. A slice holds whole keys, so it is at least as large as its largest value.
+//! as soon as that is written. Collections span slices; a string, or the consumer groups of a stream, do not.
 //!
 //! ```text
-//! snapshot = format:u32 frame(header) frame(db:u8 ENTRIES entry* | db:u8 DEADLINES deadline*)* frame()
+//! snapshot = format:u32 frame(header) frame(db:u8 record*)* frame()
+//! record   = ENTRY key-and-head | PART part-of-the-last-entry | DEADLINE deadline
 //! frame(x) = length:u64 x
 //! ```
 //!
@@ -17,13 +18,14 @@ use std::rc::Rc;
 use quorate_contracts::{BadSnapshot, Malformed, Progress, Wire, WireReader, WireWriter};
 use sha1::{Digest, Sha1};
 
+use crate::parts::{Frame, PART};
 use crate::store::{Database, Deadline, Entry};
 use crate::{DATABASES, Keyspace};
 
 const FORMAT: u32 = 1;
-const ENTRIES: u8 = 1;
-const DEADLINES: u8 = 2;
-/// A frame ends with the item that takes it past this size.
+const ENTRY: u8 = 1;
+const DEADLINE: u8 = 2;
+/// A frame ends with the record that takes it past this size.
 const FRAME_BYTES: usize = 64 << 10;
 
 /// What is left to write.
@@ -32,6 +34,8 @@ pub(crate) struct Snapshot {
     chunks: VecDeque<(u8, Chunk)>,
     /// How many items of the first chunk are written.
     written: usize,
+    /// The cursor among the parts of the next item, once its head is written.
+    cursor: Option<usize>,
 }
 
 enum Chunk {
@@ -41,8 +45,10 @@ enum Chunk {
 
 impl Snapshot {
     fn of(keyspace: &Keyspace) -> Self {
+        let mut state = WireWriter::default();
+        keyspace.encode_header(&mut state);
         let mut header = FORMAT.to_be_bytes().to_vec();
-        write_frame(&mut header, |out| keyspace.encode_header(out));
+        write_frame(state, &mut header);
         let mut chunks = VecDeque::new();
         for (db, (entries, deadlines)) in (0..).zip(keyspace.databases.iter().map(Database::freeze))
         {
@@ -52,61 +58,69 @@ impl Snapshot {
                 deadlines.into_chunks().into_iter().map(|chunk| (db, Chunk::Deadlines(chunk))),
             );
         }
-        Self { header, chunks, written: 0 }
+        Self { header, chunks, written: 0, cursor: None }
     }
 
     fn write(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         let end = out.len().saturating_add(bytes.max(1));
         out.append(&mut self.header);
         while let room @ 1.. = end.saturating_sub(out.len()) {
-            if write_frame(out, |frame| self.fill(frame, room.min(FRAME_BYTES))) == 0 {
+            let is_last = self.chunks.is_empty();
+            write_frame(self.next_frame(room.min(FRAME_BYTES)), out);
+            if is_last {
                 return Progress::Done;
             }
         }
         Progress::More
     }
 
-    /// Leaves the frame empty when everything is written.
-    fn fill(&mut self, frame: &mut WireWriter, bytes: usize) {
-        let Some((db, chunk)) = self.chunks.front() else { return };
-        frame.u8(*db);
-        let next = match chunk {
-            Chunk::Entries(items) => encode_items(ENTRIES, items, self.written, bytes, frame),
-            Chunk::Deadlines(items) => encode_items(DEADLINES, items, self.written, bytes, frame),
-        };
-        self.written = next.unwrap_or(0);
-        if next.is_none() {
+    /// Encodes records of the first chunk. The frame is empty when everything is written.
+    fn next_frame(&mut self, bytes: usize) -> WireWriter {
+        let mut frame = Frame::new(bytes);
+        let Some((db, chunk)) = self.chunks.front() else { return frame.out };
+        frame.out.u8(*db);
+        while self.written < chunk.len() && !frame.is_full() {
+            self.cursor = chunk.encode(self.written, self.cursor, &mut frame);
+            self.written += usize::from(self.cursor.is_none());
+        }
+        if self.written == chunk.len() {
             self.chunks.pop_front();
+            self.written = 0;
+        }
+        frame.out
+    }
+}
+
+impl Chunk {
+    fn len(&self) -> usize {
+        match self {
+            Self::Entries(entries) => entries.len(),
+            Self::Deadlines(deadlines) => deadlines.len(),
+        }
+    }
+
+    /// Starts or continues one item. Returns a cursor if parts of it are left.
+    fn encode(&self, item: usize, cursor: Option<usize>, frame: &mut Frame) -> Option<usize> {
+        match self {
+            Self::Entries(entries) => {
+                if cursor.is_none() {
+                    frame.out.u8(ENTRY);
+                    entries[item].encode_head(&mut frame.out);
+                }
+                entries[item].value().encode_parts(cursor.unwrap_or(0), frame)
+            }
+            Self::Deadlines(deadlines) => {
+                frame.out.u8(DEADLINE);
+                deadlines[item].encode(&mut frame.out);
+                None
+            }
         }
     }
 }
 
-/// Encodes at least one item, and returns the first that did not fit.
-fn encode_items(
-    kind: u8,
-    items: &[impl Wire],
-    first: usize,
-    bytes: usize,
-    frame: &mut WireWriter,
-) -> Option<usize> {
-    frame.u8(kind);
-    for (index, item) in items.iter().enumerate().skip(first) {
-        if index > first && frame.len() >= bytes {
-            return Some(index);
-        }
-        item.encode(frame);
-    }
-    None
-}
-
-/// Returns the length of the frame's contents.
-fn write_frame(out: &mut Vec<u8>, fill: impl FnOnce(&mut WireWriter)) -> usize {
-    let mut frame = WireWriter::default();
-    fill(&mut frame);
-    let frame = frame.finish();
-    out.extend((frame.len() as u64).to_be_bytes());
-    out.extend_from_slice(&frame);
-    frame.len()
+fn write_frame(contents: WireWriter, out: &mut Vec<u8>) {
+    out.extend((contents.len() as u64).to_be_bytes());
+    out.extend_from_slice(&contents.finish());
 }
 
 fn read_array<const N: usize>(reader: &mut dyn Read) -> io::Result<[u8; N]> {
@@ -131,11 +145,27 @@ pub(crate) fn decode_db(input: &mut WireReader) -> Result<usize, Malformed> {
 }
 
 fn restore_entry(database: &mut Database, entry: Entry) -> Result<(), Malformed> {
-    if database.find(entry.key()).is_some() || entry.value().is_exhausted() {
-        return Err(Malformed("a key is repeated or holds an empty collection"));
+    check_last_entry(database)?;
+    if database.find(entry.key()).is_some() {
+        return Err(Malformed("a key is repeated"));
     }
     database.push(entry);
     Ok(())
+}
+
+fn restore_part(database: &mut Database, input: &mut WireReader) -> Result<(), Malformed> {
+    let last = database.len().checked_sub(1).ok_or(Malformed("a part has no key"))?;
+    let memory_before = database.at(last).memory();
+    database.value_mut(last).decode_part(input)?;
+    database.account(last, memory_before);
+    Ok(())
+}
+
+/// Handlers rely on collections not being empty.
+fn check_last_entry(database: &Database) -> Result<(), Malformed> {
+    let is_empty =
+        database.len().checked_sub(1).is_some_and(|last| database.at(last).value().is_exhausted());
+    if is_empty { Err(Malformed("a collection is empty")) } else { Ok(()) }
 }
 
 fn restore_deadline(database: &mut Database, deadline: Deadline) -> Result<(), Malformed> {
@@ -181,10 +211,11 @@ impl Keyspace {
             self.restore_header(reader)?;
         }
         while let frame @ [_, ..] = &read_frame(reader)?[..] {
-            self.restore_items(&mut WireReader::from_slice(frame)).map_err(damaged)?;
+            self.restore_records(&mut WireReader::from_slice(frame)).map_err(damaged)?;
             let Some(left) = bytes.checked_sub(frame.len()) else { return Ok(Progress::More) };
             bytes = left;
         }
+        self.databases.iter().try_for_each(check_last_entry).map_err(damaged)?;
         self.is_restoring = false;
         Ok(Progress::Done)
     }
@@ -203,13 +234,14 @@ impl Keyspace {
         }
     }
 
-    fn restore_items(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
-        let (database, kind) = (&mut self.databases[decode_db(input)?], input.u8()?);
+    fn restore_records(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+        let database = &mut self.databases[decode_db(input)?];
         while !input.is_empty() {
-            match kind {
-                ENTRIES => restore_entry(database, Entry::decode(input)?)?,
-                DEADLINES => restore_deadline(database, Deadline::decode(input)?)?,
-                _ => return Err(Malformed("unknown kind of frame")),
+            match input.u8()? {
+                ENTRY => restore_entry(database, Entry::decode_head(input)?)?,
+                PART => restore_part(database, input)?,
+                DEADLINE => restore_deadline(database, Deadline::decode(input)?)?,
+                _ => return Err(Malformed("unknown kind of record")),
             }
         }
         Ok(())

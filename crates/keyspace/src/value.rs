@@ -1,12 +1,12 @@
 //! What a key holds: a string, or one of the collections.
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireReader, WireWriter};
 
+use crate::parts::{Frame, Parts};
 use crate::types::{Hash, List, Set, SortedSet, Stream};
 
-/// A type of value other than string. Its [`Wire`] form goes into snapshots and the digest. Decoding must give a value
-/// that behaves the same in every way, including order, encoding and memory.
-pub(crate) trait Collection: Clone + Default + Wire {
+/// A type of value other than string.
+pub(crate) trait Collection: Clone + Default + Parts {
     /// What OBJECT ENCODING answers.
     fn encoding(&self) -> &'static str;
 
@@ -62,6 +62,21 @@ macro_rules! values {
                     $(Self::$kind(value) => Collection::memory(&**value),)*
                 }
             }
+
+            pub(crate) fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
+                match input.u8()? {
+                    STRING_TAG => Ok(Self::String(input.bytes()?.to_vec())),
+                    $($tag => Ok($kind::decode_head(input)?.into()),)*
+                    _ => Err(Malformed("unknown type of value")),
+                }
+            }
+
+            pub(crate) fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+                match self {
+                    Self::String(_) => Err(Malformed("a string has parts")),
+                    $(Self::$kind(value) => value.decode_part(input),)*
+                }
+            }
         }
 
         impl ValueRef<'_> {
@@ -79,24 +94,18 @@ macro_rules! values {
                 }
             }
 
-            pub(crate) fn encode(self, out: &mut WireWriter) {
+            /// A string is all head.
+            pub(crate) fn encode_head(self, out: &mut WireWriter) {
                 match self {
                     Self::String(bytes) => { out.u8(STRING_TAG); out.bytes(bytes) }
-                    $(Self::$kind(value) => { out.u8($tag); Wire::encode(value, out) })*
+                    $(Self::$kind(value) => { out.u8($tag); value.encode_head(out) })*
                 }
             }
-        }
 
-        impl Wire for Value {
-            fn encode(&self, out: &mut WireWriter) {
-                self.borrowed().encode(out);
-            }
-
-            fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-                match input.u8()? {
-                    STRING_TAG => Ok(Self::String(input.bytes()?.to_vec())),
-                    $($tag => Ok(<$kind as Wire>::decode(input)?.into()),)*
-                    _ => Err(Malformed("unknown type of value")),
+            pub(crate) fn encode_parts(self, cursor: usize, frame: &mut Frame) -> Option<usize> {
+                match self {
+                    Self::String(_) => None,
+                    $(Self::$kind(value) => value.encode_parts(cursor, frame),)*
                 }
             }
         }

@@ -11,6 +11,7 @@ use crate::command::{Command, control, inspect, read};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::eviction::Order;
+use crate::parts::Frame;
 use crate::store::Entry;
 use crate::view::View;
 use crate::{Args, Reply};
@@ -113,9 +114,10 @@ fn purge(context: &mut Context, _: Args, reply: &mut Reply) -> Result {
 }
 
 fn serialize(entry: &Entry) -> WireWriter {
-    let mut out = WireWriter::default();
-    entry.value().encode(&mut out);
-    out
+    let mut frame = Frame::new(usize::MAX);
+    entry.value().encode_head(&mut frame.out);
+    entry.value().encode_parts(0, &mut frame);
+    frame.out
 }
 
 fn describe(view: View, args: Args, reply: &mut Reply) -> Result {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use super::Keyed;
 use crate::eviction::Usage;
@@ -136,23 +136,24 @@ impl Keyed for Entry {
     }
 }
 
-impl Wire for Entry {
-    fn encode(&self, out: &mut WireWriter) {
+/// In a snapshot, the parts of the value follow the head.
+impl Entry {
+    pub(crate) fn encode_head(&self, out: &mut WireWriter) {
         out.u32(self.usage.0);
         out.bytes(self.key());
         out.bool(matches!(self.data, Data::Inline(_)));
         match &self.data {
             Data::Inline(bytes) => out.bytes(split(bytes).1),
-            Data::Shared(shared) => shared.1.encode(out),
+            Data::Shared(shared) => shared.1.borrowed().encode_head(out),
         }
     }
 
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+    pub(crate) fn decode_head(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let (usage, key, is_inline) = (Usage(input.u32()?), input.bytes()?, input.bool()?);
         let entry = if is_inline {
             Self::string(key, input.bytes()?)
         } else {
-            Self::holding(Data::shared(key, Value::decode(input)?))
+            Self::holding(Data::shared(key, Value::decode_head(input)?))
         };
         Ok(Self { usage, ..entry })
     }

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use super::either;
 use super::packed::Packed;
+use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 use crate::store::{Keyed, Table};
 use crate::value::Collection;
@@ -184,21 +185,24 @@ impl Collection for Hash {
     }
 }
 
-impl Wire for Hash {
-    fn encode(&self, out: &mut WireWriter) {
+impl Parts for Hash {
+    fn encode_head(&self, out: &mut WireWriter) {
         out.bool(self.is_compact());
-        out.u32(self.len() as u32);
-        for (field, value) in self.iter() {
-            out.bytes(field);
-            out.bytes(value);
-        }
     }
 
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let mut hash = if input.bool()? { Self::default() } else { Self::table() };
-        for _ in 0..input.count(8)? {
-            hash.push(input.bytes()?, input.bytes()?);
-        }
-        Ok(hash)
+    fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
+        frame.fill((cursor..).zip(self.range(cursor..self.len())), |out, (field, value)| {
+            out.bytes(field);
+            out.bytes(value);
+        })
+    }
+
+    fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
+        Ok(if input.bool()? { Self::default() } else { Self::table() })
+    }
+
+    fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+        self.push(input.bytes()?, input.bytes()?);
+        Ok(())
     }
 }

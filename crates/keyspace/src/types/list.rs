@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use super::packed::Packed;
+use crate::parts::{Frame, Parts};
 use crate::value::Collection;
 
 /// Only a node with a single item can be larger.
@@ -164,17 +165,21 @@ impl Collection for List {
     }
 }
 
-impl Wire for List {
-    fn encode(&self, out: &mut WireWriter) {
-        out.u32(self.length as u32);
-        self.iter().for_each(|item| out.bytes(item));
+impl Parts for List {
+    fn encode_head(&self, _: &mut WireWriter) {}
+
+    fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
+        // A cursor names a node and an offset in it. A node has fewer than `NODE_BYTES` items.
+        let nodes = cursor / NODE_BYTES..self.nodes.len();
+        let items = nodes.flat_map(|node| (node * NODE_BYTES..).zip(self.nodes[node].iter()));
+        frame.fill(items.skip(cursor % NODE_BYTES), WireWriter::bytes)
     }
 
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let mut list = Self::default();
-        for _ in 0..input.count(4)? {
-            list.push_back(input.bytes()?);
-        }
-        Ok(list)
+    fn decode_head(_: &mut WireReader) -> Result<Self, Malformed> {
+        Ok(Self::default())
+    }
+
+    fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+        input.bytes().map(|item| self.push_back(item))
     }
 }

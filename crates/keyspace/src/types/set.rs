@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use super::{Hash, either};
 use crate::number::parse_integer;
+use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 use crate::value::Collection;
 
@@ -134,23 +135,34 @@ impl Collection for Set {
     }
 }
 
-impl Wire for Set {
-    fn encode(&self, out: &mut WireWriter) {
+impl Parts for Set {
+    fn encode_head(&self, out: &mut WireWriter) {
         out.bool(matches!(self, Self::Strings(_)));
-        match self {
-            Self::Strings(hash) => hash.encode(out),
-            Self::Integers(numbers) => {
-                out.u32(numbers.len() as u32);
-                numbers.iter().for_each(|number| out.u64(*number as u64));
-            }
+        if let Self::Strings(hash) = self {
+            hash.encode_head(out);
         }
     }
 
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        if input.bool()? {
-            return Hash::decode(input).map(Self::Strings);
+    fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
+        match self {
+            Self::Integers(numbers) => frame
+                .fill((cursor..).zip(&numbers[cursor..]), |out, number| out.u64(*number as u64)),
+            Self::Strings(hash) => hash.encode_parts(cursor, frame),
         }
-        let numbers = (0..input.count(8)?).map(|_| Ok(input.u64()? as i64));
-        numbers.collect::<Result<_, _>>().map(Self::Integers)
+    }
+
+    fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
+        if input.bool()? {
+            Hash::decode_head(input).map(Self::Strings)
+        } else {
+            Ok(Self::default())
+        }
+    }
+
+    fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+        match self {
+            Self::Integers(numbers) => input.u64().map(|number| numbers.push(number as i64)),
+            Self::Strings(hash) => hash.decode_part(input),
+        }
     }
 }

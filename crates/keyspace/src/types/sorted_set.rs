@@ -7,11 +7,12 @@ mod rank_tree;
 
 use std::ops::Range;
 
-use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use self::indexed::{Indexed, Link};
 use super::either;
 use super::packed::{Items, Packed};
+use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 use crate::value::Collection;
 
@@ -231,27 +232,29 @@ impl Collection for SortedSet {
     }
 }
 
-impl Wire for SortedSet {
-    fn encode(&self, out: &mut WireWriter) {
+impl Parts for SortedSet {
+    fn encode_head(&self, out: &mut WireWriter) {
         out.bool(self.is_compact());
-        out.u32(self.len() as u32);
-        for (member, score) in self.scan(0..self.len()) {
-            out.bytes(member);
-            out.u64(score.to_bits());
-        }
     }
 
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let mut set =
-            if input.bool()? { Self::default() } else { Self(Form::Indexed(Box::default())) };
-        for _ in 0..input.u32()? {
-            let (member, score) = (input.bytes()?, f64::from_bits(input.u64()?));
-            if score.is_nan() {
-                return Err(Malformed("a score is not a number"));
-            }
-            set.place(member, score);
+    fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
+        frame.fill((cursor..).zip(self.scan(cursor..self.len())), |out, (member, score)| {
+            out.bytes(member);
+            out.u64(score.to_bits());
+        })
+    }
+
+    fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
+        Ok(if input.bool()? { Self::default() } else { Self(Form::Indexed(Box::default())) })
+    }
+
+    fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+        let (member, score) = (input.bytes()?, f64::from_bits(input.u64()?));
+        if score.is_nan() {
+            return Err(Malformed("a score is not a number"));
         }
-        Ok(set)
+        self.place(member, score);
+        Ok(())
     }
 }
 
@@ -283,9 +286,15 @@ mod tests {
             assert_eq!(packed, indexed, "step {step}");
         }
         for (set, _) in &sets {
-            let mut out = WireWriter::with_capacity(0);
-            set.encode(&mut out);
-            let copy = SortedSet::decode(&mut WireReader::new(&out.finish())).unwrap();
+            let mut frame = Frame::new(usize::MAX);
+            set.encode_head(&mut frame.out);
+            set.encode_parts(0, &mut frame);
+            let bytes = frame.out.finish();
+            let mut input = WireReader::new(&bytes);
+            let mut copy = SortedSet::decode_head(&mut input).unwrap();
+            while input.u8().is_ok() {
+                copy.decode_part(&mut input).unwrap();
+            }
             assert!(copy.iter().is_sorted_by_key(|(member, score)| (score, member)));
             assert!(copy.iter().rev().eq(sets[0].0.iter().rev()));
             assert!(copy.scan(0..copy.len()).eq(set.scan(0..set.len())));

@@ -13,6 +13,7 @@ pub(crate) use self::entries::{Entries, Threshold};
 pub(crate) use self::group::{Consumer, Delivery, Group};
 pub(crate) use self::id::StreamId;
 pub(crate) use self::node::StreamEntry;
+use crate::parts::{Frame, Parts};
 use crate::value::Collection;
 
 #[derive(Clone, Default)]
@@ -73,9 +74,9 @@ impl Collection for Stream {
     }
 }
 
-impl Wire for Stream {
-    fn encode(&self, out: &mut WireWriter) {
-        self.entries.encode(out);
+impl Parts for Stream {
+    fn encode_head(&self, out: &mut WireWriter) {
+        self.entries.encode_head(out);
         out.u32(self.groups.len() as u32);
         for (name, group) in &self.groups {
             out.bytes(name);
@@ -83,11 +84,19 @@ impl Wire for Stream {
         }
     }
 
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let mut stream = Self { entries: Entries::decode(input)?, ..Self::default() };
+    fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
+        self.entries.encode_parts(cursor, frame)
+    }
+
+    fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
+        let mut stream = Self { entries: Entries::decode_head(input)?, ..Self::default() };
         for _ in 0..input.u32()? {
             stream.add_group(input.bytes()?, Group::decode(input)?);
         }
         Ok(stream)
+    }
+
+    fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+        self.entries.decode_part(input)
     }
 }

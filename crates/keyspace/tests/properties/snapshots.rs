@@ -50,9 +50,28 @@ fn many_keys_survive_a_flush_during_the_snapshot() {
 }
 
 #[test]
+fn a_large_collection_spans_slices_while_it_changes() {
+    for (add, remove, read) in [
+        ("LPUSH k #", "RPOP k 9", "LRANGE k 0 -1"),
+        ("HSET k f# #", "HDEL k f1 f2999", "HGETALL k"),
+        ("SADD k #", "SPOP k 9", "SMEMBERS k"),
+        ("ZADD k -# m#", "ZPOPMIN k 9", "ZRANGE k 0 -1 WITHSCORES"),
+        ("XADD k * f #", "XTRIM k MAXLEN 50", "XRANGE k - +"),
+    ] {
+        let mut session = Session::new();
+        (0..3000).for_each(|n| session.run_all(&add.replace('#', &n.to_string())));
+        let contents = session.run(read);
+        let mut copy = restored(&mut session, &format!("{}; {remove}", add.replace('#', "5000")));
+        assert_eq!(copy.run(read), contents, "{add}");
+    }
+}
+
+#[test]
 fn a_damaged_snapshot_is_refused_without_a_panic() {
     let mut session = Session::new();
-    session.run_all("SET k v EX 9; RPUSH l a; HSET h f v; SADD s 1; CONFIG SET maxmemory 1gb");
+    session.run_all("SET k v EX 9; RPUSH l a; HSET h f v; SADD s 1; ZADD z 1 m; XADD x * f v");
+    session
+        .run_all("XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; CONFIG SET maxmemory 1gb");
     let bytes = snapshot(&mut session, "");
     for at in 0..bytes.len() {
         assert!(matches!(restore(&bytes[..at]), Err(BadSnapshot::Io(_))), "cut at {at}");

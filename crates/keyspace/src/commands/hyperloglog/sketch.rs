@@ -138,7 +138,10 @@ mod tests {
             add(&mut sketch, &count.to_le_bytes(), 300);
             if count.is_power_of_two() {
                 let estimate = registers::estimate(&decode(&sketch)) as u64;
-                assert!(estimate.abs_diff(count) <= (count * 3).div_ceil(100), "{estimate} for {count}");
+                assert!(
+                    estimate.abs_diff(count) <= (count * 3).div_ceil(100),
+                    "{estimate} for {count}"
+                );
             }
         }
     }

@@ -2,18 +2,20 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::rc::Rc;
 
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
 use super::node::Node;
 use super::{StreamEntry, StreamId};
 use crate::Args;
+use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 
 #[derive(Clone, Default)]
 pub(crate) struct Entries {
-    /// In ID order. No node is empty.
-    nodes: VecDeque<Node>,
+    /// In ID order. No node is empty. A running snapshot shares the nodes.
+    nodes: VecDeque<Rc<Node>>,
     len: usize,
     memory: usize,
     /// The next entry must have a greater ID. No stored entry has one.
@@ -46,7 +48,7 @@ impl Entries {
 
     /// 0-0 if the stream is empty.
     pub(crate) fn first_id(&self) -> StreamId {
-        self.nodes.front().map_or(StreamId::MIN, Node::first_id)
+        self.nodes.front().map_or(StreamId::MIN, |node| node.first_id())
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = StreamEntry<'_>> {
@@ -83,12 +85,12 @@ impl Entries {
             }
             full => {
                 if let Some(full) = full {
-                    full.shrink_to_fit();
+                    Rc::make_mut(full).shrink_to_fit();
                 }
-                self.nodes.push_back_mut(Node::new(items.iter().copied().step_by(2)))
+                self.nodes.push_back_mut(Node::new(items.iter().copied().step_by(2)).into())
             }
         };
-        node.push(id, items);
+        Rc::make_mut(node).push(id, items);
         self.memory += node.memory();
         self.len += 1;
         self.last_id = id;
@@ -156,31 +158,37 @@ impl Entries {
         if positions.len() == node.len() {
             self.nodes.remove(at);
         } else {
-            node.remove(positions);
+            Rc::make_mut(node).remove(positions);
             self.memory += node.memory();
         }
     }
 }
 
-impl Wire for Entries {
-    fn encode(&self, out: &mut WireWriter) {
-        out.u32(self.nodes.len() as u32);
-        self.nodes.iter().for_each(|node| node.encode(out));
+impl Parts for Entries {
+    fn encode_head(&self, out: &mut WireWriter) {
         self.last_id.encode(out);
         self.max_deleted_id.encode(out);
         out.u64(self.added as u64);
     }
 
-    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let nodes =
-            (0..input.u32()?).map(|_| Node::decode(input)).collect::<Result<VecDeque<_>, _>>()?;
+    fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
+        frame.fill((cursor..).zip(self.nodes.range(cursor..)), |out, node| node.encode(out))
+    }
+
+    fn decode_head(input: &mut WireReader) -> Result<Self, Malformed> {
         Ok(Self {
-            len: nodes.iter().map(Node::len).sum(),
-            memory: nodes.iter().map(Node::memory).sum(),
-            nodes,
             last_id: StreamId::decode(input)?,
             max_deleted_id: StreamId::decode(input)?,
             added: input.u64()? as i64,
+            ..Self::default()
         })
+    }
+
+    fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
+        let node = Node::decode(input)?;
+        self.len += node.len();
+        self.memory += node.memory();
+        self.nodes.push_back(node.into());
+        Ok(())
     }
 }
