@@ -136,6 +136,7 @@ impl Web {
                 address: node.member.to_string(),
                 votes: true,
                 admin: Some(node.admin.to_string()),
+                ..MemberListed::default()
             };
             found.members.insert(node.id, listed);
             let delay_ms = delay_ms(&self.directory, node.id);

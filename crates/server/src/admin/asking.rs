@@ -14,6 +14,7 @@ use super::{GroupStatus, NodeStatus};
 use crate::calls::{self, Answered, Ask};
 use crate::inbox::{Door, Inbox};
 use crate::members::Known;
+use crate::services::client_addresses;
 
 /// The timeout for another member's status. The dashboard must show a dead member within two seconds.
 pub(crate) const STATUS_PATIENCE: Duration = Duration::from_millis(700);
@@ -44,6 +45,8 @@ pub struct MemberListed {
     pub votes: bool,
     /// Its admin address; `None` until it has started once.
     pub admin: Option<String>,
+    /// Its client addresses, by service.
+    pub clients: BTreeMap<String, String>,
 }
 
 impl From<&Member> for MemberListed {
@@ -53,6 +56,7 @@ impl From<&Member> for MemberListed {
             address: member.address.clone(),
             votes: member.votes,
             admin: admin.map(|admin| reachable(admin, &member.address)),
+            clients: client_addresses(member),
         }
     }
 }
@@ -206,6 +210,7 @@ mod tests {
                 address: "n4.example:7400".to_string(),
                 votes: false,
                 admin: shown.map(str::to_string),
+                clients: BTreeMap::new(),
             };
             assert_eq!(MemberListed::from(&member), listed);
         }

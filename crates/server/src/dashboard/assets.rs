@@ -78,6 +78,7 @@ const ASSETS: &[Asset] = &[
     asset!("health.js", "text/javascript"),
     asset!("news.js", "text/javascript"),
     asset!("cluster.js", "text/javascript"),
+    asset!("events.js", "text/javascript"),
     asset!("picture.js", "text/javascript"),
     asset!("logs.js", "text/javascript"),
     asset!("members.js", "text/javascript"),

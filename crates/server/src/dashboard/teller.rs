@@ -30,8 +30,10 @@ const FIGURES: usize = 15;
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
 /// What the pages use of a status: more would be told every second.
-const USED: [&str; 11] = [
+const USED: [&str; 13] = [
     "id",
+    "version",
+    "rejections",
     "resident_bytes",
     "segments",
     "segment_bytes",

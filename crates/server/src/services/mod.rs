@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{Metrics, NodeStatus};
 use crate::dashboard::{Author, Made, NotMade};
 use crate::node::ServeError;
-pub(crate) use published::{belongs_to_clients, moved, published};
+pub(crate) use published::{belongs_to_clients, client_addresses, moved, published};
 pub(crate) use service::{LocalFuture, Running, Service, ServiceGroup};
 pub(crate) use start::{Opening, Start, Starting};
 

@@ -5,13 +5,25 @@ use std::collections::BTreeMap;
 use quorate_roster::Member;
 
 use super::ALL;
-use crate::config::MemberAddress;
+use crate::admin::reachable;
+use crate::config::{MemberAddress, check_address};
 
 /// The texts to publish for a member in the configuration, by service.
 pub(crate) fn published(member: &MemberAddress) -> BTreeMap<String, String> {
     let of_services =
         ALL.iter().filter_map(|service| Some((service.name(), service.published(member)?)));
     of_services.map(|(name, text)| (name.to_string(), text)).collect()
+}
+
+/// The address at which each service's clients reach a member. A published text is that address, or ends in `;` and
+/// that address.
+pub(crate) fn client_addresses(member: &Member) -> BTreeMap<String, String> {
+    let address = |name: &str| {
+        let address = member.published.get(name)?.rsplit(';').next()?;
+        check_address(address).ok()?;
+        Some((name.to_owned(), reachable(address, &member.address)))
+    };
+    ALL.iter().filter_map(|service| address(service.name())).collect()
 }
 
 /// Returns the member with a new address, and its published texts updated to match.

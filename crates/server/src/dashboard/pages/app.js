@@ -1,8 +1,9 @@
 // The dashboard's entry point: reads the event stream, and shows the page named in the URL.
 
 import { byId, clock, make, say, span } from "./dom.js";
+import { Events } from "./events.js";
 import { History } from "./figures.js";
-import { showCluster } from "./cluster.js";
+import { showCluster, showEvents } from "./cluster.js";
 import { listed, troubles } from "./health.js";
 import { groupNames, leading, membersOf } from "./members.js";
 import { patched } from "./news.js";
@@ -18,6 +19,7 @@ const RETRY_MS = 1000;
 const HIDDEN_MS = 5 * 60_000;
 
 const history = new History();
+const events = new Events();
 let latest = null;
 /** Converts the node's time to the browser's. */
 let offset = 0;
@@ -54,6 +56,7 @@ function take({ at, whole, step, points }) {
   if (whole) offset = Date.now() - at;
   latest = whole ?? patched(latest, step);
   history.add(points, offset);
+  events.update(latest.nodes, troubles(latest), Date.now());
   byId("trouble").hidden = true;
   render();
 }
@@ -132,6 +135,7 @@ function render() {
   if (current() === "cluster") {
     showTiles(byId("tiles"), history, latest);
     showCluster(latest, history);
+    showEvents(events.recent);
   } else if (current() === "figures") {
     showPlots(byId("plots"), history, latest);
   }

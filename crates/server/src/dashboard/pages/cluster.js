@@ -1,11 +1,12 @@
 // The cluster page: the picture, the groups' logs and each member's status.
 
-import { byId, bytes, make, micros, span, termClass, whole } from "./dom.js";
+import { byId, bytes, clock, fillTable, make, micros, span, termClass, whole } from "./dom.js";
 import { fillGroup, newGroup } from "./logs.js";
-import { groupNames, leading, membersOf } from "./members.js";
+import { activeGroup, groupNames, leading, membersOf } from "./members.js";
 import { drawMembers, tripBetween } from "./picture.js";
 
-let chosen = null;
+/** The group in the picture, and the one that the user clicked, if any. */
+let [chosen, clicked] = [null, null];
 /** The arguments of the last call to `showCluster`. */
 let latest = [];
 
@@ -13,13 +14,39 @@ let latest = [];
 export function showCluster(cluster, history) {
   latest = [cluster, history];
   const names = groupNames(cluster);
-  if (!names.includes(chosen)) chosen = names[0];
+  chosen = names.includes(clicked) ? clicked : activeGroup(cluster, chosen);
   showChooser(names);
   byId("picture").querySelector("svg")?.remove();
   byId("picture").append(drawMembers(cluster, chosen));
   showMembers(cluster, history);
+  showAddresses(membersOf(cluster, chosen));
   showGroups(byId("groups"), cluster, names.filter((name) => name === chosen));
   showGroups(byId("other-groups"), cluster, names.filter((name) => name !== chosen));
+}
+
+/** @param {import("./events.js").Entry[]} events */
+export function showEvents(events) {
+  const columns = [["Time", ({ at }) => clock(at)], ["Event", ({ kind, text }) => make("span", { class: kind, text })]];
+  updateTable("events", columns, events);
+}
+
+/** @param {{ id: number, node: { version: string } | null, listed: { clients: Record<string, string> } | null }[]} members */
+function showAddresses(members) {
+  const rows = members.map(({ id, node, listed }) => ({ Member: `n${id}`, Version: node?.version, ...listed?.clients }));
+  const titles = [...new Set(rows.flatMap(Object.keys))];
+  updateTable("addresses", titles.map((title) => [title, (row) => row[title] || "–"]), rows);
+}
+
+/**
+ * Refills a table only if its rows have changed, so that the user can select and copy text.
+ * @param {string} id
+ * @param {unknown[][]} columns
+ * @param {object[]} rows
+ */
+function updateTable(id, columns, rows) {
+  const [table, state] = [byId(id), JSON.stringify(rows)];
+  if (table.dataset.state !== state) fillTable(table, columns, rows, "None yet.");
+  table.dataset.state = state;
 }
 
 /** Shows the cards of some groups. Cards that are already in place are not moved. */
@@ -32,7 +59,7 @@ function showGroups(place, cluster, names) {
 /** Reuses the buttons across redraws, so that they keep the keyboard focus. */
 function showChooser(names) {
   const chooser = byId("groups-shown");
-  const button = (name) => make("button", { text: name, type: "button", click: () => { chosen = name; showCluster(...latest); } });
+  const button = (name) => make("button", { text: name, type: "button", click: () => { clicked = name; showCluster(...latest); } });
   if (chooser.children.length !== names.length) chooser.replaceChildren(...names.map(button));
   for (const one of chooser.children) one.setAttribute("aria-pressed", String(one.textContent === chosen));
 }

@@ -14,7 +14,7 @@ const [NO_SPACE, CORRUPT] = [1, 2];
  * works), a short label `word`, a sentence `text`, and `next` with the remedy or consequence.
  */
 export function troubles(cluster, now = Date.now()) {
-  const found = [...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...certificates(cluster, now / 1000)];
+  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...certificates(cluster, now / 1000)];
   return [...found.filter(({ kind }) => kind === "bad"), ...found.filter(({ kind }) => kind !== "bad")];
 }
 
@@ -62,6 +62,12 @@ function disks(cluster) {
   const refused = groups.filter((name) => full.some((node) => node.id === leading(membersOf(cluster, name))?.id));
   if (!refused.length) return [{ kind: "warn", word: "disk full", text: text[0].toUpperCase() + text.slice(1), next: "The others accept writes. Free some space." }];
   return [{ kind: "bad", word: "writes refused", text: `Writes${refused.length < groups.length ? ` to ${listed(refused)}` : ""} are refused: ${text}`, next: "Reads continue. Writes resume once you free some space." }];
+}
+
+/** @param {{ nodes: { id: number, rejections?: [number, string][] }[] }} cluster */
+function rejections(cluster) {
+  return cluster.nodes.flatMap(({ id, rejections = [] }) => rejections.slice(0, 1).map(([by, reason]) => (
+    { kind: "bad", word: "rejected", text: `n${id} is rejected by n${by}:`, next: `${reason}.` })));
 }
 
 function alarms(cluster) {

@@ -5,6 +5,18 @@ export function groupNames(cluster) {
   return [...new Set(cluster.nodes.flatMap((node) => node.groups.map((group) => group.name)))];
 }
 
+/**
+ * The group to show: `current` while it is awake, or else the awake group with the most commits.
+ * @param {{ nodes: { groups: { name: string, asleep: boolean, commit: number }[] }[] }} cluster
+ * @param {string | null} current
+ */
+export function activeGroup(cluster, current) {
+  const groups = cluster.nodes.flatMap((node) => node.groups).sort((a, b) => b.commit - a.commit);
+  const awake = groups.filter((group) => !group.asleep);
+  const candidates = (awake.length ? awake : groups).map((group) => group.name);
+  return candidates.find((name) => name === current) ?? candidates[0];
+}
+
 /** All members, each with its status in a group (`null` if silent) and its entry in the member list (`null` if removed). */
 export function membersOf(cluster, name) {
   const known = cluster.nodes.map((node) => ({ id: node.id, node, group: node.groups.find((group) => group.name === name) ?? null }));

@@ -63,8 +63,10 @@ function links(cluster, members, leader, at, cuts) {
   const moving = leader.group.commit > (commitBefore.get(leader.group.name) ?? Infinity);
   commitBefore.set(leader.group.name, leader.group.commit);
   const drawn = leader.group.followers.filter((follower) => at.has(follower.id) && !isCut(cuts, [leader.id, follower.id])).map((follower) => {
-    const gone = !members.some((member) => member.id === follower.id && member.group);
-    return drawLink(cluster, leader, follower, at, gone, moving);
+    const own = members.find((member) => member.id === follower.id)?.group;
+    // A hibernating leader that probes a dead member reports `probe` for its hibernating followers too.
+    const feed = leader.group.asleep && own?.asleep ? "asleep" : follower.feed;
+    return drawLink(cluster, leader, { ...follower, feed }, at, !own, moving);
   });
   return [...drawn.map((link) => link.line), ...drawn.map((link) => link.label).filter(Boolean)];
 }

@@ -3,7 +3,7 @@
 import { brief, byId, bytes, clock, draw, make, micros } from "./dom.js";
 import { FIGURES } from "./figures.js";
 
-const [HEIGHT, LEFT, BOTTOM, TOP, RIGHT] = [170, 60, 20, 8, 8];
+const [HEIGHT, LEFT, BOTTOM, TOP, RIGHT] = [170, 72, 20, 8, 8];
 const MINUTE_MS = 60_000;
 /** The shortest and the longest time range of a plot. */
 const [SPAN_LEAST, SPAN_MOST] = [MINUTE_MS, 5 * MINUTE_MS];
