@@ -65,7 +65,7 @@ READ = [
     ("trace.nodes", [1, 2, 3]),
     ("trace.story.map((item) => item.text)", [
         "partition: n1 | n2 n3", "n2 is elected leader of term 2", "all links work again",
-        "n1 removes its entries from 2 on, and writes 2@2 to 3@2", "n3 crashes, and nobody is told", "Log Matching"]),
+        "n1 removes its entries from 2 on, and writes 2@2 to 3@2", "n3 crashes silently", "Log Matching"]),
     ("[1, 4.9, 5].map((t) => traces.serverAt(trace, 1, t).group.terms)", [[[1, 1]], [[1, 1]], [[1, 1], [2, 2]]]),
     ("[5.9, 6].map((t) => traces.serverAt(trace, 3, t).down)", [False, True]),
     ("[1.9, 2, 4].map((t) => traces.cutAt(trace, t).size)", [0, 4, 0]),

@@ -110,7 +110,7 @@ class Playground:
         self.press("Pause")
         self.role(leader, "paused")
         self.goes_on()
-        self.press("Go on")
+        self.press("Resume")
         self.role(leader, "follower")
         self.goes_on()
 

@@ -1,19 +1,18 @@
-//! Names the commit that the sources are of, for who reads what `quorate sim` says of a failure. Sources that came without git
-//! have none, and are built all the same.
+//! Records the commit of the sources, for the failure reports of `quorate sim`. Sources without git build without it.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
     let sources = sources();
-    // Asked again only where there is something to compile anyway: a commit that changes no source makes no other binary.
+    // Rerun only when sources change: a commit that touches none gives the same binary.
     sources.iter().for_each(|path| println!("cargo::rerun-if-changed={path}"));
     if let Some(commit) = commit(&sources) {
         println!("cargo::rustc-env=QUORATE_COMMIT={commit}");
     }
 }
 
-/// What binaries are made of, seen from here.
+/// The binary's source paths, relative to this crate.
 fn sources() -> Vec<String> {
     let crates = Path::new("..").read_dir().into_iter().flatten().flatten();
     let folders = crates.map(|folder| folder.path().join("src")).filter(|folder| folder.is_dir());
@@ -25,7 +24,7 @@ fn sources() -> Vec<String> {
 
 /// `1c0ffee123`, or `1c0ffee123+` if the sources were changed since.
 fn commit(sources: &[String]) -> Option<String> {
-    // A copy of the sources that lies in somebody's repository is not of its commits.
+    // Ignore an unrelated repository that contains a copy of the sources.
     if git(&["rev-parse", "--show-prefix"])? != "crates/quorate/" {
         return None;
     }
@@ -36,7 +35,7 @@ fn commit(sources: &[String]) -> Option<String> {
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
-    // Without a lock of the index, which somebody may be about to commit.
+    // Do not lock the index: a commit may be in progress.
     let mut command = Command::new("git");
     let output = command.args(arguments).env("GIT_OPTIONAL_LOCKS", "0").output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;

@@ -1,4 +1,4 @@
-//! `quorate check`: judges a recorded history.
+//! `quorate check`: checks a recorded history.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// Check whether a recorded history is linearizable; exits with 0 (yes), 1 (no) or 2 (undecided)
+/// Check a history file for linearizability, offline; `verify` tests a running cluster
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate check history.edn
@@ -71,7 +71,7 @@ enum Required {
     Weaker(Promise),
 }
 
-/// Reads the name of a promise. The names of the weaker ones, and what they mean, are the checker's.
+/// Parses the name of a promise. The checker defines the weaker ones.
 fn required() -> impl TypedValueParser<Value = Required> {
     let meaning = "One order of all operations that respects real time";
     let linearizable = PossibleValue::new("linearizable").help(meaning);
@@ -107,7 +107,7 @@ enum FormatName {
     Auto,
     /// Lines of a Jepsen log
     Jepsen,
-    /// Jepsen's history.edn, or one map a line
+    /// Jepsen's history.edn, or one map per line
     Edn,
     /// JSON lines
     Json,
@@ -171,7 +171,7 @@ impl Check {
         String::from_utf8(bytes).map_err(|error| {
             let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = good.iter().filter(|byte| **byte == b'\n').count() + 1;
-            self.unreadable(&format!("line {line}: this is no UTF-8 text"))
+            self.unreadable(&format!("line {line}: this is not UTF-8 text"))
         })
     }
 
@@ -212,7 +212,7 @@ impl Check {
         Ok(strictest(&done))
     }
 
-    /// Transactions: serializability by cycles; linearizable means strictly serializable.
+    /// Checks transactions by cycle detection. For them, linearizable means strictly serializable.
     fn judge_transactions(&self, written: Written) -> Result<Done, Failure> {
         let history = formats::understand(&Txn, written)
             .map_err(|error: ReadError| self.unreadable(&error))?;
@@ -320,7 +320,7 @@ struct Report<'r, M: Spoken> {
     took: Duration,
 }
 
-/// Wrong parts that are told in full.
+/// The number of violations to print in full.
 const BREACHES_TOLD: usize = 5;
 
 impl<M: Spoken> Report<'_, M> {
@@ -386,7 +386,7 @@ impl<M: Spoken> Report<'_, M> {
     }
 }
 
-/// What breaks, where and why: each with its contradiction as a small picture.
+/// Describes each violation, with a small diagram of the conflicting operations.
 pub(crate) fn breach_lines<M: Model>(
     model: &M,
     history: &HistoryOf<M>,

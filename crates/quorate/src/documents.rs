@@ -1,5 +1,5 @@
-//! What the pages in `docs/` and the README promise: commands that the real command line takes, links that lead somewhere, and a
-//! summary that names every page. Absent: running the commands, which `interop/` does with those that need a cluster.
+//! Tests the README and `docs/`: commands parse, links resolve, and the summary lists every page. `interop/` runs the
+//! commands.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.map(|path| (path.clone(), std::fs::read_to_string(path).unwrap())).collect()
 }
 
-/// A line's words for quorate, without what is the shell's or the reader's: comments, pipes, and columns of explanation.
+/// A line's arguments, without comments, pipes and explanations.
 fn words(line: &str) -> Vec<&str> {
     let ends = [" #", "   ", " | ", " > ", " && "];
     let end = ends.iter().filter_map(|end| line.find(end)).min().unwrap_or(line.len());
@@ -53,7 +53,7 @@ fn every_link_to_a_file_leads_somewhere() {
             }
             let found = path.parent().unwrap().join(file).canonicalize();
             let docs = root().join("docs").canonicalize().unwrap();
-            // The site has nothing but the pages: what is elsewhere is named there, not linked.
+            // The site contains only the pages, so other files must be named and not linked.
             let leads = found
                 .is_ok_and(|at| !path.starts_with(root().join("docs")) || at.starts_with(docs));
             assert!(leads, "{}: nothing is at {target}", path.display());

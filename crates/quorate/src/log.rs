@@ -1,5 +1,5 @@
-//! `quorate log`: what a data directory holds, and whether all of it is whole. Reads only: neither the lock nor a
-//! byte is touched, so a running node may be looked at; what it writes meanwhile may look torn.
+//! `quorate log`: inspects a data directory and checks it for damage. It takes no lock and writes nothing, so it works
+//! on a running node. A write in progress may then look torn.
 
 use std::path::{Path, PathBuf};
 
@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::explain_data_dir;
 
-/// Inspect and verify the log of a node; changes nothing
+/// Inspect a node's log files and check them for damage; changes nothing
 #[derive(Subcommand)]
 pub(crate) enum Log {
     /// Show what a data directory holds: segments, groups, snapshots, damage
     Inspect(Inspect),
-    /// Check every byte; exits with 74 if something is damaged or missing
+    /// Check one node's files on disk for damage, without a cluster; exits with 74 if something is damaged or missing
     Verify(Verify),
 }
 
@@ -75,7 +75,7 @@ impl Target {
 }
 
 fn read(dir: &Path) -> Result<(Identity, Inspection), Failure> {
-    let what = format!("look into {}", dir.display());
+    let what = format!("inspect {}", dir.display());
     let identity = DataDir::identity_of(dir).map_err(|error| explain(dir, &what, error))?;
     let failed = |error: &dyn std::fmt::Display| {
         Failure::new(Kind::Data, &what, error, "can you read the directory?")
@@ -85,7 +85,7 @@ fn read(dir: &Path) -> Result<(Identity, Inspection), Failure> {
     Ok((identity, found))
 }
 
-/// What somebody most likely took for a node's data directory.
+/// Explains why a path is not a data directory, and guesses what the user meant.
 fn explain(dir: &Path, what: &str, error: DataDirError) -> Failure {
     let parent = dir.parent().filter(|parent| DataDir::is_formatted(parent));
     let help = if !dir.exists() {
@@ -97,7 +97,7 @@ fn explain(dir: &Path, what: &str, error: DataDirError) -> Failure {
             node.display()
         )
     } else if let Some(parent) = parent {
-        format!("it is a part of one: try {}", parent.display())
+        format!("it is inside a data directory: try {}", parent.display())
     } else if dir.join("version-2").exists() {
         "it looks like the `dataDir` of Apache ZooKeeper: `quorate import` reads those".into()
     } else if dir.join("member").join("wal").exists() {
@@ -126,7 +126,7 @@ fn verdict(target: &Target, found: &Inspection) -> Result<Done, Failure> {
     }
     let causes: Vec<String> = found.problems.iter().map(describe_problem).collect();
     let help = format!("{}; nothing was changed here", describe_start(&found.start));
-    let what = format!("vouch for {}", target.dir.display());
+    let what = format!("verify {}", target.dir.display());
     Err(Failure::new(Kind::Data, what, causes.join("\n         "), help))
 }
 
@@ -155,10 +155,8 @@ fn as_text(dir: &Path, identity: Identity, found: &Inspection) -> String {
         ));
     }
     if !found.leftovers.is_empty() {
-        lines.push(format!(
-            "\nremoved or taken over at the next start: {}",
-            found.leftovers.join(", ")
-        ));
+        lines
+            .push(format!("\nremoved or reused at the next start: {}", found.leftovers.join(", ")));
     }
     lines.push(match found.problems.len() {
         0 => "\nno damage".to_string(),
@@ -172,14 +170,14 @@ fn as_text(dir: &Path, identity: Identity, found: &Inspection) -> String {
     lines.join("\n")
 }
 
-/// What would come of it, and what to do.
+/// What would happen at the next start, and what to do.
 fn describe_start(start: &Start) -> String {
     match start {
         Start::Whole => "nothing is lost: the damaged data has been replaced since, or exists elsewhere in the log; the node can start".to_string(),
         Start::Mends => "start the node while the others serve: it gets the lost data from them, and does not lead until then; \
-                         a node alone refuses"
+                         a single node refuses to start"
             .to_string(),
-        Start::Refuses(_) => "the node would refuse to start; the other members still hold what is lost here, and the way out \
+        Start::Refuses(_) => "the node would refuse to start; the other members still hold what is lost here, and the remedy \
                               is in docs/storage.md, \"A damaged segment\""
             .to_string(),
     }
@@ -193,7 +191,8 @@ fn describe_segment(segment: &SegmentReport) -> String {
         line += &format!("; durable up to batch {batch}, by its own mark");
     }
     if let Some(torn) = &segment.torn {
-        line += &format!("; torn by a crash at byte {} ({}), told to nobody", torn.byte, torn.what);
+        line +=
+            &format!("; torn by a crash at byte {} ({}), never acknowledged", torn.byte, torn.what);
     }
     line
 }

@@ -1,4 +1,4 @@
-//! `quorate trace`: the trace of a simulated run as a page that plays it.
+//! `quorate trace`: turns the trace of a simulated run into an HTML player.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::failure::{Done, Failure, Kind, tell};
   quorate sim raft --seed 5 --trace storm.jsonl
   quorate trace storm.jsonl --html storm.html")]
 pub(crate) struct Trace {
-    /// What `quorate sim ... --trace FILE` wrote
+    /// File written by `quorate sim ... --trace FILE`
     file: PathBuf,
 
     /// The page to write

@@ -1,4 +1,4 @@
-//! `quorate recover`: a cluster that lost its majority for good goes on with what one member has.
+//! `quorate recover`: rebuilds a cluster from one member's data after the majority is permanently lost.
 
 use std::path::PathBuf;
 
@@ -56,7 +56,7 @@ impl Recover {
     }
 }
 
-/// What is to be done, or was.
+/// The planned or completed recovery.
 struct Plan {
     config: PathBuf,
     node: u64,
@@ -181,12 +181,13 @@ fn explain(config: &ServeConfig, error: RecoverError) -> Failure {
     let what = format!("recover node {}", config.node);
     let (kind, help) = match error {
         RecoverError::DataDir(error) => return explain_data_dir(&what, error),
-        RecoverError::OtherMembers { .. } => {
-            (Kind::Usage, "--give-up names all of them, and no others: they are gone for ever then")
-        }
+        RecoverError::OtherMembers { .. } => (
+            Kind::Usage,
+            "--give-up must name exactly the other members; they are then removed permanently",
+        ),
         RecoverError::Answers { .. } => (
             Kind::Refused,
-            "a cluster whose members run needs no recovery: see `quorate status`; to give it up all the same, stop it first",
+            "a cluster whose members run needs no recovery: see `quorate status`; to recover it anyway, stop it first",
         ),
         RecoverError::Offline(_) | RecoverError::Io { .. } => (
             Kind::Data,

@@ -1,4 +1,4 @@
-//! `quorate completions` and `quorate man`: what a shell and a reader of manuals get out of the command line's own description.
+//! `quorate completions` and `quorate man`: generate completion scripts and manual pages from the command definitions.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -35,7 +35,7 @@ impl Completions {
     pub(crate) fn run(self) -> Result<Done, Failure> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Arguments::command(), "quorate", &mut script);
-        // A reader that went away is no reason to fail.
+        // Ignore a closed pipe.
         let _ = io::stdout().write_all(&script);
         Ok(Done::Yes)
     }
@@ -54,14 +54,14 @@ impl Man {
     }
 }
 
-/// Writes a page for each command, and says how many.
+/// Writes a page for each command, and returns their number.
 fn write_pages(directory: &Path) -> io::Result<usize> {
     let mut command = Arguments::command().disable_help_subcommand(true);
     command.build();
     write_page(directory, &command, "quorate")
 }
 
-/// A page a command, its own first; `git log`'s is called `git-log`, and so are ours.
+/// Writes the pages of a command and its subcommands, named as git does it: `quorate-log`.
 fn write_page(directory: &Path, command: &Command, name: &str) -> io::Result<usize> {
     let page = clap_mangen::Man::new(command.clone().display_name(name.to_string()));
     page.render(&mut File::create(directory.join(format!("{name}.1")))?)?;

@@ -19,25 +19,26 @@ use files::TraceFiles;
 
 /// Run a scenario in the simulator; exits with 1 if a promise was broken
 ///
-/// The first seed that fails is run again, and leaves its trace, a page that plays it and what its clients saw in a folder below
-/// target/sim, which the report names.
+/// The first failing seed is run again. Its trace, an HTML player and the clients' history are saved below target/sim,
+/// in a folder that the report names.
 #[derive(Subcommand)]
 pub(crate) enum Sim {
     /// Raft alone, under every fault: crashes, partitions, loss, slow disks, bad clocks
     Raft(Members),
-    /// Members of several groups: added, removed, replaced under the same faults; every group follows one list
+    /// Membership changes under the same faults: several groups follow one member list
     Roster(Storm),
-    /// The same while servers get a build that knows one group more: it begins once all members have that build
+    /// A rolling upgrade that adds a group, which starts once all members are upgraded
     Upgrade(Storm),
     /// The coordination service under the same faults, with clients that check ZooKeeper's promises
     Zk(Recorded),
-    /// ZooKeeper's ready-file protocol alone, under the same faults: nobody mixes two configurations
+    /// ZooKeeper's ready-file protocol under the same faults: no reader mixes two configurations
     ReadyFile(Recorded),
     /// The key/value service under the same faults: linearizable, exactly once, watched without a gap
     Kv(Recorded),
-    /// The configuration service of chains under the same faults: nobody acts on a view that is over
+    /// The configuration service of chains under the same faults: no node acts on an expired view
     Views(Storm),
-    /// Chain replication under the same faults, with clients at every node: linearizable, exactly once, whole again in the end
+    /// Chain replication under the same faults, with clients at every node: linearizable, exactly once, and repaired in
+    /// the end
     Chain(Recorded),
     /// The list of members, coordination and key/value on the same servers, with one log for all, under the same faults
     Together(Storm),
@@ -45,7 +46,7 @@ pub(crate) enum Sim {
     Lab(Catalogue),
     /// The public tests of the MIT 6.824 key/value labs, 3A and 3B
     KvLab(Catalogue),
-    /// What users of other implementations of Raft were hit by, each under the name of its issue
+    /// Bugs reported in other Raft implementations, each named after its issue
     Lesson(Catalogue),
 }
 
@@ -60,7 +61,7 @@ pub(crate) struct SeedArgs {
     #[arg(long, value_name = "N", default_value_t = 1)]
     seeds: u64,
 
-    /// Runs at a time [default: one for each core]
+    /// Parallel runs [default: one for each core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
 
@@ -76,7 +77,7 @@ impl SeedArgs {
     }
 }
 
-/// A storm, and calm after it
+/// A period of faults, followed by recovery
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate sim raft --seed 7
@@ -123,25 +124,25 @@ impl Sim {
     }
 }
 
-/// A storm whose clients' history is written down
+/// A run that records the clients' history
 #[derive(Args)]
 pub(crate) struct Recorded {
     #[command(flatten)]
     storm: Storm,
 
-    /// Write what clients asked and were told to this file, for `quorate check` (docs/histories.md): of the first seed that
-    /// fails, or of the first seed
+    /// Write the clients' history to this file, for `quorate check` (docs/histories.md); uses the first failing seed,
+    /// or else the first seed
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }
 
-/// A storm over a number of servers
+/// A run with a given number of servers
 #[derive(Args)]
 pub(crate) struct Members {
     #[command(flatten)]
     recorded: Recorded,
 
-    /// How many servers; without it each seed draws 3 to 7
+    /// Number of servers [default: 3 to 7, depending on the seed]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: Option<u64>,
 }
@@ -199,7 +200,7 @@ impl Storm {
                 tell(&format!("{count:>12}  {}", situation.name()));
             }
         } else if total.situations != Default::default() {
-            // Those of Raft: other protocols reach none.
+            // These situations are specific to Raft.
             for situation in total.situations.never() {
                 tell(&format!("never reached: {}", situation.name()));
             }

@@ -1,4 +1,4 @@
-//! `quorate check` as a person meets it: what it says, and its exit code.
+//! Tests the output and the exit codes of `quorate check`.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 use std::fmt::Write as _;
@@ -29,7 +29,7 @@ impl Drop for Kept {
     }
 }
 
-/// What it came to.
+/// The command's result.
 #[derive(Debug)]
 struct Answer {
     code: Option<i32>,
@@ -52,7 +52,7 @@ const STALE: &str = r#"{"client":1,"f":"write","key":"x","value":1,"call":0,"ret
 {"client":2,"f":"read","key":"x","call":20,"return":30,"result":1}
 "#;
 
-/// Overlapping writes of few values, and reads of them, the last of which sees what nobody wrote: a search that ends late.
+/// A history that needs a long search: overlapping writes of few values, and a last read of a value never written.
 fn hard() -> String {
     let mut lines = String::new();
     for client in 0..40 {
@@ -73,7 +73,7 @@ fn hard() -> String {
     lines + r#"{"client":999,"f":"read","call":2000,"return":2001,"result":9}"#
 }
 
-/// LIN-2, LIN-3: the answer is the exit code, and one that is no says where and why.
+/// LIN-2, LIN-3: the exit code gives the verdict, and a violation is located and explained.
 #[test]
 fn yes_no_and_undecided_are_exit_codes() {
     let good = Kept::new("good", GOOD.as_bytes()).check(&[]);
@@ -97,7 +97,7 @@ fn yes_no_and_undecided_are_exit_codes() {
     }
 }
 
-/// LIN-5: a stale read breaks nothing that is promised of plain reads.
+/// LIN-5: a stale read violates none of the weaker promises.
 #[test]
 fn weaker_promises_have_the_same_exit_codes() {
     let stale = Kept::new("weaker", STALE.as_bytes());
@@ -110,7 +110,7 @@ fn weaker_promises_have_the_same_exit_codes() {
     assert_eq!(other.code, Some(65), "{other:?}");
 }
 
-/// An empty history is linearizable, whatever it is about.
+/// An empty history is linearizable in every model.
 #[test]
 fn nothing_is_linearizable() {
     let empty = Kept::new("empty", b"\n");
@@ -120,7 +120,7 @@ fn nothing_is_linearizable() {
     }
 }
 
-/// LIN-3: what cannot be read is named by line and reason.
+/// LIN-3: a parse error gives the line and the reason.
 #[test]
 fn bad_input_is_named_by_line_and_reason() {
     let cut = &STALE[..STALE.len() - 20];
@@ -130,7 +130,7 @@ fn bad_input_is_named_by_line_and_reason() {
         ("cut", cut.as_bytes(), "line 3: "),
         ("huge", huge.as_bytes(), "line 3: "),
         ("foreign", b"once upon a time\n", "line 1: no line tells of an operation"),
-        ("binary", b"{\"client\":1}\n\xff\xfe", "line 2: this is no UTF-8 text"),
+        ("binary", b"{\"client\":1}\n\xff\xfe", "line 2: this is not UTF-8 text"),
         (
             "other",
             b"{\"client\":1,\"f\":\"jump\",\"call\":0}",
@@ -152,7 +152,7 @@ fn bad_input_is_named_by_line_and_reason() {
     assert!(usage.talk.contains("register, kv, queue"), "{usage:?}");
 }
 
-/// A line of megabytes is a line like others.
+/// A line of several megabytes is accepted.
 #[test]
 fn a_huge_line_is_read() {
     let value = "x".repeat(3_000_000);

@@ -1,4 +1,4 @@
-//! `quorate log` as an operator meets it, on a directory that a node wrote.
+//! Tests `quorate log` on a directory that a node wrote.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 use std::path::{Path, PathBuf};
@@ -97,7 +97,7 @@ fn a_whole_directory_is_shown_and_vouched_for() {
     assert!(stdout(&verified).contains("is whole: 3 entries in 3 batches"), "{verified:?}");
 }
 
-/// RAFT-16: damage is named by file, byte and entry, with the way out, and nothing is changed.
+/// RAFT-16: damage is reported with file, byte, entry and remedy, and nothing is changed.
 #[test]
 fn damage_is_named_with_file_byte_entry_and_the_way_out() {
     let written = Written::new("damaged");
@@ -126,7 +126,7 @@ fn a_directory_that_is_none_is_said_to_be_none() {
     assert_eq!(output.status.code(), Some(78), "{output:?}");
 }
 
-/// A start that would refuse is said to, with the way out; a torn tail is no damage; `--json` says the same.
+/// The output predicts a refused start and gives the remedy, also as JSON. A torn tail is not damage.
 #[test]
 fn it_says_what_a_start_would_do() {
     let written = Written::new("start");
@@ -162,7 +162,7 @@ fn it_says_what_a_start_would_do() {
     assert!(text.contains("would refuse to start") && text.contains("docs/storage.md"), "{text}");
 }
 
-/// What people take for a data directory: each is told what it is, and what to try.
+/// Each directory that is commonly mistaken for a data directory gets its own advice.
 #[test]
 fn directories_that_are_none_are_told_apart() {
     let written = Written::new("foreign");
@@ -186,7 +186,7 @@ fn directories_that_are_none_are_told_apart() {
         let text = told(&one);
         assert!(text.contains(word), "{text}");
     }
-    assert!(told(&written.0.join("log")).contains("a part of one"));
+    assert!(told(&written.0.join("log")).contains("inside a data directory"));
     assert!(told(Path::new("/nonexistent/quorate")).contains("is the path right?"));
     std::fs::remove_dir_all(dir).expect("it can be removed");
 }

@@ -25,7 +25,7 @@ use quorate_client::{Acl, Client, CreateMode, Options, Zxid};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Whatever hangs is a failure, and machines are slow.
+/// Catches hangs, but allows for slow machines.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 async fn connect(cluster: &Cluster) -> Client {
@@ -89,7 +89,7 @@ fn every_recipe_on_a_quiet_cluster() {
     });
 }
 
-/// ZK-14: of many that create, exactly one wins, and the others are told who.
+/// ZK-14: exactly one of many creators wins, and the others learn which.
 async fn one_of_many_is_chosen(cluster: &Cluster) {
     let mut choosing = JoinSet::new();
     for (number, client) in connect_many(cluster, 20).await.into_iter().enumerate() {
@@ -112,7 +112,7 @@ async fn one_of_many_is_chosen(cluster: &Cluster) {
     assert_eq!(told, BTreeSet::from([won[0].0.clone()]));
 }
 
-/// ZK-16: readers are there together, a writer alone; the line is kept.
+/// ZK-16: readers share the lock, a writer holds it alone, and the queue is fair.
 async fn readers_share_and_writers_do_not(cluster: &Cluster) {
     let clients = connect_many(cluster, 4).await;
     let locks: Vec<Lock> =
@@ -152,7 +152,7 @@ async fn leaders_follow_each_other(cluster: &Cluster) {
     first.lost().await;
 }
 
-/// ZK-16: a closed barrier holds; a double barrier lets nobody in or out alone.
+/// ZK-16: a closed barrier blocks. A double barrier lets clients enter and leave only together.
 async fn barriers_hold_and_open(cluster: &Cluster) {
     let clients = connect_many(cluster, 5).await;
     let barrier = Barrier::new(&clients[0], "/barrier");
@@ -185,7 +185,7 @@ async fn barriers_hold_and_open(cluster: &Cluster) {
     }
 }
 
-/// ZK-16: a member goes when it leaves and when its session ends; a name is had once.
+/// ZK-16: a member disappears when it leaves or its session ends. Names are unique.
 async fn members_come_and_go(cluster: &Cluster) {
     let clients = connect_many(cluster, 3).await;
     let group = Group::open(&clients[0], "/group").await.unwrap();
@@ -203,7 +203,7 @@ async fn members_come_and_go(cluster: &Cluster) {
     drop(two);
 }
 
-/// ZK-3, ZK-16: a hundred add one each at the same time; nothing is lost, and everybody is done in the end.
+/// ZK-3, ZK-16: a hundred concurrent increments all finish, and none is lost.
 async fn a_hundred_contenders_count(cluster: &Cluster) {
     let mut adding = JoinSet::new();
     for client in connect_many(cluster, 100).await {
@@ -221,7 +221,7 @@ async fn a_hundred_contenders_count(cluster: &Cluster) {
     assert_eq!(values, (1..=100).collect());
     let most = collisions.iter().max().copied().unwrap_or_default();
     let all: u32 = collisions.iter().sum();
-    // Each collision of one is a success of another, so 99 is the most without any backing off.
+    // Each conflict means that another client succeeded, so 99 is the maximum without backoff.
     assert!(most < 99, "backing off did not help: {most}");
     println!("counter: 100 contenders, {all} collisions in all, {most} for the unluckiest");
 }
@@ -241,7 +241,7 @@ async fn a_caller_who_goes_away_blocks_nobody(cluster: &Cluster) {
     lock.acquire().await.unwrap();
 }
 
-/// ZK-8: a follower that has not heard of a write yet shows nobody the state before it.
+/// ZK-8: recipes do not read stale state from a lagging follower.
 #[test]
 fn a_server_that_lags_behind_answers_no_recipe() {
     let cluster = Cluster::start_with(3, &["--playground"]);
@@ -289,7 +289,7 @@ fn cut_link(cluster: &Cluster, link: [usize; 2], cut: bool) {
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 }
 
-/// What a herd costs: notifications a release, with a hundred waiters (ZK-15).
+/// ZK-15: counts the notifications per release with a hundred waiters, to detect a thundering herd.
 #[test]
 fn a_release_wakes_the_next_one_only() {
     let cluster = Cluster::start(3);
@@ -315,7 +315,7 @@ fn a_release_wakes_the_next_one_only() {
     });
 }
 
-/// The first client holds, all others wait; then ten releases. How many watches fired by each.
+/// One client holds the lock and the others wait. Returns the watches fired by each of ten releases.
 async fn per_release<F>(clients: &[Client], acquire: impl Fn(&Client) -> F) -> Vec<u64>
 where
     F: Future<Output = Held> + Send + 'static,
@@ -351,11 +351,11 @@ where
     told
 }
 
-/// ZK-15: a holder that was stopped for longer than its session lost the lock without knowing. Its token tells.
+/// ZK-15: a holder that pauses beyond its session timeout loses the lock unknowingly. Its fencing token reveals that.
 #[test]
 fn a_resource_refuses_a_holder_that_lost_its_session() {
     let cluster = Cluster::start(3);
-    // Nobody drives this runtime while the test is elsewhere: the client in it is stopped.
+    // This runtime runs only when the test drives it, which pauses its client.
     let stopped = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let servers = cluster.servers();
     let old = stopped.block_on(async {
@@ -412,7 +412,7 @@ fn recipes_outlive_leaders() {
     storm.join().unwrap();
 }
 
-/// ZK-15: under the lock a read and a write are one; tokens grow from holder to holder.
+/// ZK-15: a read and a write under the lock are atomic, and tokens increase with each holder.
 async fn locked_sum(servers: &str) {
     let setup = connect_to(servers).await;
     setup.create("/sum", b"0", CreateMode::Persistent, Acl::open()).await.unwrap();
@@ -439,7 +439,7 @@ async fn locked_sum(servers: &str) {
     assert_eq!(std::str::from_utf8(&sum), Ok("160"));
 }
 
-/// Only the lock protects it; a write whose answer was lost is looked for.
+/// Increments with only the lock as protection. After a lost reply, checks whether the write happened.
 async fn add_one_unprotected(client: &Client) {
     let (data, stat) = client.get_data("/sum").await.unwrap();
     let next = (std::str::from_utf8(&data).unwrap().parse::<u64>().unwrap() + 1).to_string();
@@ -513,7 +513,7 @@ async fn queued(servers: &str) {
     working.abort_all();
 }
 
-/// ZK-12: a reader sees one version of a configuration whole, whatever the writer and the servers do.
+/// ZK-12: a reader always sees one complete version of a configuration.
 async fn configured(servers: &str) {
     let writing = connect_to(servers).await;
     let config = ReadyConfig::open(&writing, "/config").await.unwrap();

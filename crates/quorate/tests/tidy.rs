@@ -1,6 +1,5 @@
-//! What a reviewer would otherwise say twice: the layering drawn in ARCHITECTURE.md, the purity of the core, and small
-//! habits. Each message says what to do instead. If a check gets in the way, change the picture, the table and the
-//! check in one commit: they are there to be seen, not obeyed.
+//! Checks the house rules: the layering in ARCHITECTURE.md, the purity of the core, and small conventions. Each message
+//! says how to comply. To change a rule, change the picture, the table and the check in one commit.
 
 #[path = "tidy/architecture.rs"]
 mod architecture;
@@ -17,13 +16,13 @@ use architecture::Architecture;
 use source::Source;
 use workspace::Workspace;
 
-/// The crates that may touch the world: sockets, files, clock, threads, the system's random source.
+/// The crates that may use sockets, files, clocks, threads and system randomness.
 const WORLDS: [&str; 3] = ["server", "client", "quorate"];
 
-/// Crates without which a crate cannot touch the world.
+/// Dependencies that provide I/O or randomness.
 const IMPURE_DEPENDENCIES: [&str; 5] = ["tokio", "getrandom", "rand", "rustix", "libc"];
 
-/// What a pure crate may not say, and what to do instead.
+/// Words forbidden in pure crates, each with an alternative.
 const IMPURE_WORDS: [(&str, &str); 12] = [
     ("Instant", "take `now: contracts::Time` as an argument; the driver has the clock"),
     (

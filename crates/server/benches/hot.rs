@@ -1,5 +1,5 @@
-//! What profiles found hot, each part alone: `cargo bench -p quorate-server --bench hot`. With `-- PART TIMES` one of them runs so often and
-//! says nothing: `bench/instructions` counts its instructions that way, and warns when they grow.
+//! Microbenchmarks of hot paths: `cargo bench -p quorate-server --bench hot`. With `-- PART TIMES`, one part runs
+//! silently. `bench/instructions` uses that to count instructions and warn of regressions.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints")]
 
@@ -22,11 +22,11 @@ type Part = (&'static str, fn(u64));
 const PARTS: [Part; 4] =
     [("http2-call", calls), ("tree-set", sets), ("store-put", puts), ("store-range", ranges)];
 const TIMES: u64 = 200_000;
-/// Znodes or keys, among which the parts go round.
+/// The number of znodes or keys to cycle through.
 const ENTRIES: u64 = 1_000;
 const VALUE: [u8; 100] = [b'v'; 100];
 
-/// What a gRPC call says in headers, and its answer before and behind the reply.
+/// The headers of a gRPC request, and the headers and trailers of its response.
 static REQUEST: [Field<'static>; 4] = [
     Field::new(":method", b"POST"),
     Field::new(":scheme", b"http"),
@@ -42,7 +42,7 @@ fn main() {
     let words: Vec<String> = std::env::args().skip(1).filter(|word| word != "--bench").collect();
     if let [name, times] = &words[..] {
         let part = PARTS.iter().find(|part| part.0 == name.as_str()).expect("there is such a part");
-        return part.1(times.parse().expect("how often is a number"));
+        return part.1(times.parse().expect("TIMES is a number"));
     }
     for (name, run) in PARTS {
         let start = Instant::now();
@@ -71,7 +71,7 @@ fn calls(times: u64) {
     }
 }
 
-/// What one end has to say, and what the other makes of it.
+/// Passes one end's output to the other end.
 fn carry(from: &mut Connection, to: &mut Connection) {
     let bytes = from.pending().len();
     to.receive(from.pending());
@@ -125,7 +125,7 @@ impl Znodes {
     }
 }
 
-/// A Put's command, likewise.
+/// Encodes, decodes and applies a Put.
 fn puts(times: u64) {
     black_box(filled(times));
 }
@@ -140,7 +140,7 @@ fn ranges(times: u64) {
     }
 }
 
-/// A store after so many puts.
+/// A store after this many puts.
 fn filled(puts: u64) -> Store {
     let mut store = Store::default();
     for number in 0..puts {

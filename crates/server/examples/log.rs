@@ -1,5 +1,5 @@
-//! How fast the log is: 64 KiB records, of which some wait at a time, against the same blocks written one after the other to a plain
-//! file, in turn; and how long 1 GiB takes to open, and how much memory. Both go over files that were written before.
+//! Benchmarks the log. Compares 64 KiB records at several queue depths with sequential writes to a plain file, both
+//! over previously written files. Also measures the time and memory to open 1 GiB.
 //!
 //! `cargo run --release -p quorate-server --example log -- DIR [SECONDS [ROUNDS]]`
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
@@ -22,7 +22,7 @@ use quorate_server::RealDisk;
 use quorate_storage::{Completion, Identity, Storage, StorageEvent, StorageOptions};
 
 const BLOCK_BYTES: usize = 64 << 10;
-/// Records that wait at a time: one shows how long a lone one takes, through two threads; more share a sync.
+/// Queue depths. 1 shows the latency of a single record through two threads; with more, records share a sync.
 const WAITING: [u64; 3] = [1, 2, 8];
 const GROUP: GroupId = GroupId(1);
 const IDENTITY: Identity =
@@ -39,7 +39,7 @@ fn main() -> Outcome<()> {
     let seconds = arguments.next().map_or(Ok(3), |text| text.parse())?;
     let rounds = arguments.next().map_or(Ok(4), |text| text.parse())?;
     let directory = Path::new(&directory).join(format!("log-bench-{}", std::process::id()));
-    println!("64 KiB blocks a second, write + fdatasync; the log with so many records waiting");
+    println!("64 KiB blocks a second, write + fdatasync; the log at each queue depth");
     println!("{:>7}{:>8}{}", "round", "raw", WAITING.map(|n| format!("{n:>16}")).concat());
     for round in 1..=rounds {
         let duration = Duration::from_secs(seconds);
@@ -83,7 +83,7 @@ fn raw_rate(directory: &Path, duration: Duration) -> Outcome<f64> {
     Ok(f64::from(blocks) / start.elapsed().as_secs_f64())
 }
 
-/// The log, and who writes to it.
+/// Writes records to a log.
 struct Writer {
     storage: Storage<RealDisk>,
     completions: Receiver<Completion>,
@@ -129,7 +129,7 @@ impl Writer {
         }
     }
 
-    /// What a snapshot does: the log begins after this entry.
+    /// Drops the log up to this entry, as a snapshot would.
     fn forget(&mut self, index: u64) {
         let base = Some(EntryId::new(LogIndex(index), Term(1)));
         self.storage.persist(GROUP, WriteMark(self.index), Record { base, ..Record::default() });
@@ -151,7 +151,7 @@ fn log_rate(directory: &Path, waiting: u64, duration: Duration) -> Outcome<f64> 
         }
         durable = writer.wait(durable + 1)?;
         if before == 0 && durable > 6 * per_segment {
-            // From here on it goes round.
+            // From here on, segments are reused.
             (start, before) = (Instant::now(), durable);
         }
     }
@@ -166,7 +166,7 @@ fn open_time(directory: &Path) -> Outcome<()> {
         writer.wait(writer.index)?;
     }
     drop(writer);
-    // Each in a process of its own, whose memory is this alone.
+    // Use a new process each time, to measure only this memory.
     for _ in 0..3 {
         let mut once = Command::new(std::env::current_exe()?);
         if !once.arg("--open").arg(directory).status()?.success() {

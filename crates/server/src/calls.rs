@@ -1,7 +1,7 @@
-//! Calls between members (`rpc`), over the connections that they have anyway: one more thing that the loop hosts, under
-//! a number that no group has.
+//! Remote calls between members (`rpc`), over their existing connections. The event loop hosts them under a reserved
+//! group id.
 //!
-//! Used for what one node must ask of another outside any log: how it is, what pages want to know, and to hand over leadership.
+//! They carry requests that are not logged: status, dashboard data and leadership transfers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,36 +21,36 @@ use crate::dashboard::{Seen, Teller, Watched};
 use crate::group::{Event, Hosted, Shared};
 use crate::inbox::{Door, Inbox, Incoming};
 
-/// Where calls travel among the groups' messages.
+/// The group id reserved for calls.
 pub(crate) const CALLS: GroupId = GroupId(u64::MAX);
 
-/// What a member may ask of another.
+/// A request from one member to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Ask {
-    /// How are you? Answered with [`NodeStatus`] in JSON.
+    /// Returns [`NodeStatus`] as JSON.
     Status,
-    /// Hand over what you lead in this group to that member.
+    /// Transfers a group's leadership.
     Lead { group: GroupId, to: NodeId },
-    /// What is new for pages? Answered in JSON.
+    /// Returns new dashboard data as JSON.
     News(Seen),
-    /// Who is connected to you? Likewise.
+    /// Returns the connected clients as JSON.
     Clients,
-    /// Are you there? Answered with nothing.
+    /// Returns an empty reply.
     Ping,
-    /// Who watches this through you? Answered in JSON.
+    /// Returns the clients that watch an item, as JSON.
     Watches(Watched),
-    /// Where do you find that member? Answered with `host:port`.
+    /// Returns the `host:port` at which the callee dials this member.
     AddressOf(NodeId),
 }
 
-/// What became of a call.
+/// The result of a call.
 pub(crate) type Answered = Result<Bytes, Failure>;
 
-/// What reaches the calls from this process.
+/// Input from this process.
 pub(crate) enum Arrival {
-    /// Somebody wants to ask a member.
+    /// Starts a call to a member.
     Ask { to: NodeId, ask: Ask, patience: Duration, answer: oneshot::Sender<Answered> },
-    /// A member's call was run.
+    /// An incoming call has finished.
     Finished { ticket: Ticket, outcome: Outcome },
 }
 
@@ -90,14 +90,13 @@ impl Wire for Ask {
             5 => Ok(Self::Ping),
             6 => Ok(Self::Watches(Watched::decode(input)?)),
             7 => Ok(Self::AddressOf(NodeId(input.u64()?))),
-            _ => Err(Malformed("an unknown question between members")),
+            _ => Err(Malformed("an unknown request between members")),
         }
     }
 }
 
 impl Ask {
-    /// Only questions that may be carried out twice are sent again. Handing over leadership may not: it may have come back in
-    /// between.
+    /// Only idempotent requests are retried. A transfer is not idempotent: leadership may have returned meanwhile.
     fn repeat(&self) -> Repeat {
         match self {
             Self::Lead { .. } => Repeat::AtMostOnce,
@@ -105,7 +104,7 @@ impl Ask {
         }
     }
 
-    /// Does what is asked.
+    /// Executes the request.
     pub(crate) async fn run(self, teller: &Teller) -> Outcome {
         let inbox = &teller.others().inbox;
         match self {
@@ -135,39 +134,42 @@ fn in_json(answer: Option<impl Serialize>) -> Outcome {
     }
 }
 
-/// Runs a call for no longer than its caller waits (RPC-6), so that whatever it holds here becomes free again.
+/// Cancels a call after the caller's timeout, which frees its resources (RPC-6).
 async fn in_time(patience_ms: u32, call: impl Future<Output = Outcome>) -> Outcome {
-    let late = |_| Outcome::Failed("it was not done in time; it may be yet".to_string());
+    let late =
+        |_| Outcome::Failed("it did not finish in time, but may still take effect".to_string());
     let patience = Duration::from_millis(patience_ms.into());
     tokio::time::timeout(patience, call).await.unwrap_or_else(late)
 }
 
-/// How this node is; `None` if it is stopping.
+/// This node's status; `None` if it is stopping.
 pub(crate) async fn status(inbox: &Inbox) -> Option<NodeStatus> {
     let (answer, status) = oneshot::channel();
     inbox.push(Incoming::Status(answer));
     status.await.ok()
 }
 
-/// Hands over what this node leads in a group. Says what came of it.
+/// Transfers this node's leadership of a group, and describes the outcome.
 pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<String, String> {
     let (answer, outcome) = oneshot::channel();
     inbox.push(Incoming::Lead { group, to, answer });
     match outcome.await {
         Ok(TransferOutcome::SteppedDown { to }) => Ok(format!("{to} was asked to lead")),
         Ok(TransferOutcome::TimedOut { to }) => Err(format!("{to} did not take over in time")),
-        Ok(TransferOutcome::NotLeader { .. }) => Err("another node leads by now".to_string()),
+        Ok(TransferOutcome::NotLeader { .. }) => {
+            Err("another node has become the leader".to_string())
+        }
         Ok(TransferOutcome::Busy) => {
             Err("a transfer or a change of members is under way".to_string())
         }
         Ok(TransferOutcome::NoSuchVoter) => {
-            Err(format!("{to} leads already, does not vote, or is not heard of"))
+            Err(format!("{to} leads already, does not vote, or is unreachable"))
         }
         Err(_) => Err(format!("there is no group {group} here")),
     }
 }
 
-/// Both sides of this process.
+/// The caller and the callee of this process.
 pub(crate) struct Calls {
     door: Door<Arrival>,
     teller: Teller,
@@ -179,7 +181,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// `life` tells this life of the process from every other one.
+    /// `life` distinguishes this run of the process from all others.
     pub(crate) fn new(door: Door<Arrival>, teller: Teller, life: u64) -> Self {
         Self {
             door,
@@ -229,7 +231,7 @@ impl Calls {
     }
 
     fn wake(&mut self, now: Time) {
-        // Who has gone away waits for nothing.
+        // Cancel the calls whose callers are gone.
         for (call, _) in self.waiting.extract_if(.., |_, answer| answer.is_closed()) {
             self.caller.cancel(call);
         }
@@ -299,7 +301,7 @@ impl quorate_node::Hosted<Shared> for Calls {
 mod tests {
     use super::*;
 
-    /// One that a member does not know yet is answered as such, and ends no connection: members are upgraded one by one.
+    /// An unknown request gets an error reply and keeps the connection open, which rolling upgrades need.
     #[test]
     fn questions_come_as_they_were_asked() {
         for ask in [
@@ -313,7 +315,7 @@ mod tests {
         assert_eq!(unknown, Err(Malformed("an unknown question between members")));
     }
 
-    /// RPC-6: a call that comes to nothing ends with its caller's patience; one that is done in time is not disturbed.
+    /// RPC-6: a stuck call ends with its caller's timeout. A call that finishes in time is unaffected.
     #[test]
     fn a_call_ends_when_its_caller_gives_up() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();

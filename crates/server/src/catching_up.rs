@@ -1,25 +1,25 @@
-//! Long work that no client waits for: a follower reads a snapshot, or what it missed of the log. Where the machine has no processor to
-//! spare, those who serve clients need it more, be they other nodes or other programs.
+//! Throttles background work, such as a follower loading a snapshot or missed entries. If CPUs are scarce, processes
+//! that serve clients need them more.
 
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The least pause: long enough that others are let in.
+/// The shortest pause, which is enough to let other threads run.
 const PAUSE: Duration = Duration::from_micros(20);
-/// While somebody waits for a processor, a pause is so many times as long as the part before it, ...
+/// Under CPU contention, a pause is this many times as long as the preceding step.
 const RESTRAINT: u32 = 3;
-/// ... but never longer than this: members want to hear of this node.
+/// The longest pause. The node must keep answering other members.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
-/// For how long it is believed that somebody waits.
+/// How long contention is assumed to last after it was seen.
 const MEMORY: Duration = Duration::from_millis(50);
 
-/// The pace of such work, which is done in parts.
+/// Paces the steps of background work.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// When the part that is done now began, by the clock and in time on a processor.
+    /// The start of the current step, in wall time and in CPU time.
     began: (Instant, Duration),
-    /// Until when it is believed that somebody waits for a processor.
+    /// Contention is assumed until then.
     crowded_until: Instant,
 }
 
@@ -28,7 +28,7 @@ impl Pace {
         Self { began: (now, processor_time()), crowded_until: now }
     }
 
-    /// Pauses after a part of it.
+    /// Pauses after a step.
     pub(crate) fn pause(&mut self) {
         let (now, (began, had)) = (Instant::now(), self.began);
         let pause = self.length(now, now - began, processor_time().saturating_sub(had));
@@ -36,8 +36,7 @@ impl Pace {
         self.began = (Instant::now(), processor_time());
     }
 
-    /// How long to pause after a part that took so long, in which this thread had a processor for `worked`. What is missing it had
-    /// to wait for one: others want it too.
+    /// The pause after a step. If its wall time `took` exceeds its CPU time `worked`, the thread had to wait for a CPU.
     fn length(&mut self, now: Instant, took: Duration, worked: Duration) -> Duration {
         if took > worked + worked / 4 + PAUSE {
             self.crowded_until = now + MEMORY;
@@ -48,7 +47,7 @@ impl Pace {
     }
 }
 
-/// For how long this thread has had a processor.
+/// This thread's CPU time.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)
@@ -63,7 +62,7 @@ mod tests {
         let start = Instant::now();
         let mut pace = Pace::new(start);
         let millis = Duration::from_millis;
-        // When a part ends, how long it took, how long it had a processor; the pause after it. In milliseconds.
+        // A step's end, wall time and CPU time, and the expected pause, in milliseconds.
         for (at, took, worked, pause) in [
             (0, 2, 2, PAUSE),
             (1, 4, 2, millis(6)),

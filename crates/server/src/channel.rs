@@ -1,8 +1,8 @@
-//! The bytes of a connection, plain or through TLS, tried and never waited for: a caller waits with
-//! [`Channel::readable`] and [`Channel::writable`].
+//! A non-blocking connection, in plaintext or with TLS. Callers wait with [`Channel::readable`] and
+//! [`Channel::writable`].
 //!
-//! TLS is rustls's state machine over the same socket: what it has to say beside data (handshake, key
-//! updates) leaves with the next write or read.
+//! TLS is rustls's state machine on the same socket. Its own messages (handshake, key updates) are sent with the next
+//! write or read.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write};
@@ -14,7 +14,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Plain bytes that TLS may hold as ciphertext while the socket takes nothing.
+/// How much TLS may buffer while the socket is full.
 const TLS_BUFFER_BYTES: usize = 64 << 10;
 
 /// A connection.
@@ -30,13 +30,13 @@ impl Channel {
         Self { stream, tls: None }
     }
 
-    /// The side that was dialled; returns once the handshake is done.
+    /// Runs the server's side of the TLS handshake.
     pub(crate) async fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<Self> {
         let tls = ServerConnection::new(config).map_err(io::Error::other)?;
         Self::shake_hands(stream, tls.into()).await
     }
 
-    /// The side that dials; returns once the handshake is done.
+    /// Runs the client's side of the TLS handshake.
     pub(crate) async fn connect(
         stream: TcpStream,
         config: Arc<ClientConfig>,
@@ -62,7 +62,7 @@ impl Channel {
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => {
-                    // The other side learns why, if it still listens.
+                    // Try to send the TLS alert.
                     let _ = channel.try_flush();
                     return Err(error);
                 }
@@ -70,12 +70,12 @@ impl Channel {
         }
     }
 
-    /// Whether there may be something to read that the socket does not tell of.
+    /// Whether data may be buffered even though the socket is not readable.
     pub(crate) fn may_hold_more(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// The certificate that the other side proved to own.
+    /// The peer's verified certificate.
     pub(crate) fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
         let tls = self.tls.as_ref()?.borrow();
         tls.peer_certificates()?.first().map(|certificate| certificate.clone().into_owned())
@@ -91,9 +91,8 @@ impl Channel {
         self.stream.writable().await
     }
 
-    /// Appends what can be read now, as far as the buffer has room for it; 0 at the end, `WouldBlock` if there is
-    /// nothing. Only after `WouldBlock` does [`readable`](Self::readable) tell of all that is new: TLS may hold
-    /// more than the buffer had room for.
+    /// Reads into the buffer's spare capacity. Returns 0 at the end of the stream, or `WouldBlock`. TLS may buffer
+    /// more, so wait for [`readable`](Self::readable) only after `WouldBlock`.
     pub(crate) fn try_read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.try_read_plain(buffer) };
         loop {
@@ -114,8 +113,8 @@ impl Channel {
         }
     }
 
-    /// A read that leaves room has emptied the socket. Noting that here saves the read that would only find it empty; what comes
-    /// from now on is an event of its own, and events are taken by this thread alone.
+    /// A short read has drained the socket, so clearing its readiness here saves a system call. New data raises a new
+    /// event, and only this thread handles events.
     fn try_read_plain(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         let room = buffer.capacity() - buffer.len();
         let count = self.stream.try_read_buf(buffer)?;
@@ -137,7 +136,7 @@ impl Channel {
         Ok(written)
     }
 
-    /// Writes what TLS still holds; returns whether everything is out.
+    /// Writes TLS's buffered output. Returns whether all of it was written.
     pub(crate) fn try_flush(&self) -> io::Result<bool> {
         let Some(tls) = &self.tls else { return Ok(true) };
         let mut tls = tls.borrow_mut();
@@ -182,7 +181,7 @@ impl Channel {
         }
     }
 
-    /// Says that nothing more follows; it leaves with the next flush.
+    /// Queues TLS's close_notify for the next flush.
     pub(crate) fn say_goodbye(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().send_close_notify();
@@ -199,7 +198,7 @@ impl Channel {
     }
 }
 
-/// The socket as rustls wants to see it.
+/// Adapts the socket to `Read` and `Write`, for rustls.
 struct Tried<'a>(&'a TcpStream);
 
 impl Read for Tried<'_> {
@@ -226,7 +225,7 @@ pub(crate) mod tests {
     use crate::tls::tests::{Authority, client, server};
     use crate::tls::{ClientCertificate, subject};
 
-    /// Runs both sides on one thread; what they come to.
+    /// Runs both sides on one thread, and returns their results.
     pub(crate) fn both<A, B>(
         dialled: impl AsyncFnOnce(TcpStream) -> A,
         dials: impl AsyncFnOnce(TcpStream) -> B,
@@ -260,7 +259,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// RPC-8: what goes in comes out, more of it than any buffer holds, and the other side is known.
+    /// RPC-8: more data than any buffer holds arrives intact, and the peer is identified.
     #[test]
     fn megabytes_pass_through_tls_and_the_peer_is_known() {
         let authority = Authority::new();
@@ -284,7 +283,7 @@ pub(crate) mod tests {
                 outbox.close();
                 outbox.flush();
                 outbox.write_late().await;
-                // A socket closed with tickets of the server unread would take back what is on its way.
+                // Closing with unread session tickets would reset the connection and drop data in flight.
                 channel
             },
         );
@@ -292,7 +291,7 @@ pub(crate) mod tests {
         assert!(received == sent);
     }
 
-    /// RPC-8: who has no certificate, or one of another authority, gets nowhere; a plain client neither.
+    /// RPC-8: the handshake fails without a certificate, with one from another CA, and without TLS.
     #[test]
     fn strangers_are_refused_in_the_handshake() {
         let (ours, theirs) = (Authority::new(), Authority::new());

@@ -1,15 +1,15 @@
 //! A data directory: made once, for one node of one cluster, and used by one process at a time.
 //!
 //! ```text
-//! DIR/identity.json   cluster, node, incarnation, format; whether it was new to a cluster that ran
+//! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster
 //! DIR/lock            held while a process uses the directory; holds its pid
-//! DIR/peers.json      the incarnations of the other members, as first met
+//! DIR/peers.json      the incarnations of the other members, as first seen
 //! DIR/members.json    the list of members, once it was changed: where to find them at the next start
 //! DIR/log/            segments and snapshots (docs/storage.md)
 //! ```
 //!
-//! After `quorate recover` the last three are in `DIR/recovered-INCARNATION/`, which `identity.json` then names: so that the old
-//! life and the new one are told apart by one file that is replaced at once.
+//! After `quorate recover`, the last three are in `DIR/recovered-INCARNATION/`, which `identity.json` names. So
+//! replacing that one file switches incarnations atomically.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -26,26 +26,26 @@ use thiserror::Error;
 use crate::members::Introduction;
 
 const FORMAT: u32 = 1;
-/// So often, and so far apart, a lock is tried that another process holds.
+/// The number of attempts, and the pause between them, for a lock that another process holds.
 const LOCK_TRIES: u32 = 40;
 const LOCK_PAUSE: Duration = Duration::from_millis(25);
 
-/// A directory that this process has for itself.
+/// A data directory that this process has locked.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// Where all but the identity and the lock is.
+    /// The location of all files except the identity and the lock.
     home: PathBuf,
     identity: Identity,
-    /// It was new to a cluster that ran, rather than one of those with whom it began.
+    /// Whether the node joined a running cluster, instead of being a founding member.
     joined: bool,
     _lock: File,
 }
 
-/// Begins the names of directories inside this one that hold another life of it.
+/// The name prefix of the subdirectories of later incarnations.
 const LIFE: &str = "recovered-";
 
-/// Another life of a data directory, which is being made.
+/// A new incarnation of a data directory, under construction.
 #[derive(Debug)]
 pub(crate) struct Life {
     pub(crate) identity: Identity,
@@ -86,7 +86,7 @@ struct IdentityFile {
     cluster: u64,
     node: u64,
     incarnation: u64,
-    /// The directory inside this one where this life keeps its files; empty: this one.
+    /// The subdirectory with this incarnation's files; empty for the data directory itself.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     home: String,
     /// See [`DataDir::joins`].
@@ -130,12 +130,12 @@ impl From<RosterFile> for Roster {
 }
 
 impl DataDir {
-    /// Makes a directory a data directory, for this node of this cluster.
+    /// Initializes a data directory for a node of a cluster.
     pub fn format(path: &Path, cluster: ClusterId, node: NodeId) -> Result<(), DataDirError> {
         Self::seal(path, Self::prepare(path, cluster, node)?)
     }
 
-    /// Draws the identity of a directory that is to become a data directory; it is none before it is sealed.
+    /// Generates the identity of a new data directory. It is unusable until it is sealed.
     pub(crate) fn prepare(
         path: &Path,
         cluster: ClusterId,
@@ -156,7 +156,7 @@ impl DataDir {
         Self::identify(path, identity, String::new(), false)
     }
 
-    /// From here on it is that node's, with its files in that directory inside it.
+    /// Writes `identity.json`.
     fn identify(
         path: &Path,
         identity: Identity,
@@ -171,8 +171,8 @@ impl DataDir {
             .map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })
     }
 
-    /// The directory that a configuration names: like its other paths, a relative one counts from where the file is. One that is a data
-    /// directory only if it counts from the working directory is taken too.
+    /// Resolves `data_dir` against the configuration file's directory. Falls back to the working directory if only that
+    /// gives a data directory.
     pub(crate) fn locate(file_directory: &Path, given: &Path) -> PathBuf {
         let (beside, here) = (file_directory.join(given), std::path::absolute(given));
         match here {
@@ -181,16 +181,16 @@ impl DataDir {
                 here
             }
             Ok(_) => beside,
-            Err(_) => given.to_path_buf(), // it is empty, which `check` tells
+            Err(_) => given.to_path_buf(), // it is empty, which `check` reports
         }
     }
 
-    /// Whether a directory was made a data directory.
+    /// Whether a directory is a data directory.
     pub fn is_formatted(path: &Path) -> bool {
         path.join("identity.json").exists()
     }
 
-    /// Whether it was, or why nobody can tell: one that is closed to this user is not one without data.
+    /// Checks that this is a data directory. An unreadable directory is an I/O error, not an unformatted one.
     fn look_into(path: &Path) -> Result<(), DataDirError> {
         let path = &absolute(path);
         match path.join("identity.json").try_exists() {
@@ -200,7 +200,7 @@ impl DataDir {
         }
     }
 
-    /// Opens a directory for this process alone.
+    /// Opens and locks a data directory.
     pub fn open(path: &Path, node: NodeId) -> Result<Self, DataDirError> {
         let path = &absolute(path);
         Self::look_into(path)?;
@@ -213,8 +213,8 @@ impl DataDir {
         Ok(Self { path: path.to_path_buf(), home, identity, joined, _lock: lock })
     }
 
-    /// This node is new to a cluster that runs. Remembered if nothing was ever written here: from then on the groups know it by its
-    /// incarnation, whatever the configuration says later.
+    /// Marks a node with an empty log as joining a running cluster. From then on the groups identify it by its
+    /// incarnation, even if the configuration changes.
     pub(crate) fn joins(&mut self) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.log(), error };
         let is_new = fs::read_dir(self.log()).map_err(io)?.next().is_none();
@@ -228,17 +228,17 @@ impl DataDir {
         Ok(())
     }
 
-    /// What the groups know this node by, beside its id.
+    /// The incarnation by which the groups identify this node.
     pub(crate) fn life(&self) -> Incarnation {
         if self.joined { self.identity.incarnation } else { Incarnation::FOUNDER }
     }
 
-    /// Whose data a directory holds. Looks only, whether a process uses it or not.
+    /// Reads a directory's identity without locking it.
     pub fn identity_of(path: &Path) -> Result<Identity, DataDirError> {
         Self::read_identity(path).map(|(identity, ..)| identity)
     }
 
-    /// Whose it is, where its files are, and whether it joined.
+    /// Returns the identity, the location of the files, and whether the node joined.
     fn read_identity(path: &Path) -> Result<(Identity, PathBuf, bool), DataDirError> {
         Self::look_into(path)?;
         let file = path.join("identity.json");
@@ -269,7 +269,7 @@ impl DataDir {
             tries -= 1;
             match lock_file(&path.join("lock")) {
                 Ok(lock) => return Ok(lock),
-                // A process with much memory that was killed a moment ago takes a while to be gone.
+                // A killed process with a lot of memory takes a while to release its lock.
                 Err(LockError::Held(_)) if tries > 0 => std::thread::sleep(LOCK_PAUSE),
                 Err(LockError::Held(pid)) => {
                     return Err(DataDirError::InUse { path: path.to_path_buf(), pid });
@@ -281,7 +281,7 @@ impl DataDir {
         }
     }
 
-    /// Whose it is.
+    /// The directory's identity.
     pub fn identity(&self) -> Identity {
         self.identity
     }
@@ -296,8 +296,8 @@ impl DataDir {
         self.home.join("log")
     }
 
-    /// Begins another life of it, in another cluster, beside the one that goes on until the new one is [sealed](Self::turn_to).
-    /// What an attempt left behind that was cut off is removed.
+    /// Prepares a new incarnation for another cluster. The current one stays valid until [`turn_to`](Self::turn_to).
+    /// Removes leftovers of an interrupted attempt.
     pub(crate) fn another_life(&self, cluster: ClusterId) -> io::Result<Life> {
         for entry in fs::read_dir(&self.path)?.flatten() {
             let left = entry.file_name().to_string_lossy().starts_with(LIFE);
@@ -313,7 +313,7 @@ impl DataDir {
         Ok(Life { identity, name, home })
     }
 
-    /// The other life is durable and takes over, at once. The files of the one before stay where they are.
+    /// Switches atomically to a new incarnation, which must be durable. The old files stay in place.
     pub(crate) fn turn_to(self, life: &Life, roster: &Roster) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
         write_roster(&life.home, roster).map_err(io)?;
@@ -321,7 +321,7 @@ impl DataDir {
         Self::identify(&self.path, life.identity, life.name.clone(), false)
     }
 
-    /// The files that the life before this one left, if there is one: kept for whoever wants to look.
+    /// This incarnation's files, which a recovery leaves in place for inspection.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let names = ["log", "peers.json", "members.json"].map(|name| self.home.join(name));
         let of_its_own = self.home != self.path;
@@ -329,8 +329,7 @@ impl DataDir {
         files.into_iter().filter(|file| file.exists()).collect()
     }
 
-    /// Whether this is the life of that member's data directory that this node has always known. The first
-    /// one met is remembered.
+    /// Whether a member has the incarnation first seen for its id. Stores the incarnation of a new member.
     pub fn knows_peer(&self, node: NodeId, incarnation: Incarnation) -> io::Result<bool> {
         let file = self.home.join("peers.json");
         let mut peers: BTreeMap<u64, u64> = match fs::read(&file) {
@@ -351,7 +350,7 @@ impl DataDir {
         write_roster(&self.home, roster)
     }
 
-    /// The list that was kept, if it was ever changed.
+    /// The stored member list, if the membership has ever changed.
     pub(crate) fn roster(&self) -> Result<Option<Roster>, DataDirError> {
         let path = self.home.join("members.json");
         match fs::read(&path) {
@@ -370,7 +369,7 @@ fn write_roster(home: &Path, roster: &Roster) -> io::Result<()> {
     write_aside(&home.join("members.json"), &text)
 }
 
-/// Why a lock was not got.
+/// Why a file could not be locked.
 #[derive(Debug)]
 pub enum LockError {
     /// Another process has it: its pid, if it wrote one.
@@ -403,7 +402,7 @@ pub fn lock_file(path: &Path) -> Result<File, LockError> {
         writeln!(file, "{}", std::process::id())
     };
     match write(&mut file) {
-        // The pid is for people: on a full disk the file is locked all the same.
+        // The pid is only informative. The lock works on a full disk too.
         Err(error) if is_full(&error) => Ok(file),
         other => other.map(|()| file).map_err(LockError::Io),
     }
@@ -413,7 +412,7 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Replaces a file at once: whoever reads it sees the old one or the new one.
+/// Replaces a file atomically.
 pub fn write_aside(path: &Path, text: &[u8]) -> io::Result<()> {
     let aside = path.with_extension(format!("{}.aside", std::process::id()));
     let mut file = File::create(&aside)?;
@@ -431,7 +430,7 @@ pub fn random_u64() -> io::Result<u64> {
     getrandom::u64().map_err(io::Error::other)
 }
 
-/// A path from the root on: messages are read elsewhere than where the process runs.
+/// Makes a path absolute, so that messages do not depend on the working directory.
 pub fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf())
 }
@@ -440,8 +439,8 @@ pub fn absolute(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// RAFT-22: who was new to a running cluster is known by its incarnation for good; a founder, and who joined before anybody looked at
-    /// that, by the id alone.
+    /// RAFT-22: a node that joined is identified by its incarnation permanently. Founders, and nodes that joined under
+    /// older builds, are identified by id alone.
     #[test]
     fn who_joined_stays_another_one_than_who_had_its_id_before() {
         let path = std::env::temp_dir().join(format!("quorate-joined-{}", random_u64().unwrap()));
@@ -464,7 +463,7 @@ mod tests {
         fs::remove_dir_all(&path).unwrap();
     }
 
-    /// Paths in a configuration count from where it is; a directory that is found from the working directory only goes on working.
+    /// Paths are relative to the configuration file. A data directory relative to the working directory still works.
     #[test]
     fn a_relative_directory_counts_from_its_configuration() {
         let beside = std::env::temp_dir().join(format!("quorate-beside-{}", random_u64().unwrap()));
@@ -479,7 +478,7 @@ mod tests {
         fs::remove_dir_all(&here).unwrap();
     }
 
-    /// Whoever is told that a directory was never made one may make it anew, or give its node up.
+    /// An operator who is told "not a data directory" might format it or give up the node.
     #[test]
     fn a_directory_that_cannot_be_looked_into_is_not_one_without_data() {
         let found = |path: &str| DataDir::identity_of(Path::new(path)).unwrap_err();

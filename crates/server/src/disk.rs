@@ -1,6 +1,5 @@
-//! Real files, on two threads: one for the log, one for what the log need not wait for (snapshots, making the next segment
-//! ready, and letting go old ones). Operations on one file are carried out in order. Dropped, a disk waits until what was
-//! submitted is done: whoever opens the directory next has it alone.
+//! File I/O on two threads: one for the log, and one for background work (snapshots, preparing segments and deleting
+//! them). Operations on one file run in order. Dropping a disk waits for all submitted operations.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -18,8 +17,8 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
-/// Bytes that are given back at a time. Where a file system tells its disk at once of what is free (ext4 with `discard`), every sync waits
-/// meanwhile: 35 ms for 64 MiB, and one for this.
+/// Bytes freed per step. On ext4 with `discard`, freeing space blocks every sync: 35 ms for 64 MiB, but 1 ms for this
+/// much.
 const GIVEN_BACK_BYTES: u64 = 1 << 20;
 
 /// A directory of real files.
@@ -33,7 +32,7 @@ pub struct RealDisk {
 
 type Submitted = (Ticket, Operation);
 
-/// A thread that carries operations out, until nobody can submit any more.
+/// A worker thread, which runs until its queue is closed.
 #[derive(Debug)]
 struct Lane {
     submit: Option<Sender<Submitted>>,
@@ -44,13 +43,13 @@ impl Drop for Lane {
     fn drop(&mut self) {
         self.submit = None;
         if let Some(thread) = self.thread.take() {
-            // It has panicked, or it is through.
+            // It has either finished or panicked.
             let _ = thread.join();
         }
     }
 }
 
-/// What people want to know of a disk.
+/// Statistics of a disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskGauge {
     directory: PathBuf,
@@ -70,7 +69,7 @@ impl DiskGauge {
         *self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The files whose names end like this, as far as they can be read.
+    /// Counts the readable files with this suffix.
     pub(crate) fn files(&self, end: &str) -> Files {
         let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         let ours = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(end));
@@ -122,7 +121,7 @@ impl RealDisk {
         Ok(Self { directory: directory.to_path_buf(), log, aside, gauge })
     }
 
-    /// What people want to know of it.
+    /// The disk's statistics.
     pub(crate) fn gauge(&self) -> DiskGauge {
         self.gauge.clone()
     }
@@ -146,8 +145,8 @@ impl Disk for RealDisk {
         File::open(&self.directory)?.sync_all()?;
         let file = File::open(self.directory.join(name))?;
         file.sync_data()?;
-        // What a failed sync did not write, the kernel keeps and calls clean: it is to be read from the disk. That is all that can be
-        // done about it; a kernel that keeps it all the same says nothing.
+        // After a failed sync, the kernel keeps the unwritten pages and marks them clean. Drop the cache to read what
+        // is really on disk. This is best effort: the kernel may ignore it silently.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
         Ok(())
     }
@@ -191,7 +190,7 @@ struct Worker {
     gauge: DiskGauge,
     /// See `RealDisk::delayed`.
     delay: Option<PathBuf>,
-    /// Who lets files go for this one.
+    /// The background worker that frees files for this one.
     aside: Option<Sender<Submitted>>,
 }
 
@@ -199,7 +198,7 @@ impl Worker {
     fn run(&mut self, operations: &Receiver<Submitted>, completed: &impl Fn(Completion)) {
         while let Ok((ticket, operation)) = operations.recv() {
             if let Some(aside) = self.aside.as_ref().filter(|_| operation.lets_go()) {
-                // The last to close a file that was removed is the one who gives its space back.
+                // The last close of a deleted file frees its space, so close it here first.
                 self.open.remove(operation.file());
                 let _ = aside.send((ticket, operation)); // as above
                 continue;
@@ -234,16 +233,16 @@ impl Worker {
                 File::open(&self.directory)?.sync_all()?;
             }
             Operation::Trim { name, bytes } => {
-                // Where that needs space itself, there may be none; nothing depends on it.
+                // Shrinking can fail on a full disk. Nothing depends on it.
                 let _ = shrink(self.file(&name)?, bytes);
                 self.open.remove(&name);
             }
             Operation::Remove { name } => {
-                // One that cannot be opened goes all the same.
+                // Remove the file even if it cannot be opened.
                 let file = self.file(&name).and_then(File::try_clone);
                 self.open.remove(&name);
                 fs::remove_file(self.directory.join(&name)).or_else(ignore_missing)?;
-                // Who has linked to it keeps it.
+                // Do not truncate a file that has another hard link.
                 if let Ok(file) = file
                     && file.metadata().is_ok_and(|found| found.nlink() == 0)
                 {
@@ -260,8 +259,8 @@ impl Worker {
         thread::sleep(Duration::from_millis(text.trim().parse().unwrap_or(0)));
     }
 
-    /// Space is reserved before anything is written, so that a full disk is met here; what was begun then
-    /// is no file to be used. The size is durable too: later syncs of data need not touch it.
+    /// Creates a file and preallocates its space, so that a full disk fails here and leaves no usable file. The size is
+    /// synced too, so later data syncs need not update it.
     fn create(&self, name: &str, bytes: u64) -> io::Result<()> {
         let path = self.directory.join(name);
         let reserved = reserve(&path, bytes);
@@ -283,7 +282,7 @@ impl Worker {
     }
 }
 
-/// Gives space back a piece at a time.
+/// Truncates a file in small steps.
 fn shrink(file: &File, to: u64) -> io::Result<()> {
     let mut bytes = file.metadata()?.len();
     while bytes > to {
@@ -293,13 +292,13 @@ fn shrink(file: &File, to: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// A file of this size; what is there of it already is kept, since on a full disk it could not be had again. It has its size only
-/// once it is ready.
+/// Grows a file to this size. Keeps the space that it has, which a full disk might not grant again. The file reaches
+/// its size only when it is ready.
 fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(bytes == 0).open(path)?;
     if bytes > 0 {
         match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes) {
-            // Not every file system can; it can write.
+            // Fall back to writing zeros if the file system cannot preallocate.
             Err(Errno::OPNOTSUPP) => write_zeros(&file, bytes)?,
             result => result?,
         }
@@ -309,7 +308,7 @@ fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes zeros behind what a file holds, up to this size.
+/// Appends zeros up to this size.
 fn write_zeros(mut file: &File, bytes: u64) -> io::Result<()> {
     let there = file.seek(SeekFrom::End(0))?;
     io::copy(&mut io::repeat(0).take(bytes.saturating_sub(there)), &mut file)?;

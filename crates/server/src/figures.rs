@@ -1,6 +1,6 @@
-//! What a node did between two looks at it, out of counts that only grow: rates, and how long things took.
+//! Computes rates and latencies from two samples of a node's counters.
 //!
-//! Time is the node's own, so that what an answer waited on its way bends no rate. Not here: who looks, and how often.
+//! It uses the node's own clock, so network delays do not distort the rates.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ use serde::Serialize;
 use crate::admin::NodeStatus;
 use crate::services;
 
-/// How a node is, and what it did since another look.
+/// A node's current values, and its rates since the previous sample.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Figures {
     /// Answers to clients of all services, per second.
     pub requests_per_s: f64,
-    /// How long half of them took at most, in microseconds; `None` if there were none.
+    /// The median latency in microseconds; `None` without requests.
     pub p50_us: Option<u64>,
-    /// The same for 99 of 100.
+    /// The 99th percentile of the latency.
     pub p99_us: Option<u64>,
     /// Requests of all services that wait for their answers.
     pub outstanding: u64,
     /// Entries of all groups committed, per second.
     pub commits_per_s: f64,
-    /// fdatasyncs of the log, per second ...
+    /// fdatasyncs of the log, per second.
     pub fsyncs_per_s: f64,
-    /// ... and how long 99 of 100 took at most, in microseconds.
+    /// The 99th percentile of their latency, in microseconds.
     pub fsync_p99_us: Option<u64>,
     /// Bytes written to the log, per second.
     pub log_bytes_per_s: f64,
@@ -34,21 +34,21 @@ pub struct Figures {
     pub sessions: u64,
     /// Watches of all services set on it.
     pub watches: u64,
-    /// Keys of the key/value store ...
+    /// Keys in the key/value store.
     pub keys: u64,
-    /// ... and its leases.
+    /// Leases in the key/value store.
     pub leases: u64,
     /// Resident memory.
     pub resident_bytes: u64,
-    /// Of one processor.
+    /// CPU usage, in percent of one core.
     pub cpu_percent: f64,
 }
 
-/// Buckets: the end of each, in microseconds, and how many fell into it.
+/// A histogram: each bucket's upper bound in microseconds, and its count.
 type Counts = [(u64, u64)];
 
 impl Figures {
-    /// What a node did between two looks; only how it is if there is none before, or if it was started again since.
+    /// The figures between two samples. There are no rates for a first sample or across a restart.
     pub fn between(now: &NodeStatus, before: Option<&NodeStatus>) -> Self {
         let mut figures = Self { resident_bytes: now.resident_bytes, ..Self::default() };
         for (_, clients) in now.clients() {
@@ -78,13 +78,13 @@ impl Figures {
     }
 }
 
-/// The seconds between two looks, by the node's clock; `None` if it was started again between them.
+/// The seconds between two samples on the node's clock; `None` across a restart.
 pub fn seconds_between(now: &NodeStatus, before: &NodeStatus) -> Option<f64> {
     let ms = now.uptime_ms.checked_sub(before.uptime_ms)?;
     (now.pid == before.pid && ms > 0).then_some(ms as f64 / 1_000.0)
 }
 
-/// How long the clients of all services waited.
+/// The latency histogram of all services.
 fn waits(status: &NodeStatus) -> Vec<(u64, u64)> {
     let mut together: BTreeMap<u64, u64> = BTreeMap::new();
     for (end, count) in status.clients().flat_map(|(_, clients)| &clients.answers_us) {
@@ -105,7 +105,7 @@ fn since(now: &Counts, before: &Counts) -> Vec<(u64, u64)> {
     counts.filter(|(_, count)| *count > 0).collect()
 }
 
-/// How long so many of a hundred took at most.
+/// A percentile of a histogram.
 fn percentile(counts: &Counts, of_100: u64) -> Option<u64> {
     let wanted = (total(counts) * of_100).div_ceil(100);
     let mut seen = 0;
@@ -126,7 +126,7 @@ mod tests {
         status
     }
 
-    /// 90 fast answers before count no more; of the 100 since then, in two seconds, one was slow.
+    /// The 90 earlier replies are ignored. Of the 100 in the last two seconds, one was slow.
     #[test]
     fn rates_and_percentiles_are_those_since_the_last_look() {
         let before = status(1_000, vec![(8, 90)]);
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(percentile(&[], 50), None);
     }
 
-    /// Who uses the key/value store alone sees how long that takes.
+    /// Latencies are shown even if only the key/value store is used.
     #[test]
     fn clients_of_all_services_are_timed() {
         let (before, mut now) = (status(1_000, vec![(8, 1)]), status(2_000, vec![(8, 2)]));
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!((figures.p50_us, figures.p99_us), (Some(512), Some(512)));
     }
 
-    /// A node that was started again counts from the beginning: a difference would mean nothing.
+    /// A restart resets the counters, so their difference is meaningless.
     #[test]
     fn a_restart_gives_no_rates() {
         let (before, mut now) = (status(60_000, vec![(8, 90)]), status(2_000, vec![(8, 100)]));

@@ -1,8 +1,7 @@
-//! Makes the data directories of a new cluster that begins with a state: what an import and a restored backup need (ZK-19, KV-8).
+//! Makes the data directories of a new cluster with initial data, for imports and restores (ZK-19, KV-8).
 //!
-//! Every directory gets the same snapshot of each group that has one, as if entry 1 of term 1 had brought it about, and its members; the
-//! other groups begin empty. A directory becomes
-//! one only once the snapshots of all are durable: a founding that was cut off leaves nothing that a node would start on.
+//! Every directory gets the same snapshots, at entry 1 of term 1, with the members. Groups without a snapshot start
+//! empty. Directories are sealed only after all snapshots are durable, so no node can start on an interrupted import.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,7 +18,7 @@ use thiserror::Error;
 use crate::data_dir::{DataDir, DataDirError};
 use crate::offline::{Offline, OfflineError};
 
-/// Why no cluster was founded. Directories that were begun hold no node's data and can be removed.
+/// Why the cluster was not created. Unfinished directories can be removed.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum FoundError {
@@ -32,19 +31,19 @@ pub enum FoundError {
 /// Bytes of a piece of the snapshot: as large as those that nodes write.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Where a group begins: everything before is in its first snapshot.
+/// The last entry that an initial snapshot covers.
 const LAST: EntryId = EntryId { term: Term(1), index: LogIndex(1) };
 
-/// One data directory for each node of a new cluster, being made. Groups that are given no state begin empty.
+/// The data directories of a new cluster, under construction. Groups without a state start empty.
 #[derive(Debug)]
 pub struct Foundation {
     seeds: Vec<Seed>,
-    /// What each snapshot stands for.
+    /// The metadata of every snapshot.
     meta: SnapshotMeta,
 }
 
 impl Foundation {
-    /// Begins the directories; what is one already is refused.
+    /// Prepares the directories. Refuses existing data directories.
     pub fn begin(
         cluster: ClusterId,
         directories: &[(NodeId, PathBuf)],
@@ -55,7 +54,7 @@ impl Foundation {
         Ok(Self { seeds: seeds.collect::<Result<_, _>>()?, meta })
     }
 
-    /// Has a group begin with what `state` holds.
+    /// Writes a group's initial state.
     pub fn add(&mut self, group: GroupId, state: &mut impl StateMachine) -> Result<(), FoundError> {
         for seed in &mut self.seeds {
             seed.offline.begin_snapshot(group, self.meta.clone());
@@ -74,7 +73,7 @@ impl Foundation {
         Ok(())
     }
 
-    /// Everything is durable: from here on they are data directories.
+    /// Turns the directories into data directories, once everything is durable.
     pub fn seal(self) -> Result<(), FoundError> {
         for seed in &self.seeds {
             DataDir::seal(&seed.path, seed.identity)?;
@@ -99,7 +98,7 @@ impl Seed {
         let log = path.join("log");
         if log.read_dir().map_err(io)?.next().is_some() {
             let error =
-                io::Error::other("it holds files, and is no data directory; remove it first");
+                io::Error::other("it holds files, and is not a data directory; remove it first");
             return Err(DataDirError::Io { path: log, error }.into());
         }
         let (offline, _) = Offline::open(&log, identity, StorageOptions::default())?;
@@ -125,8 +124,7 @@ mod tests {
     use super::*;
     use crate::disk::RealDisk;
 
-    /// ZK-19, KV-8: what was founded is what a node's own recovery finds, of each service and in every directory; a second founding is
-    /// refused.
+    /// ZK-19, KV-8: recovery finds each service's state in every directory. Creating the cluster twice is refused.
     #[test]
     fn every_directory_holds_the_states_and_their_members() {
         let root = std::env::temp_dir().join(format!("quorate-found-{}", std::process::id()));

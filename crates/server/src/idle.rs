@@ -1,5 +1,4 @@
-//! Groups that hold nothing and are asked nothing: what a group costs before anybody uses it (RAFT-23).
-//! `quorate bench groups` starts nodes with many of them; nothing else does.
+//! Empty groups without clients, which `quorate bench groups` uses to measure the cost of an idle group (RAFT-23).
 
 use std::convert::Infallible;
 
@@ -35,7 +34,7 @@ impl Service for Idle {
     }
 }
 
-/// A front that nobody stands before.
+/// A front without clients.
 pub(crate) struct Closed;
 
 impl Front<Idle> for Closed {

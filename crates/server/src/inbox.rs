@@ -1,5 +1,4 @@
-//! What reaches the loop of a node, and where it waits until the next round. Everything but the disk's
-//! completions comes from tasks of the loop's own thread.
+//! The event loop's input queues. Everything but disk completions comes from tasks on the loop's own thread.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -18,34 +17,34 @@ use crate::admin::NodeStatus;
 use crate::members::Line;
 use crate::registry::Progress;
 
-/// What reaches the loop.
+/// An input for the event loop.
 pub(crate) enum Incoming {
-    /// Clients of a group have asked something: it waits behind the group's [`Door`].
+    /// Client requests are waiting in the group's [`Door`].
     Requests(GroupId),
-    /// A member's message, as bytes: the group that it is for knows how to read it.
+    /// A member's encoded message, which its group will decode.
     Message { line: Rc<Line>, group: GroupId, body: Bytes },
     /// A member's connection was lost.
     MemberLost(NodeId),
-    /// Somebody wants to look into a group's state.
+    /// A dashboard query about a group's state.
     Look(GroupId, crate::dashboard::Looking),
-    /// Somebody wants a snapshot of a group's state as it is now, and to hear which file it is.
+    /// Take a snapshot of a group, and report its last entry.
     TakeSnapshot(GroupId, oneshot::Sender<EntryId>),
-    /// Somebody wants that member to lead the group instead of this one.
+    /// Transfer a group's leadership.
     Lead { group: GroupId, to: NodeId, answer: oneshot::Sender<TransferOutcome> },
-    /// There is another list of members.
+    /// The member list has changed.
     Roster(Roster),
-    /// The list of members, as it is now everywhere.
+    /// The member list, confirmed to be the newest.
     Confirmed(Roster),
-    /// Groups have begun that are younger than the cluster.
+    /// Groups that an upgrade added have started.
     Younger(Younger),
-    /// Somebody wants to hear how far all groups have come with a list of members: once they are so far, or after a while.
+    /// Report the groups' progress towards a member list, once it reaches a goal or after a timeout.
     Progress {
         version: Option<RosterVersion>,
         far: Standing,
         patience: Duration,
         answer: oneshot::Sender<Progress>,
     },
-    /// Somebody asks how this node is.
+    /// Report this node's status.
     Status(oneshot::Sender<NodeStatus>),
 }
 
@@ -71,16 +70,16 @@ impl Inbox {
     }
 }
 
-/// Places that an empty list of requests keeps. One that grows anew in each round takes and frees large pieces of memory, and the allocator
-/// then goes through all small ones.
+/// The capacity that an empty queue keeps. Regrowing it every round would allocate and free large blocks, which makes
+/// the allocator scan all small ones.
 pub(crate) const KEPT: usize = 1024;
 
-/// Where one group's clients leave their requests, typed as the group's service reads them. The inbox
-/// hears of the first one only: the group then takes all that wait.
+/// One group's queue of typed client requests. Only the first request notifies the inbox; the group then takes them
+/// all.
 pub(crate) struct Door<R> {
     group: GroupId,
     requests: Rc<RefCell<VecDeque<R>>>,
-    /// An empty list, which is the next one.
+    /// An empty queue to swap in next.
     spare: Rc<RefCell<VecDeque<R>>>,
     inbox: Inbox,
 }
@@ -109,14 +108,14 @@ impl<R> Door<R> {
         self.requests.replace(self.spare.take())
     }
 
-    /// A list that was taken, and is empty now.
+    /// Returns an emptied queue for reuse.
     pub(crate) fn give_back(&self, mut list: VecDeque<R>) {
         list.shrink_to(KEPT);
         self.spare.replace(list);
     }
 }
 
-/// Where the disk's threads put what is done.
+/// The queue of completed disk operations.
 #[derive(Clone)]
 pub(crate) struct Completions {
     done: Arc<Mutex<Vec<Completion>>>,

@@ -1,5 +1,5 @@
-//! The other members, as a node meets them outside its groups: it dials those on the list, lets in those it knows, remembers the list
-//! for its next start, and tells others where its own clients find it. How the groups follow the list is in `quorate_node`.
+//! Applies the member list to the node: dials and admits the members, stores the list for the next start, and publishes
+//! this node's client addresses. `quorate_node` applies it to the groups.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,10 +17,10 @@ use crate::members::{Known, Members};
 use crate::registry::{Arrival, Progress};
 use crate::services::belongs_to_clients;
 
-/// Members that left are still let in for this many seconds, so that they can be told that they have.
+/// Removed members can still connect for this many seconds, so that they learn of their removal.
 const FAREWELL_S: u32 = 3;
 
-/// Somebody who waits to hear that all is as a list says.
+/// A caller that waits for the groups to match a member list.
 struct Waiting {
     version: Option<RosterVersion>,
     far: Standing,
@@ -28,12 +28,12 @@ struct Waiting {
     answer: oneshot::Sender<Progress>,
 }
 
-/// What a node does about the list of members.
+/// Keeps the node's connections in line with the member list.
 pub(crate) struct Neighbours {
     node: NodeId,
-    /// What this node's configuration says of it.
+    /// This node's entry in its configuration.
     own: MemberAddress,
-    /// Seconds since all has been as the list says.
+    /// Seconds since all groups matched the list.
     quiet_s: u32,
     waiting: Vec<Waiting>,
     registry: Door<Arrival>,
@@ -52,7 +52,7 @@ impl Neighbours {
         Self { node, own, quiet_s: 0, waiting: Vec::new(), registry, data_dir, known }
     }
 
-    /// The members of the list that this node begins with are dialled.
+    /// Dials the members of the initial list.
     pub(crate) fn begin(&self, roster: &Roster, members: &Members) {
         let addresses = addresses(roster);
         self.known.list(roster);
@@ -60,7 +60,7 @@ impl Neighbours {
         members.dial(addresses);
     }
 
-    /// There is another list: it is remembered for the next start, and its members are dialled.
+    /// Stores a new member list and dials its members.
     pub(crate) fn take(&mut self, taken: Taken, following: &Following, members: &Members) {
         let roster = following.roster();
         if taken == Taken::Known {
@@ -85,12 +85,12 @@ impl Neighbours {
         members.dial(dialled);
     }
 
-    /// Whether somebody waits to hear how far the groups are.
+    /// Whether any caller waits for progress.
     pub(crate) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// When somebody has waited long enough.
+    /// The earliest timeout of a waiting caller.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.waiting.iter().map(|waiting| waiting.until).min()
     }
@@ -105,17 +105,17 @@ impl Neighbours {
         self.waiting.push(Waiting { version, far, until: now + patience, answer });
     }
 
-    /// The system group must confirm that the list is the newest.
+    /// Asks the system group to confirm that the list is the newest.
     pub(crate) fn confirm(&self) {
         self.registry.push(Arrival::Confirm);
     }
 
-    /// The system group makes this change, or refuses it; nobody waits for the answer.
+    /// Submits a change to the system group, without waiting for the result.
     pub(crate) fn ask_for(&self, change: Change) {
         self.registry.push(Arrival::Change { change, answer: None });
     }
 
-    /// Tells those who waited long enough, or for what is reached.
+    /// Answers the callers whose goal is reached or whose timeout has passed.
     pub(crate) fn answer(&mut self, now: Time, following: &Following, members: &Members) {
         let (version, standing) = (following.roster().version, following.standing());
         let is_over = |waiting: &mut Waiting| {
@@ -129,29 +129,29 @@ impl Neighbours {
         }
     }
 
-    /// A member that was added by its address alone tells the others where its clients find it.
+    /// Publishes this node's client addresses, which the list lacks if it was added by its member address alone.
     fn publish(&self, roster: &Roster) {
         let Some(known) = roster.members.get(&self.node) else { return };
         let lacks = |service: &str, text: &str| match known.published.get(service) {
             None => true,
-            // What clients wrote of a member stays as they wrote it.
+            // Do not overwrite what clients wrote.
             Some(known) => known.as_str() != text && !belongs_to_clients(service),
         };
-        // Its ports are published for the host under which the others find it, which need not be what it calls itself.
+        // Publish the ports with the host that other members dial, which may differ from the configured one.
         let own = MemberAddress { member: known.address.clone(), ..self.own.clone() };
         let mut published = Member::from(&own).published;
         published.retain(|service, text| lacks(service, text));
         if published.is_empty() || roster.version == RosterVersion(0) {
             return;
         }
-        // Clients who read what the list says of members know it by its version.
+        // Clients that read the list need a new version for each change.
         let another = published.keys().any(|service| belongs_to_clients(service));
         let edit = Edit::Publish { member: self.node, published, another };
         let change = Change { from: Some(roster.version), edit };
         self.ask_for(change);
     }
 
-    /// Another second has passed: members that left are forgotten after a while. A node that left dials nobody any more.
+    /// Runs once a second, and eventually disconnects removed members. A removed node stops dialling.
     pub(crate) fn second(&mut self, following: &Following, members: &Members) {
         let (roster, standing) = (following.roster(), following.standing());
         if standing > Standing::Unsettled {
@@ -175,7 +175,7 @@ fn addresses(roster: &Roster) -> BTreeMap<NodeId, String> {
     roster.members.iter().map(|(id, member)| (*id, member.address.clone())).collect()
 }
 
-/// The list by the configuration.
+/// The member list in the configuration.
 pub(crate) fn configured(members: &[MemberAddress]) -> Roster {
     let members = members.iter().map(|member| (NodeId(member.id), member.into())).collect();
     Roster { version: RosterVersion(0), members }

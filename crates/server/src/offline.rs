@@ -1,5 +1,5 @@
-//! A node's log without its node: for whoever makes or mends a data directory while nothing runs on it. One thing is done
-//! after the other, and each is durable when it returns.
+//! Synchronous access to a stopped node's log, for creating and repairing data directories. Each operation is durable
+//! when it returns.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use crate::disk::RealDisk;
 
-/// Why a log cannot be worked on.
+/// Why an offline operation failed.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum OfflineError {
@@ -28,7 +28,7 @@ pub enum OfflineError {
     Disk { path: PathBuf, reason: String },
 }
 
-/// A log that no node runs on.
+/// The log of a stopped node.
 #[derive(Debug)]
 pub(crate) struct Offline {
     path: PathBuf,
@@ -40,7 +40,7 @@ pub(crate) struct Offline {
 }
 
 impl Offline {
-    /// Opens the log in `path`, and tells where each group stands.
+    /// Opens the log in `path`, and returns each group's recovered state.
     pub(crate) fn open(
         path: &Path,
         identity: Identity,
@@ -49,7 +49,7 @@ impl Offline {
         let path = path.to_path_buf();
         let (completed, completions) = channel();
         let disk = RealDisk::new(&path, move |completion| {
-            let _ = completed.send(completion); // nobody waits any more once something failed
+            let _ = completed.send(completion); // the receiver is gone after a failure
         })
         .map_err(|error| OfflineError::Io { path: path.clone(), error })?;
         let (storage, recovered) = Storage::open(disk, identity, options)
@@ -68,7 +68,7 @@ impl Offline {
         self.wait(|event| matches!(event, StorageEvent::Persisted { .. }).then_some(()))
     }
 
-    /// Some entries from `from` on, at least one and none behind `to`; none where the log holds no entry `from`.
+    /// Reads at least one entry from `from` up to at most `to`, or none if the log lacks entry `from`.
     pub(crate) fn read(
         &mut self,
         group: GroupId,
@@ -94,7 +94,7 @@ impl Offline {
         self.work(group, SnapshotOutput::Begin { meta });
     }
 
-    /// Writes what comes next in it.
+    /// Appends to the snapshot.
     pub(crate) fn write_snapshot(
         &mut self,
         group: GroupId,
@@ -109,7 +109,7 @@ impl Offline {
         })
     }
 
-    /// It is whole: it becomes the group's snapshot.
+    /// Completes the snapshot and makes it the group's current one.
     pub(crate) fn finish_snapshot(&mut self, group: GroupId) -> Result<(), OfflineError> {
         self.work(group, SnapshotOutput::Finish);
         self.wait(|event| match event {
@@ -118,12 +118,12 @@ impl Offline {
         })
     }
 
-    /// Begins work, whose news come through completions.
+    /// Submits snapshot work, whose results arrive as completions.
     fn work(&mut self, group: GroupId, work: SnapshotOutput) {
         self.storage.snapshot(group, work, &mut Vec::new());
     }
 
-    /// Works until that has happened. Nobody waits for this disk, so what is paced is due at once: the clock leaps.
+    /// Drives the storage until the wanted event. No client uses this disk, so the clock jumps over pacing delays.
     fn wait<T>(
         &mut self,
         mut wanted: impl FnMut(StorageEvent) -> Option<T>,
@@ -149,7 +149,7 @@ impl Offline {
     }
 }
 
-/// Why nothing more comes of it.
+/// The error in a storage event, if any.
 fn failure(event: &StorageEvent) -> Option<String> {
     match event {
         StorageEvent::Failed { reason }

@@ -1,5 +1,5 @@
-//! Bytes on their way out of a socket. The core writes at the end of each batch, at once; what the
-//! socket does not take is written by a task when it can, and there is a limit to how much may wait.
+//! A socket's bounded send queue. The event loop writes directly at the end of each batch, and a task writes what did
+//! not fit.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 
 use crate::channel::Channel;
 
-/// One connection's way out.
+/// One connection's send queue.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     channel: Rc<Channel>,
     buffer: RefCell<BytesMut>,
-    /// Beyond this many waiting bytes the other end is given up.
+    /// The connection is dropped if more bytes than this are queued.
     limit: usize,
-    /// Close once everything is out.
+    /// Close once the queue is empty.
     closing: Cell<bool>,
     broken: Cell<bool>,
     more: Notify,
@@ -25,9 +25,9 @@ pub(crate) struct Outbox {
     when_out: RefCell<Option<WhenOut>>,
 }
 
-/// Who is to be told when what was pushed until then is out.
+/// A callback that runs when the bytes queued before it are sent.
 struct WhenOut {
-    /// Bytes that are still to leave.
+    /// Bytes still to send.
     left: usize,
     call: Box<dyn FnOnce()>,
 }
@@ -39,7 +39,7 @@ impl std::fmt::Debug for WhenOut {
 }
 
 impl Outbox {
-    /// A way out, and the task that writes what has to wait.
+    /// Creates a queue and spawns its writer task.
     pub(crate) fn start(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
         let outbox = Self::start_alone(channel, limit);
         let late = outbox.clone();
@@ -47,7 +47,7 @@ impl Outbox {
         outbox
     }
 
-    /// A way out; somebody else sees to [`write_late`](Self::write_late).
+    /// Creates a queue. The caller must run [`write_late`](Self::write_late).
     pub(crate) fn start_alone(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
         Rc::new(Self {
             channel,
@@ -61,7 +61,7 @@ impl Outbox {
         })
     }
 
-    /// Adds bytes to the batch. If more than the limit waits already, the connection is given up.
+    /// Adds bytes to the batch. Drops the connection if the queue is already over its limit.
     pub(crate) fn push(&self, bytes: &[u8]) {
         if self.broken.get() {
             return;
@@ -74,18 +74,18 @@ impl Outbox {
         buffer.extend_from_slice(bytes);
     }
 
-    /// How many bytes wait.
+    /// The number of queued bytes.
     pub(crate) fn backlog(&self) -> usize {
         self.buffer.borrow().len()
     }
 
-    /// Calls once everything that was pushed so far is out, never if the connection is given up before.
+    /// Runs `call` once all bytes queued so far are sent, unless the connection is dropped first.
     pub(crate) fn when_out(&self, call: impl FnOnce() + 'static) {
         *self.when_out.borrow_mut() = Some(WhenOut { left: self.backlog(), call: Box::new(call) });
         self.left(0);
     }
 
-    /// So many bytes have left.
+    /// Accounts for sent bytes.
     fn left(&self, bytes: usize) {
         let mut when_out = self.when_out.borrow_mut();
         if let Some(waiting) = when_out.as_mut() {
@@ -96,7 +96,7 @@ impl Outbox {
         }
     }
 
-    /// Writes what the socket takes now; the rest follows when it can.
+    /// Writes as much as the socket accepts, and leaves the rest to the writer task.
     pub(crate) fn flush(&self) {
         if !self.broken.get() && !self.write_some() {
             self.more.notify_one();
@@ -104,13 +104,13 @@ impl Outbox {
         self.end_if_done();
     }
 
-    /// Closes the connection once everything is out.
+    /// Closes the connection once the queue is empty.
     pub(crate) fn close(&self) {
         self.closing.set(true);
         self.end_if_done();
     }
 
-    /// Gives up the connection at once.
+    /// Drops the connection at once.
     pub(crate) fn give_up(&self) {
         self.broken.set(true);
         self.when_out.borrow_mut().take();
@@ -120,12 +120,12 @@ impl Outbox {
         self.ended.notify_one();
     }
 
-    /// Whether the connection was given up.
+    /// Whether the connection was dropped.
     pub(crate) fn is_broken(&self) -> bool {
         self.broken.get()
     }
 
-    /// Returns when the connection is over from this side.
+    /// Waits until this side has closed the connection.
     pub(crate) async fn ended(&self) {
         if !self.broken.get() {
             self.ended.notified().await;
@@ -143,7 +143,7 @@ impl Outbox {
         self.buffer.borrow().is_empty() && self.channel.try_flush().unwrap_or(true)
     }
 
-    /// Returns whether everything is out.
+    /// Returns whether the queue is now empty.
     fn write_some(&self) -> bool {
         let mut buffer = self.buffer.borrow_mut();
         let written = loop {
@@ -166,7 +166,7 @@ impl Outbox {
         })
     }
 
-    /// Writes what had to wait, until the connection is over.
+    /// Writes queued bytes until the connection ends.
     pub(crate) async fn write_late(&self) {
         while !self.broken.get() {
             self.more.notified().await;

@@ -1,8 +1,7 @@
-//! Under which address the other members find this node.
+//! Finds the address at which the other members reach this node.
 //!
-//! A node may call itself `0.0.0.0:7400` in its own configuration, as ZooKeeper's image shows it, while the others know it by a name. That is
-//! enough as long as each reads its own file. The first change of members makes one list for all, so it needs an address that means
-//! the same everywhere: the one that another member dials.
+//! A node may list itself as `0.0.0.0:7400`, as ZooKeeper's container image suggests, while the others use a name. That
+//! works until the first membership change creates a shared list. That list needs the address that the others dial.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,10 +13,10 @@ use crate::admin::Others;
 use crate::calls::Ask;
 use crate::config::MemberAddress;
 
-/// How long another member may take to tell.
+/// The timeout for another member's answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What this node's configuration says of itself, and its way to the others.
+/// This node's configured address, and the means to ask the others.
 #[derive(Clone)]
 pub(crate) struct OwnAddress {
     configured: MemberAddress,
@@ -29,7 +28,7 @@ impl OwnAddress {
         Self { configured: configured.clone(), others }
     }
 
-    /// The members of a list, with an address of this node that the others can use; `None` if the list has one already.
+    /// Returns the list with a dialable address for this node, or `None` if it has one already.
     pub(crate) async fn correct(&self, roster: &Roster) -> Option<Result<List, Unknown>> {
         let id = NodeId(self.configured.id);
         let listed = roster.members.get(&id).filter(|own| is_everywhere(&own.address))?;
@@ -64,12 +63,12 @@ impl OwnAddress {
     }
 }
 
-/// No other member says where it finds this node.
+/// No other member reported this node's address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Unknown;
 
-/// Whether an edit gives a member an address that means something on its own host only. A new member that does not vote may have one, as in
-/// ZooKeeper: nobody depends on it.
+/// Whether an edit gives a member a wildcard address. A new observer may have one, as in ZooKeeper, since no member
+/// depends on it.
 pub(crate) fn names_everywhere(edit: &Edit, before: &List) -> bool {
     let matters = |(id, member): (&NodeId, &Member)| {
         let moves = || before.get(id).is_some_and(|known| known.address != member.address);
@@ -81,7 +80,7 @@ pub(crate) fn names_everywhere(edit: &Edit, before: &List) -> bool {
     }
 }
 
-/// `0.0.0.0:7400`, `[::]:7400`.
+/// Whether this is a wildcard address, such as `0.0.0.0:7400` or `[::]:7400`.
 fn is_everywhere(address: &str) -> bool {
     address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified())
 }
@@ -101,7 +100,7 @@ mod tests {
             (member(4, "[::]:2888", true), true),
             (member(4, "10.0.0.1:2888", true), false),
             (member(4, "zk2:2888", true), false),
-            // A new observer may; one that others know does not move there.
+            // A new observer may have a wildcard address, but an existing one cannot move to it.
             (member(4, "0.0.0.0:2888", false), false),
             (member(1, "0.0.0.0:2888", false), true),
         ] {

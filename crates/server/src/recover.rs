@@ -1,12 +1,12 @@
-//! A cluster that lost its majority for good goes on with what one member has (thesis, section 4: an administrator's override, outside
-//! the protocol). The member becomes the only one of a cluster of another id; others are added to it afresh.
+//! Disaster recovery from one member, after the majority is permanently lost (thesis, section 4: an administrator's
+//! override). The member becomes the only one in a cluster with a new id. Others are then added as new members.
 //!
-//! Raft cannot do this: entries that a majority acknowledged may be on the lost members alone. So it is done while nothing runs, by
-//! somebody who names the members that are given up.
+//! Raft cannot do this safely, since acknowledged entries may exist only on the lost members. So it runs offline, and
+//! the operator must name those members.
 //!
-//! Every group gets a log that says the same, and two things more: who its members are from here on, and, in the system group, the list of
-//! members. It is written beside the old one, under another incarnation, and takes its place by the replacement of one file: a
-//! crash leaves the old life or the new one. Since the cluster has another id, members that come back are refused, and refuse.
+//! Each group's log is copied and extended with the new membership; the system group also gets the new member list. The
+//! copy is a new incarnation, activated by replacing one file, so a crash leaves either the old or the new state. The
+//! new cluster id keeps returning members out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -33,12 +33,12 @@ use crate::services;
 
 /// Pieces in which logs and snapshots are copied, in bytes.
 const PIECE_BYTES: usize = 1 << 20;
-/// What an entry takes besides its data, roughly.
+/// The approximate overhead of an entry.
 const ENTRY_BYTES: usize = 32;
-/// How long a member may take to answer that is given up for lost.
+/// The connect timeout when checking that a member is really down.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Why nothing was recovered; the directory is as it was.
+/// Why the recovery failed. The directory is unchanged.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum RecoverError {
@@ -66,12 +66,12 @@ pub struct GroupStanding {
     pub group: GroupId,
     /// Its newest term.
     pub term: Term,
-    /// Its last entry: whatever was acknowledged behind it is lost. All before becomes part of the state, also what was never
-    /// acknowledged.
+    /// Its last entry. Acknowledged writes after it are lost. All entries up to it take effect, even unacknowledged
+    /// ones.
     pub last: EntryId,
 }
 
-/// A member that could become the only one.
+/// The surviving member.
 #[derive(Debug)]
 pub struct Survivor {
     data_dir: DataDir,
@@ -81,18 +81,17 @@ pub struct Survivor {
     own: Member,
 }
 
-/// What it came to.
+/// The result of a recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovery {
-    /// The cluster's id from here on.
+    /// The new cluster id.
     pub cluster: ClusterId,
-    /// Files of the life before, which nobody needs any more once the cluster is well.
+    /// The previous incarnation's files, which can be deleted once the cluster is healthy.
     pub old_files: Vec<PathBuf>,
 }
 
 impl Survivor {
-    /// Opens the data directory of a node that does not run, and looks. What is damaged is refused: nobody is left to send
-    /// it again.
+    /// Opens a stopped node's data directory. Refuses damaged data, since no member is left to repair it.
     pub fn open(config: &ServeConfig) -> Result<Self, RecoverError> {
         let data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
         let options = StorageOptions {
@@ -112,12 +111,12 @@ impl Survivor {
         Ok(Self { data_dir, old, groups, roster, own: Member { votes: true, ..own } })
     }
 
-    /// Who the members are, as far as this one knows.
+    /// The member list, as this node knows it.
     pub fn members(&self) -> &List {
         &self.roster.members
     }
 
-    /// The others: who would be given up.
+    /// The other members, which would be given up.
     pub fn others(&self) -> Vec<u64> {
         let own = self.data_dir.identity().node;
         self.roster.members.keys().filter(|id| **id != own).map(|id| id.0).collect()
@@ -128,7 +127,7 @@ impl Survivor {
         self.data_dir.identity().cluster
     }
 
-    /// What it has of each group.
+    /// The end of each group's log.
     pub fn standings(&self) -> Vec<GroupStanding> {
         let standing = |(group, found): (&GroupId, &Recovered)| GroupStanding {
             group: *group,
@@ -180,7 +179,7 @@ impl Survivor {
         List::from([(self.data_dir.identity().node, self.own.clone())])
     }
 
-    /// Writes a group's state and log anew, and what is different from here on. Returns where it ends.
+    /// Copies a group's snapshot and log, and appends the new membership. Returns the new end of the log.
     fn copy(
         &mut self,
         group: GroupId,
@@ -210,7 +209,7 @@ impl Survivor {
         Ok(end)
     }
 
-    /// Entries from `from` on, up to a piece of them: what was written one by one is read one by one, and need not be written so.
+    /// Reads up to one piece of entries from `from` on, so that small records are rewritten in batches.
     fn read(
         &mut self,
         group: GroupId,
@@ -254,7 +253,7 @@ impl Survivor {
         Ok(new.finish_snapshot(group)?)
     }
 
-    /// What no leader ever wrote: a term of its own, and entries in it.
+    /// The record that recovery appends: a new term and its entries.
     fn forged(&self, group: GroupId, found: &Recovered, voters: Bytes, life: &Life) -> Record {
         let node = life.identity.node;
         let term = found.hard_state.term.next();
@@ -263,7 +262,7 @@ impl Survivor {
             let nonce = RequestId(life.identity.incarnation.0);
             entries.push((EntryKind::Command, replacement(node, nonce, &self.alone())));
         }
-        // A service whose clients remember positions in its log goes on behind all that they may have seen.
+        // If clients remember log positions, skip past any that they may have seen.
         let of_service = services::groups().find(|of_service| of_service.id == group);
         let leap = of_service.map_or(0, |of_service| of_service.leap);
         entries.extend((0..leap).map(|_| (EntryKind::Noop, Bytes::new())));
@@ -277,7 +276,7 @@ impl Survivor {
     }
 }
 
-/// Whether somebody takes connections there.
+/// Whether the address accepts connections.
 fn answers(address: &str) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
     addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, PATIENCE).is_ok())
@@ -295,7 +294,7 @@ mod tests {
         Entry::new(EntryId::new(LogIndex(index), Term(4)), kind, Bytes::copy_from_slice(data))
     }
 
-    /// Node 3 of three; nobody listens where the others should.
+    /// Node 3 of three, with the others down.
     fn config(data_dir: PathBuf) -> ServeConfig {
         let member = |id| MemberAddress {
             id,
@@ -339,8 +338,8 @@ mod tests {
         config(path)
     }
 
-    /// RAFT-22, by hand: every group keeps its state and its log, and has one voter from here on, in a term that nobody voted in.
-    /// The cluster is another one.
+    /// RAFT-22, offline: every group keeps its state and its log, and gets one voter in a new term. The cluster id
+    /// changes.
     #[test]
     fn the_survivor_is_alone_with_what_it_had() {
         let config = directory("recover");
@@ -375,7 +374,7 @@ mod tests {
         std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 
-    /// Cut off at any moment before the identity is replaced, the old life is there, whole; and it can be begun again.
+    /// An attempt that is interrupted before the identity is replaced leaves the old state intact, and can be repeated.
     #[test]
     fn an_attempt_that_was_cut_off_changed_nothing() {
         let config = directory("recover-cut");
@@ -394,7 +393,7 @@ mod tests {
         std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 
-    /// Whoever goes on says whom they give up, and nobody is given up who answers.
+    /// The operator must name all other members, and none of them may be reachable.
     #[test]
     fn nobody_is_given_up_by_mistake() {
         let mut config = directory("recover-refused");

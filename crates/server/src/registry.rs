@@ -1,5 +1,5 @@
-//! The system group's front, and this node's way to change who belongs to the cluster. Everything that changes members
-//! comes through [`Enrolment`]: ZooKeeper's reconfig, etcd's member calls.
+//! The system group's front. All membership changes go through [`Enrolment`], including ZooKeeper's reconfig and etcd's
+//! member calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,41 +17,41 @@ use crate::group::{Front, Inspect};
 use crate::inbox::{Door, Inbox, Incoming};
 use crate::own_address::{OwnAddress, Unknown, names_everywhere};
 
-/// How long a change may take until a majority of the new voters has what it needs.
+/// How long a majority of the new voters may take to catch up.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// How long one that was promoted may take until it votes.
+/// How long a promoted learner may take to become a voter.
 const PROMOTION_PATIENCE: Duration = Duration::from_secs(3);
 
-/// What reaches the group from its node.
+/// A request from this node to the system group.
 pub(crate) enum Arrival {
     /// Change the list.
     Change { change: Change, answer: Option<oneshot::Sender<Result<Roster, NotChanged>>> },
-    /// Tell the list as it is now everywhere.
+    /// Confirm the newest list.
     Confirm,
 }
 
-/// How far the node sees all groups to have come with which list.
+/// The groups' progress towards a member list, as this node sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) roster: Roster,
     pub(crate) standing: Standing,
-    /// The other members to whom there is a connection.
+    /// The other members with an open connection.
     pub(crate) connected: BTreeSet<NodeId>,
 }
 
-/// When a change is done. One that does not come so far is taken back.
+/// When a change counts as done. A change that misses its goal is rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Goal {
-    /// The new voters decide: a majority of them is there. Those who are late get some time.
+    /// A majority of the new voters is active. The rest get some time to catch up.
     InForce,
-    /// Nobody has a part any more that is not theirs: those who come may come when they like.
+    /// No member has a role that the list denies it. New members can start at any time.
     Listed,
-    /// Everybody has the part that is theirs.
+    /// Every member has its listed role.
     Complete,
 }
 
 impl Goal {
-    /// How far it is waited for, and for how long; and how far is enough.
+    /// The progress to wait for, the timeout, and the least progress that counts as success.
     fn terms(self) -> (Standing, Duration, Standing) {
         match self {
             Self::InForce => (Standing::Complete, PATIENCE, Standing::Settled),
@@ -61,7 +61,7 @@ impl Goal {
     }
 }
 
-/// This node's way to change members.
+/// The handle for membership changes.
 #[derive(Clone)]
 pub(crate) struct Enrolment {
     door: Door<Arrival>,
@@ -74,7 +74,7 @@ impl Enrolment {
         Self { door: Door::new(GroupId::SYSTEM, inbox.clone()), inbox, own: None }
     }
 
-    /// Likewise, for a node that finds out under which address the others know it.
+    /// A handle that can also ask the others for this node's address.
     pub(crate) fn of(own: OwnAddress, inbox: Inbox) -> Self {
         Self { own: Some(own), ..Self::new(inbox) }
     }
@@ -83,12 +83,12 @@ impl Enrolment {
         self.door.clone()
     }
 
-    /// How far this node sees all groups to be just now.
+    /// The groups' current progress.
     pub(crate) async fn now(&self) -> Result<Progress, NotChanged> {
         self.progress(None, Standing::Complete, Duration::ZERO).await
     }
 
-    /// Changes the list, and returns once every group has followed; what cannot come about is taken back.
+    /// Changes the list and waits for every group to follow. Rolls the change back if it misses its goal.
     pub(crate) async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
         let Progress { roster: before, standing, .. } = self.now().await?;
         if standing == Standing::Unsettled {
@@ -114,7 +114,7 @@ impl Enrolment {
         }
     }
 
-    /// The list, changed first if this node has an address in it that means nothing to the others.
+    /// Returns the list, after replacing this node's wildcard address if it has one.
     async fn with_own_address(&self, before: Roster) -> Result<Roster, NotChanged> {
         let Some(own) = &self.own else { return Ok(before) };
         match own.correct(&before).await {
@@ -136,7 +136,7 @@ impl Enrolment {
         changed.await.unwrap_or(Err(NotChanged::Unknown))
     }
 
-    /// How far the node is with that list, once it is so far, or after a while.
+    /// Waits until the groups reach a goal or time out, and returns their progress.
     async fn progress(
         &self,
         version: Option<RosterVersion>,

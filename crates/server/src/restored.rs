@@ -1,4 +1,4 @@
-//! What this node's log has of its Raft groups. Each group is made from that, with its state machine, its service and its front.
+//! Builds each Raft group from its recovered log, its state machine, its service and its front.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,7 @@ pub(crate) struct Restored<'c> {
     raft: quorate_raft::Config,
     cluster_id: u64,
     recovered: AllRecovered,
-    /// The way to the collector of traces, if there is one.
+    /// The trace exporter, if tracing is on.
     exporter: Option<Exporter>,
     hosted: Vec<Box<dyn Hosted>>,
 }
@@ -44,7 +44,7 @@ impl<'c> Restored<'c> {
         Ok(Self { config, raft, cluster_id, recovered, exporter, hosted: Vec::new() })
     }
 
-    /// Where the log of a group ends that is not hosted yet, and the group's term.
+    /// The last entry and the term of a group that is not hosted yet.
     pub(crate) fn end(&self, group: GroupId) -> (EntryId, Term) {
         let found = self.recovered.get(&group);
         found.map(|found| (found.last, found.hard_state.term)).unwrap_or_default()
@@ -88,7 +88,7 @@ impl<'c> Restored<'c> {
     }
 }
 
-/// The first id of the requests that a service of this process makes: those of another life of the process are others.
+/// A service's first request id, chosen so that ids differ across restarts.
 pub(crate) fn first_request() -> io::Result<RequestId> {
     Ok(RequestId(random_u64()? & !0xffff_ffff))
 }

@@ -1,5 +1,5 @@
-//! A word to the service manager that started this process: systemd's `sd_notify(3)`, one datagram to the socket that
-//! `NOTIFY_SOCKET` names. Ready means listening: a node of a new cluster serves once others are there, which it must not wait for.
+//! Notifies the service manager as `sd_notify(3)` does, with one datagram to `NOTIFY_SOCKET`. Ready means listening,
+//! because a node cannot serve until other members have started.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,7 +7,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Says that the node listens, or that it winds up. Nothing is said where nobody asked; what fails is only warned about.
+/// Sends a state if `NOTIFY_SOCKET` is set. A failure is only logged.
 pub(crate) fn tell_service_manager(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&socket, state) {

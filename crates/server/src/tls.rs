@@ -1,5 +1,4 @@
-//! TLS as configured: PEM files become rustls's configurations, and a client's certificate the name that users and access control lists
-//! have for it.
+//! Builds rustls configurations from PEM files, and maps client certificates to user names.
 
 mod authority;
 pub(crate) mod inspect;
@@ -26,17 +25,17 @@ pub(crate) use subject::{common_name, subject};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientTls {
-    /// This server's certificate, with those between it and its authority (PEM).
+    /// This server's certificate, followed by any intermediates (PEM).
     pub certificate: PathBuf,
     /// Its private key (PEM).
     pub key: PathBuf,
     /// Authorities of the clients' certificates (PEM); needed unless `client_certificate` is `none`.
     #[serde(default)]
     pub ca: Option<PathBuf>,
-    /// Certificates that the authorities took back (PEM or DER), if they publish such lists.
+    /// Certificate revocation lists (PEM or DER).
     #[serde(default)]
     pub crl: Option<PathBuf>,
-    /// What is asked of clients.
+    /// Whether clients need a certificate.
     #[serde(default)]
     pub client_certificate: ClientCertificate,
 }
@@ -45,11 +44,11 @@ pub struct ClientTls {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientCertificate {
-    /// None is asked for.
+    /// No certificate is requested.
     None,
-    /// One is asked for; who shows none is let in, who shows a wrong one is not.
+    /// A certificate is optional, but must be valid if sent.
     Want,
-    /// Who shows none is not let in.
+    /// A valid certificate is required.
     #[default]
     Need,
 }
@@ -62,7 +61,7 @@ pub struct MemberTls {
     pub certificate: PathBuf,
     /// Its private key (PEM).
     pub key: PathBuf,
-    /// The members' authority (PEM): whoever holds a certificate of it is taken for a member's host.
+    /// The members' CA (PEM). Any holder of a certificate from it is trusted as a member's host.
     pub ca: PathBuf,
 }
 
@@ -83,12 +82,12 @@ pub enum TlsError {
 }
 
 impl ClientTls {
-    /// Whether clients could be accepted with it: its files read, its key is its certificate's.
+    /// Checks that the files load and that the key matches the certificate.
     pub fn check(&self) -> Result<(), TlsError> {
         self.acceptor().map(drop)
     }
 
-    /// What clients are accepted with.
+    /// The server configuration.
     pub(crate) fn acceptor(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let (certificates, key) = identity(&self.certificate, &self.key)?;
         let builder = ServerConfig::builder_with_provider(provider())
@@ -107,7 +106,7 @@ impl ClientTls {
         Ok(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
     }
 
-    /// Paths in a file are meant from where the file is.
+    /// Resolves relative paths against the configuration file's directory.
     pub(crate) fn resolve(&mut self, directory: &Path) {
         self.certificate = directory.join(&self.certificate);
         self.key = directory.join(&self.key);
@@ -117,13 +116,13 @@ impl ClientTls {
 }
 
 impl MemberTls {
-    /// Whether members could be accepted and dialled with it.
+    /// Checks that the files work for both accepting and dialling.
     pub fn check(&self) -> Result<(), TlsError> {
         self.acceptor()?;
         self.dialler().map(drop)
     }
 
-    /// What members are accepted with: they must prove who they are.
+    /// The server configuration, which requires a client certificate.
     pub(crate) fn acceptor(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let tls = ClientTls {
             certificate: self.certificate.clone(),
@@ -135,12 +134,12 @@ impl MemberTls {
         tls.acceptor()
     }
 
-    /// What members are dialled with.
+    /// The client configuration.
     pub(crate) fn dialler(&self) -> Result<Arc<ClientConfig>, TlsError> {
         dialler(&self.ca, Some((&self.certificate, &self.key)))
     }
 
-    /// Paths in a file are meant from where the file is.
+    /// Resolves relative paths against the configuration file's directory.
     pub(crate) fn resolve(&mut self, directory: &Path) {
         for path in [&mut self.certificate, &mut self.key, &mut self.ca] {
             *path = directory.join(&*path);
@@ -148,8 +147,7 @@ impl MemberTls {
     }
 }
 
-/// What servers are dialled with that this authority vouches for, with a certificate and its key to show them, if there is
-/// one (PEM).
+/// A client configuration that trusts `ca`. `own` is an optional client certificate and its key (PEM).
 pub fn dialler(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -177,7 +175,7 @@ fn identity(certificate: &Path, key: &Path) -> Result<Identity, TlsError> {
     Ok((certificates(certificate)?, key))
 }
 
-/// A certificate, with those between it and its authority, and its key. Fails if the key belongs to another one.
+/// Pairs a certificate chain with its key. Fails if they do not match.
 fn certified(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -213,7 +211,7 @@ fn verifier(
     optional: bool,
 ) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, TlsError> {
     let taken_back = crl.map(taken_back).transpose()?.unwrap_or_default();
-    // A list speaks of the certificates that its authority signed itself.
+    // A revocation list covers only certificates that its CA signed directly.
     let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?, provider())
         .with_crls(taken_back.clone())
         .only_check_end_entity_revocation()
@@ -228,14 +226,14 @@ fn verifier(
     Ok(Arc::new(Lenient { authorities, taken_back, algorithms, otherwise }))
 }
 
-/// Lists of certificates taken back: PEM, or one in DER as authorities publish them.
+/// Reads revocation lists: any number in PEM, or one in DER.
 fn taken_back(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let pem = |error| TlsError::Pem { path: path.to_path_buf(), error };
     let bytes =
         std::fs::read(path).map_err(|error| pem(rustls::pki_types::pem::Error::Io(error)))?;
     let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
     let lists = lists.collect::<Result<Vec<_>, _>>().map_err(pem)?;
-    // What holds no list would let everybody in; rustls says so of bytes that are none.
+    // An empty result would disable revocation. Pass the bytes on as DER, which rustls rejects if invalid.
     Ok(if lists.is_empty() { vec![bytes.into()] } else { lists })
 }
 
@@ -251,7 +249,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// An authority, and files of the certificates that it gave out.
+    /// A test CA and the files of its certificates.
     pub(crate) struct Authority {
         issuer: Issuer<'static, KeyPair>,
         directory: PathBuf,
@@ -287,7 +285,7 @@ pub(crate) mod tests {
     }
 
     impl Authority {
-        /// The same of X.509 version 1.
+        /// The same in X.509 version 1.
         pub(crate) fn certify_version1(&self, name: &str) -> MemberTls {
             let tls = self.certify(name);
             let made = certificates(&tls.certificate).unwrap().remove(0);
@@ -297,7 +295,7 @@ pub(crate) mod tests {
             tls
         }
 
-        /// A file that takes back the certificate with this number.
+        /// Writes a revocation list with this serial number.
         pub(crate) fn list_of_taken_back(&self, serial: &[u8]) -> PathBuf {
             let file = self.directory.join("taken-back");
             std::fs::write(&file, self.take_back(serial).der()).unwrap();
@@ -353,8 +351,8 @@ pub(crate) mod tests {
         dialler(&trusts.directory.join("ca.pem"), None).unwrap()
     }
 
-    /// ZK-18: whom the authority took back is not let in, whether its list is PEM or DER; a file without a list is refused, since it
-    /// would let everybody in.
+    /// ZK-18: a revoked certificate is refused, with a list in PEM or DER. A file without a list is an error, since it
+    /// would revoke nothing.
     #[test]
     fn who_was_taken_back_is_not_let_in() {
         let authority = Authority::new();
@@ -377,8 +375,7 @@ pub(crate) mod tests {
         assert!(judge(b"no list").is_err());
     }
 
-    /// KV-8: who made one certificate for everything comes with the authority's own; not with any other authority's, and not once its
-    /// time is over.
+    /// KV-8: a client can present the CA's own certificate, but not another CA's or an expired one.
     #[test]
     fn an_authority_may_come_itself() {
         let (authority, other) = (Authority::new(), Authority::new());
@@ -394,7 +391,7 @@ pub(crate) mod tests {
         assert!(!judge(&authority, UnixTime::since_unix_epoch(in_three_thousand_years)));
     }
 
-    /// ZK-18: TLS that cannot be set up says which file is to blame.
+    /// ZK-18: a TLS setup error names the file.
     #[test]
     fn what_is_missing_or_wrong_is_named() {
         let authority = Authority::new();

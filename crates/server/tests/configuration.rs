@@ -47,7 +47,7 @@ fn words_in_backticks(text: &str) -> Vec<String> {
     text.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// The keys that a table takes. `least` is the text of one with those alone that must be there.
+/// The keys that a table accepts. `least` is a table with only the required keys.
 fn taken<T: DeserializeOwned + Serialize>(least: &str) -> Keys {
     keys(&toml::from_str::<T>("no_such_key = 0"), least, &table(&toml::from_str::<T>(least)))
 }
@@ -62,7 +62,7 @@ fn table<T: Serialize>(read: &Result<T, toml::de::Error>) -> toml::Table {
     toml::Table::try_from(read.as_ref().expect("it is enough")).expect("it can be written")
 }
 
-/// The error about a key that nobody knows says which ones are known.
+/// Extracts the known keys from the error for an unknown one.
 fn keys<T>(unknown: &Result<T, toml::de::Error>, least: &str, all: &toml::Table) -> Keys {
     let error = unknown.as_ref().err().expect("there is no such key").to_string();
     let (_, known) = error.split_once("expected ").expect("it says which keys there are");
@@ -79,7 +79,7 @@ fn in_words(value: &toml::Value) -> String {
     match value {
         toml::Value::Array(all) if all.is_empty() => "none".to_owned(),
         toml::Value::Table(all) if all.is_empty() => "none".to_owned(),
-        // Of many words the page says which are left out.
+        // For this long list, the page names only the exceptions.
         toml::Value::Array(_) => "all but `wchc`, `wchp`".to_owned(),
         toml::Value::Float(number) => number.to_string(),
         _ => value.to_string(),

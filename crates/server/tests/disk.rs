@@ -1,4 +1,4 @@
-//! Files as the storage sees them, on a real file system.
+//! Tests the storage on a real file system.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 use std::path::{Path, PathBuf};
@@ -24,8 +24,7 @@ fn disk(test: &str) -> (PathBuf, RealDisk, Receiver<Completion>) {
     (directory, disk.expect("threads can be started"), completions)
 }
 
-/// A segment for which there is no space is not left behind half reserved: it would be written to, and the disk
-/// would be found full in the midst of a write.
+/// A segment that does not fit is removed. If it stayed partly allocated, a later write could hit a full disk.
 #[test]
 fn a_file_that_does_not_fit_is_not_left_behind() {
     let (directory, mut disk, completions) = disk("full");
@@ -37,7 +36,7 @@ fn a_file_that_does_not_fit_is_not_left_behind() {
     std::fs::remove_dir_all(directory).expect("it can be removed");
 }
 
-/// What was written comes back by either way of reading, from the middle too.
+/// Both read methods return what was written, also from an offset.
 #[test]
 fn what_was_written_is_read() {
     let (directory, mut disk, completions) = disk("read");
@@ -55,7 +54,7 @@ fn what_was_written_is_read() {
     std::fs::remove_dir_all(directory).expect("it can be removed");
 }
 
-/// A file that is removed gives its space back, but not to the loss of who has linked to it, as backups may.
+/// Removing a file does not truncate its other hard links, which backups may use.
 #[test]
 fn what_is_removed_stays_whole_under_another_name() {
     let (directory, mut disk, completions) = disk("remove");
@@ -97,7 +96,7 @@ fn try_open(
     Ok((storage, completions, last, whole))
 }
 
-/// Writes an entry of its own record, durably.
+/// Durably writes one entry as its own record.
 fn write(storage: &mut Storage<RealDisk>, completions: &Receiver<Completion>, index: u64) {
     write_padded(storage, completions, index, 0);
 }
@@ -119,8 +118,8 @@ fn write_padded(
     }
 }
 
-/// RAFT-16, on real files: wherever the last write was cut, everything before it is found and the log goes on; a bit that
-/// rots before it is known for what it is.
+/// RAFT-16, on real files: wherever the last write is torn, all earlier entries survive and the log continues. Bit rot
+/// before it is reported as damage.
 #[test]
 fn cuts_and_rot_of_real_files_are_told_apart() {
     let (directory, disk, _completions) = disk("cuts");
@@ -148,12 +147,12 @@ fn cuts_and_rot_of_real_files_are_told_apart() {
     std::fs::write(&log, rotten).expect("the segment can be written");
     let (_storage, _completions, last, whole) = open(&directory);
     assert_eq!((last, whole), (3, false));
-    // The next segment may just be being made ready in there.
+    // The next segment may still be in preparation.
     let _ = std::fs::remove_dir_all(directory);
 }
 
-/// RAFT-16, on real files: a segment that is gone, or has the name of another, is noticed. Without the newest, or with two in each other's
-/// place, nothing starts; without an older one it is known that entries may be lost.
+/// RAFT-16, on real files: missing and renamed segments are detected. A missing newest segment or two swapped ones
+/// prevent the start. A missing older one is reported as possible loss.
 #[test]
 fn missing_and_swapped_real_files_are_noticed() {
     let (directory, disk, _completions) = disk("missing");
@@ -170,7 +169,7 @@ fn missing_and_swapped_real_files_are_noticed() {
         let found = try_open(&directory).map(|(_, _, last, whole)| (last, whole));
         match number {
             3 => assert!(matches!(found, Err(OpenError::MissingSegment { .. })), "{found:?}"),
-            // The log goes as far as what is gone.
+            // The log ends at the missing segment.
             _ => assert!(
                 matches!(found, Ok((last, false)) if last + 1 == number),
                 "without {number}: {found:?}"

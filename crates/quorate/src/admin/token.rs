@@ -1,4 +1,4 @@
-//! `quorate token`: a token for somebody who asks administrators' ports. The node's file keeps its hash; the token itself is told once.
+//! `quorate token`: makes a token for the admin port. The token is printed once, and only its hash is stored.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -52,7 +52,7 @@ impl Token {
         } else {
             tell(&token);
             say(&format!(
-                "{} has the role `{}` by this token, where {} is in `[admin_access]`",
+                "this token gives {} the role `{}` on nodes that name {} in `[admin_access]`",
                 self.name,
                 self.role,
                 self.file.display()
@@ -62,7 +62,7 @@ impl Token {
     }
 
     fn make(&self) -> io::Result<String> {
-        // 256 bits: nobody guesses it, so that a fast hash guards it.
+        // 256 random bits cannot be guessed, so a fast hash is enough.
         let parts = [random_u64()?, random_u64()?, random_u64()?, random_u64()?];
         let token: String = parts.iter().map(|part| format!("{part:016x}")).collect();
         let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.file)?;

@@ -1,8 +1,8 @@
-//! Calls to a server that speaks gRPC, as cheaply as HTTP/2 can be had: the generator shares the processor with the servers.
+//! A minimal gRPC client. It must be cheap, because the load generator shares CPUs with the servers.
 //!
-//! A channel is one connection with one owner, who begins calls and takes what comes of them; it has no tasks and no queues of its own.
+//! A channel is one connection. Its owner starts calls and polls for results, so it needs no tasks or queues.
 //!
-//! Not here: other servers when this one dies, and what a failed call may have done. The Clerk of the client library has that.
+//! It has no failover or retries. The client library's Clerk has those.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,12 +30,12 @@ thread_local! {
     static READ: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
 }
 
-/// What came of a call.
+/// An event of a call.
 #[derive(Debug)]
 pub(super) enum Came {
     /// A message.
     Message(StreamId, Bytes),
-    /// The end; why, if it is not a good one.
+    /// The end of the call, with its status.
     End(StreamId, Result<(), String>),
 }
 
@@ -45,26 +45,26 @@ pub(super) struct Channel {
     http: Connection,
     scheme: &'static str,
     authority: &'static str,
-    /// Methods that were called, and the heads of their calls: they are said as long as the process lives, and so never freed.
+    /// Cached request headers by method. They are needed until the process exits, and so are leaked.
     heads: Vec<(&'static str, &'static [Field<'static>])>,
-    /// Messages of which only a part has come.
+    /// Partly received messages.
     partial: BTreeMap<StreamId, Unframer>,
 }
 
 impl Channel {
-    /// Connects the client of this number to its server.
+    /// Connects a client to its assigned server.
     pub(super) async fn connect(servers: &Endpoints, client: usize) -> io::Result<Self> {
         let stream = servers.dial(client).await?;
         let scheme = if servers.tls.is_some() { "https" } else { "http" };
         let (http, authority) = (Connection::client(LIMITS), servers.address(client).to_string());
         let (authority, heads) = (authority.leak(), Vec::new());
         let mut channel = Self { stream, http, scheme, authority, heads, partial: BTreeMap::new() };
-        // The server's settings say how much it takes.
+        // Wait for the server's settings, which contain its limits.
         poll_fn(|context| channel.exchange(context)).await?;
         Ok(channel)
     }
 
-    /// Begins a call, with its only message or with its first; `None` while the server takes no more.
+    /// Starts a call with its first message. Returns `None` at the server's stream limit.
     pub(super) fn begin(
         &mut self,
         method: &'static str,
@@ -93,7 +93,7 @@ impl Channel {
         head
     }
 
-    /// What comes next, once what was begun has left. May be given up at any time.
+    /// Sends pending output and waits for the next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Came> {
         loop {
             if let Some(came) = self.at_hand()? {
@@ -103,7 +103,7 @@ impl Channel {
         }
     }
 
-    /// What has come already.
+    /// The next event that has already arrived.
     pub(super) fn at_hand(&mut self) -> io::Result<Option<Came>> {
         while let Some(event) = self.http.next_event() {
             let came = match event {
@@ -130,7 +130,7 @@ impl Channel {
         Ok(None)
     }
 
-    /// One message at most: a server that has more to say says it in another frame.
+    /// Decodes at most one message. Servers send further messages in separate frames.
     fn data(&mut self, stream: StreamId, data: &Bytes) -> io::Result<Option<Bytes>> {
         self.http.taken(stream, data.len());
         if self.partial.is_empty()
@@ -148,13 +148,13 @@ impl Channel {
         Ok(message)
     }
 
-    /// A call with one answer, and nothing else on this channel meanwhile.
+    /// Makes a unary call. No other call may use the channel meanwhile.
     pub(super) async fn call(
         &mut self,
         method: &'static str,
         request: &impl Message,
     ) -> io::Result<Bytes> {
-        let full = || io::Error::other("the server takes no calls");
+        let full = || io::Error::other("the server accepts no calls");
         let own = self.begin(method, request, true).ok_or_else(full)?;
         let mut answer = None;
         loop {
@@ -164,12 +164,12 @@ impl Channel {
                     outcome.map_err(io::Error::other)?;
                     return answer.ok_or_else(|| io::Error::other("no answer"));
                 }
-                _ => {} // of a call that was given up
+                _ => {} // from a cancelled call
             }
         }
     }
 
-    /// Writes what is pending, and reads; ready when something came.
+    /// Writes pending output and reads. Ready when data has arrived.
     fn exchange(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.http.pending().is_empty() {
             match Pin::new(&mut self.stream).poll_write(context, self.http.pending())? {
@@ -177,7 +177,7 @@ impl Channel {
                 Poll::Pending => break,
             }
         }
-        // What TLS holds back goes on when this is polled again.
+        // The next poll flushes what TLS still buffers.
         let _ = Pin::new(&mut self.stream).poll_flush(context)?;
         if let Some(why) = self.http.is_over() {
             return Poll::Ready(Err(io::Error::other(why)));
@@ -194,7 +194,7 @@ impl Channel {
     }
 }
 
-/// What a call's last fields say of it.
+/// The status in a call's trailers.
 fn outcome(fields: &Fields) -> Result<(), String> {
     match fields.text("grpc-status") {
         Some("0") => Ok(()),

@@ -13,7 +13,7 @@ use crate::servers::{Endpoints, Servers};
 
 /// How many connections create keys.
 const CONNECTIONS: usize = 6;
-/// What was just allocated for requests on their way is given back before memory is read.
+/// Servers get this long to free request buffers before their memory is measured.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// Create many znodes or keys; shows the rate, and the memory for each
@@ -35,7 +35,7 @@ pub(crate) struct Count {
     #[command(flatten)]
     servers: Servers,
 
-    /// How many
+    /// Number of znodes or keys
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
 
@@ -81,7 +81,7 @@ impl Count {
         kv::fill(&mut channels, self.count, self.size).await
     }
 
-    /// Of the largest of the servers, in bytes.
+    /// The resident memory of the largest server, in bytes.
     fn resident(&self) -> u64 {
         self.pids.iter().map(|pid| resident_bytes(*pid)).max().unwrap_or_default()
     }

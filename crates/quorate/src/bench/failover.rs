@@ -1,5 +1,5 @@
-//! `quorate bench failover`: how long a cluster takes no writes while its servers die, and whether it keeps what it
-//! acknowledged. It kills nothing itself: do that meanwhile, by `kill -9`.
+//! `quorate bench failover`: measures the write outage when servers die, and checks for lost writes. The user kills the
+//! servers meanwhile.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -162,7 +162,7 @@ impl Failover {
 }
 
 impl Seen {
-    /// What was acknowledged and is not there.
+    /// The acknowledged writes that are missing.
     fn lost(&self, there: &BTreeSet<u64>) -> Vec<u64> {
         self.acknowledged.iter().copied().filter(|number| !there.contains(number)).collect()
     }
@@ -184,7 +184,7 @@ async fn create(client: &Client, path: &str) -> Result<(), Refused> {
     client.create(path, b"", CreateMode::Persistent, Acl::open()).await.map(drop)
 }
 
-/// Acknowledged writes that are not there.
+/// Finds the acknowledged writes that are missing.
 async fn lost(client: &Client, root: &str, seen: &Seen) -> Result<Vec<u64>, Refused> {
     client.sync(root).await?;
     let (names, _) = client.children(root).await?;

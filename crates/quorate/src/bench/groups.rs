@@ -1,5 +1,4 @@
-//! `quorate bench groups`: what Raft groups cost that nobody uses. Starts a cluster of its own, in a directory
-//! that is removed again.
+//! `quorate bench groups`: measures the cost of idle Raft groups, in a temporary cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -44,7 +43,7 @@ pub(crate) struct Groups {
     json: bool,
 }
 
-/// What a node had used up at one time.
+/// A sample of a node's resource usage.
 struct Used {
     cpu: Duration,
     packets: u64,
@@ -94,7 +93,7 @@ impl Groups {
     }
 }
 
-/// A cluster that this command started, and ends.
+/// A cluster that this command starts and stops.
 struct OwnCluster {
     directory: PathBuf,
     up: Child,
@@ -141,7 +140,7 @@ impl OwnCluster {
             std::thread::sleep(POLL);
         }
         let cause = format!("not every group has a leader after {} s", PATIENCE.as_secs());
-        let help = "look at what the cluster says above; --port-offset chooses other ports";
+        let help = "see the cluster's output above";
         Err(Failure::new(Kind::Unreachable, "measure idle groups", cause, help))
     }
 }
@@ -168,7 +167,7 @@ fn nodes_with_leaders(data: &Path, groups: u64) -> Option<Vec<NodeEntry>> {
 
 fn used(node: &NodeEntry) -> Result<Used, Failure> {
     let failed = |error: std::io::Error| {
-        let help = "it ended while it was measured; start again";
+        let help = "the node exited during the measurement; run the command again";
         Failure::new(Kind::Unreachable, format!("ask node {}", node.id), error, help)
     };
     let status = ask_status(node.admin).map_err(failed)?;

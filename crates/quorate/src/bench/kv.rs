@@ -23,15 +23,15 @@ use super::load::{Load, Measured, Pace, at};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
 
-/// Digits of a key's number ...
+/// The digits in a key's number.
 const KEY_DIGITS: usize = 8;
-/// ... and how many keys they can tell apart.
+/// The number of distinct keys.
 const KEYS_MAX: u64 = 10_u64.pow(KEY_DIGITS as u32);
 /// Keys that each connection puts at a time before the load begins.
 const FILL_IN_FLIGHT: usize = 64;
-/// Connections that do it.
+/// Connections that create the keys.
 const FILLERS: usize = 16;
-/// A client whose call failed waits so long.
+/// The pause after a failed call.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Measure reads and writes of keys
@@ -96,7 +96,7 @@ impl Kv {
     }
 }
 
-/// Puts the first so many keys of the load.
+/// Creates the first `keys` keys.
 pub(super) async fn fill(channels: &mut [Channel], keys: u64, size: usize) -> io::Result<()> {
     let (each, value) = (channels.len().min(FILLERS), Bytes::from(vec![b'x'; size]));
     let fillers = channels.iter_mut().take(each).enumerate().map(|(first, channel)| {
@@ -109,7 +109,7 @@ pub(super) async fn fill(channels: &mut [Channel], keys: u64, size: usize) -> io
                     && let Some(number) = numbers.next()
                 {
                     let begun = channel.begin(PUT, &put(number, value.clone()), true);
-                    begun.ok_or_else(|| io::Error::other("the server takes no calls"))?;
+                    begun.ok_or_else(|| io::Error::other("the server accepts no calls"))?;
                     in_flight += 1;
                 }
                 if in_flight == 0 {
@@ -125,7 +125,7 @@ pub(super) async fn fill(channels: &mut [Channel], keys: u64, size: usize) -> io
     futures_of(fillers.collect()).await
 }
 
-/// All of them, or the first error.
+/// Waits for all fillers, or for the first error.
 async fn futures_of(fillers: Vec<impl Future<Output = io::Result<()>>>) -> io::Result<()> {
     let mut fillers: Vec<_> = fillers.into_iter().map(Box::pin).collect();
     std::future::poll_fn(|context| {
@@ -149,7 +149,7 @@ async fn futures_of(fillers: Vec<impl Future<Output = io::Result<()>>>) -> io::R
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
-/// Written by hand: a format takes a tenth of what the load itself costs.
+/// Avoids `format!`, which would cost a tenth of the generator's CPU time.
 fn key(number: u64) -> Bytes {
     let (mut key, mut rest) = (*b"quorate-bench/00000000", number);
     for digit in key.iter_mut().rev().take(KEY_DIGITS) {
@@ -163,7 +163,7 @@ fn put(number: u64, value: Bytes) -> pb::PutRequest {
     pb::PutRequest { key: key(number), value, ..Default::default() }
 }
 
-/// What a client asks for.
+/// Generates a client's requests.
 struct Work {
     random: Random,
     reads_ppm: u32,
@@ -191,7 +191,7 @@ struct Client {
     channel: Channel,
     work: Work,
     in_flight: usize,
-    /// Calls without an answer, and from when their time counts.
+    /// Calls in flight, with their start times.
     sent: FxHashMap<StreamId, Instant>,
 }
 
@@ -208,7 +208,7 @@ impl Client {
                 match self.work.begin(&mut self.channel) {
                     Some(stream) => drop(self.sent.insert(stream, due)),
                     None => {
-                        say("a call failed: the server takes no more at a time");
+                        say("a call failed: the server's limit of concurrent calls is reached");
                         measured.borrow_mut().answered(due, false);
                     }
                 }
@@ -228,7 +228,7 @@ impl Client {
         }
     }
 
-    /// Whatever has come is taken before anything new is sent. Whether all of it was good.
+    /// Handles all received events before more is sent. Returns whether all calls succeeded.
     fn take(&mut self, came: Came, measured: &RefCell<Measured>) -> io::Result<bool> {
         let (mut came, mut good) = (Some(came), true);
         while let Some(one) = came {

@@ -1,4 +1,4 @@
-//! Who writes keys while servers die: one call at a time, to another server when one does not answer in time.
+//! The key writer of `bench failover`. It makes one call at a time, and switches servers after a timeout.
 //!
 //! Every key is written once, so an attempt of unknown outcome is simply followed by the next key.
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::channel::Channel;
 use crate::servers::Endpoints;
 
-/// How long a call may take; less than any election, so that a server without a leader is left soon.
+/// The call timeout. It is shorter than an election, so the writer soon leaves a server without a leader.
 const CALL_MAX: Duration = Duration::from_millis(250);
 const CONNECT_MAX: Duration = Duration::from_millis(250);
 /// Reading everything back may take longer.
@@ -23,7 +23,7 @@ const READ_MAX: Duration = Duration::from_secs(60);
 /// A writer.
 pub(super) struct KvWriter {
     servers: Endpoints,
-    /// How many were left so far: the next one is tried then.
+    /// The number of server switches so far, which selects the current server.
     at: usize,
     channel: Option<Channel>,
     prefix: String,
@@ -35,14 +35,14 @@ impl KvWriter {
         Self { servers, at: 0, channel: None, prefix }
     }
 
-    /// Puts the key of this number. After an error it may be there or not.
+    /// Puts the key with this number. After an error the outcome is unknown.
     pub(super) async fn put(&mut self, number: u64) -> io::Result<()> {
         let key = format!("{}{number}", self.prefix).into();
         let put = pb::PutRequest { key, value: "x".into(), ..Default::default() };
         self.call("/etcdserverpb.KV/Put", &put, CALL_MAX).await.map(drop)
     }
 
-    /// The numbers of all keys that are there.
+    /// The numbers of all existing keys.
     pub(super) async fn written(&mut self) -> io::Result<BTreeSet<u64>> {
         let request = pb::RangeRequest {
             key: self.prefix.clone().into(),

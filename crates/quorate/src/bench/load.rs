@@ -1,8 +1,8 @@
-//! What all loads have in common: the arguments, when each request is due, and what was measured.
+//! Shared by all loads: arguments, pacing and measurements.
 //!
-//! *Closed loop*: each client sends its next request when an answer is there, so a server that stalls is asked less. *Open loop*
-//! (`--rate`): requests are due at fixed times, and an answer's time counts from when its request was due, however long that could not
-//! be sent; a stall is seen by all who would have met it.
+//! In a *closed loop*, each client sends its next request after a reply, so a stalled server gets fewer requests. In an
+//! *open loop* (`--rate`), requests are due at fixed times and latency counts from then. That avoids coordinated
+//! omission.
 
 use std::cell::RefCell;
 use std::fs;
@@ -32,8 +32,8 @@ pub(super) struct Load {
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub(super) reads: u32,
 
-    /// Requests a second of all clients together, whether the ones before are answered or not; an answer's time counts from when
-    /// its request was due [default: as fast as answers come]
+    /// Total requests per second, in an open loop; latency counts from when a request was due [default: as fast as
+    /// replies arrive]
     #[arg(long, value_name = "R", conflicts_with = "in_flight", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rate: Option<u64>,
 
@@ -55,7 +55,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// A load of so many requests a second.
+    /// A load with a fixed request rate.
     pub(super) fn paced(
         clients: usize,
         rate: u64,
@@ -67,18 +67,18 @@ impl Load {
         Self { clients, in_flight: 1, reads: 0, rate, seconds, warmup: 1, pids, json }
     }
 
-    /// How many requests a client may have in flight. In an open loop answers decide nothing.
+    /// How many requests a client may have in flight. An open loop does not wait for replies.
     pub(super) fn in_flight_max(&self) -> usize {
         if self.rate.is_some() { usize::MAX } else { self.in_flight.max(1) }
     }
 
-    /// The times of one run, from now.
+    /// The period of a run that starts now.
     pub(super) fn period(&self) -> Period {
         let from = Instant::now() + Duration::from_secs(self.warmup);
         Period { from, until: from + Duration::from_secs(self.seconds) }
     }
 
-    /// When the requests of one of so many senders are due. They are spread evenly over the time between two of one sender.
+    /// The schedule of one sender. Senders are staggered evenly.
     pub(super) fn pace(&self, number: usize, senders: usize, period: Period) -> Pace {
         let Some(rate) = self.rate else {
             return Pace { due: Instant::now(), every: None, period };
@@ -113,10 +113,10 @@ impl Load {
         }
         Rc::into_inner(measured)
             .map(RefCell::into_inner)
-            .ok_or_else(|| io::Error::other("a client still measures"))
+            .ok_or_else(|| io::Error::other("a client is still running"))
     }
 
-    /// Tells what was measured.
+    /// Prints the results.
     pub(super) fn report(&self, more: Value, measured: &Measured) -> Done {
         if self.json {
             let mut line = self.as_json(measured);
@@ -174,7 +174,7 @@ impl Load {
     }
 }
 
-/// From when to when a run is measured.
+/// The measurement period.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Period {
     pub(super) from: Instant,
@@ -196,12 +196,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// As fast as answers come.
+    /// A closed loop.
     pub(super) fn at_once(period: Period) -> Self {
         Self { due: period.from, every: None, period }
     }
 
-    /// The next request, if it is due: from when its answer's time counts.
+    /// Takes the next request if it is due, and returns the time from which its latency counts.
     pub(super) fn take(&mut self, now: Instant) -> Option<Instant> {
         let due = if self.every.is_some() { self.due } else { now };
         if due > now || due >= self.period.until {
@@ -211,7 +211,7 @@ impl Pace {
         Some(due)
     }
 
-    /// When the next one will be due, if it is not a matter of answers, and if there will be one.
+    /// When the next request is due; `None` in a closed loop or after the end.
     pub(super) fn next(&self) -> Option<Instant> {
         self.every.map(|_| self.due).filter(|due| *due < self.period.until)
     }
@@ -225,7 +225,7 @@ impl Pace {
     }
 }
 
-/// At that time; never, if there is none.
+/// Sleeps until `time`, or forever if it is `None`.
 pub(super) async fn at(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time.into()).await,
@@ -235,9 +235,9 @@ pub(super) async fn at(time: Option<Instant>) {
 
 /// What all clients measured together.
 pub(super) struct Measured {
-    /// Of the requests that were due within the period, whenever they were answered: a stall at its end is not left out.
+    /// Latencies of all requests due within the period, even if answered later. So a stall at the end counts.
     latencies_us: Histogram<u64>,
-    /// Good answers that came within the period.
+    /// Successful replies within the period.
     answers: u64,
     errors: u64,
     period: Period,
@@ -247,7 +247,7 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// Nothing yet; three digits, up to ten minutes.
+    /// Starts empty. The histogram has three significant digits, up to ten minutes.
     pub(super) fn new(period: Period) -> io::Result<Self> {
         let latencies_us =
             Histogram::new_with_bounds(1, 600_000_000, 3).map_err(io::Error::other)?;
@@ -262,7 +262,7 @@ impl Measured {
         })
     }
 
-    /// An answer to a request that was due then. Errors always count.
+    /// Records a reply. Errors count even outside the period.
     pub(super) fn answered(&mut self, due: Instant, ok: bool) {
         let now = Instant::now();
         self.errors += u64::from(!ok);
@@ -273,7 +273,7 @@ impl Measured {
         }
     }
 
-    /// A client that could not go on.
+    /// Records a client that stopped with an error.
     fn failed(&mut self) {
         self.errors += 1;
     }
@@ -286,13 +286,13 @@ impl Measured {
         self.answers as f64 / (self.period.until - self.period.from).as_secs_f64()
     }
 
-    /// Milliseconds.
+    /// The latency at a quantile, in milliseconds.
     fn at(&self, quantile: f64) -> f64 {
         self.latencies_us.value_at_quantile(quantile) as f64 / 1e3
     }
 }
 
-/// Notes what the servers, and this process, use during the period.
+/// Records the resource usage of the servers and of this process during the period.
 pub(super) async fn account(measured: Rc<RefCell<Measured>>, period: Period, servers: Vec<u32>) {
     let own = [std::process::id()];
     tokio::time::sleep_until(period.from.into()).await;
@@ -304,7 +304,7 @@ pub(super) async fn account(measured: Rc<RefCell<Measured>>, period: Period, ser
     measured.servers_resident = servers.iter().map(|pid| resident_bytes(*pid)).collect();
 }
 
-/// Processor time of these processes so far, in user and system mode. One that is gone used none.
+/// The user and system CPU time of these processes. One that has exited counts as zero.
 pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| cpu_time(*pid).ok()).sum::<Duration>().as_secs_f64()
 }

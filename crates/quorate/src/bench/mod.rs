@@ -1,4 +1,4 @@
-//! `quorate bench`: loads on running servers, ours or anybody's who speaks the same protocols, and what they measure.
+//! `quorate bench`: load generators for any server that speaks ZooKeeper's or etcd's protocol.
 
 mod channel;
 mod create;
@@ -27,26 +27,26 @@ pub(crate) use load::cpu_seconds;
 /// Measure a running cluster
 #[derive(Subcommand)]
 pub(crate) enum Bench {
-    /// setData and getData, on any ZooKeeper-speaking server
+    /// Measure setData and getData, on any server that speaks ZooKeeper's protocol
     Zk(zk::Zk),
-    /// Put and Range, on any server that speaks etcd's API
+    /// Measure Put and Range, on any server that speaks etcd's API
     Kv(kv::Kv),
-    /// How soon thousands of watchers hear of a change, on any server that speaks etcd's API
+    /// Measure watch latency with thousands of watchers, on any server that speaks etcd's API
     Watch(watch::Watch),
     /// Create many znodes or keys; shows the rate, and the memory for each
     #[command(subcommand)]
     Create(create::Create),
-    /// The longest time without a write while servers die, and whether anything acknowledged is lost
+    /// Measure the longest write outage while servers die, and check for lost writes
     Failover(failover::Failover),
-    /// A reconnection storm of thousands of sessions after a leader's death
+    /// Kill the leader, and measure how fast thousands of sessions reconnect
     Sessions(sessions::Sessions),
-    /// What Raft groups cost that nobody uses, in a cluster started for it
+    /// Measure the cost of idle Raft groups, in a temporary cluster
     Groups(groups::Groups),
 }
 
 impl Bench {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        // Ten thousand clients are as many connections.
+        // Each client needs a connection.
         raise_open_files();
         match self {
             Self::Zk(load) => load.run(),
@@ -65,7 +65,7 @@ fn block_on<T>(load: impl Future<Output = io::Result<T>>) -> Result<T, Failure> 
     runtime()?.block_on(load).map_err(|error| failed(&error))
 }
 
-/// A runtime for this thread alone.
+/// A single-threaded runtime.
 fn runtime() -> Result<LocalRuntime, Failure> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().build_local(LocalOptions::default()).map_err(|error| failed(&error))

@@ -1,5 +1,5 @@
-//! `quorate bench sessions`: a reconnection storm. Thousands of idle sessions, whose leader is killed: how soon all of
-//! them are served again, and whether any is lost.
+//! `quorate bench sessions`: opens thousands of idle sessions and kills the leader. Measures how fast they reconnect,
+//! and whether any expires.
 
 use std::cell::RefCell;
 use std::io;
@@ -43,7 +43,7 @@ pub(crate) struct Sessions {
     #[arg(long, value_name = "MS", default_value_t = 20_000)]
     timeout_ms: u32,
 
-    /// How long to look on after the storm: beyond the timeout, so that what was lost would have expired
+    /// How long to keep the sessions open afterwards; should exceed the session timeout, so that lost sessions expire
     #[arg(long, value_name = "S", default_value_t = 25)]
     hold: u64,
 
@@ -59,22 +59,22 @@ pub(crate) struct Sessions {
 /// How long opening all sessions, or the storm, may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(5);
-/// A client that finds no server tries the next one after this, at most.
+/// The longest pause before a client tries the next server.
 const PAUSE_MAX_MS: u64 = 100;
-/// Sessions that are begun before others are looked after.
+/// The most sessions being opened at once.
 const AT_ONCE: usize = 200;
 
-/// What all sessions have in common.
+/// State shared by all sessions.
 #[derive(Default)]
 struct Census {
     servers: Vec<SocketAddr>,
     timeout_ms: u32,
-    /// Sessions that a server serves just now.
+    /// Sessions that are currently connected.
     served: usize,
     expired: usize,
     /// Connections that were lost.
     lost: usize,
-    /// How long each lost one was without a server.
+    /// How long each reconnect took.
     gaps: Vec<Duration>,
     closing: bool,
 }
@@ -91,7 +91,7 @@ struct Session {
     census: Shared,
 }
 
-/// What the storm came to.
+/// The results.
 struct Storm {
     opened_in: Duration,
     /// Sessions that lost their server.
@@ -99,7 +99,7 @@ struct Storm {
     over_in: Duration,
     longest_gap: Duration,
     expired: usize,
-    /// Sessions by the count of a server, in the end.
+    /// The final number of sessions, according to a server.
     counted: usize,
 }
 
@@ -158,7 +158,7 @@ impl Sessions {
         Ok(storm)
     }
 
-    /// Waits until so many sessions are served; those that expired will never be.
+    /// Waits until `wanted` sessions are connected or have expired.
     async fn wait(&self, census: &Shared, what: &str, wanted: usize) -> Result<(), Failure> {
         self.wait_until(census, what, |census| census.served + census.expired >= wanted).await
     }
@@ -243,7 +243,7 @@ impl Session {
         }
     }
 
-    /// A connection to the next server, and the session attached to it; the id is 0 afterwards if it is over.
+    /// Connects to the next server and attaches the session. Its id becomes 0 if it has expired.
     async fn join(&mut self) -> io::Result<(TcpStream, Framer, BytesMut)> {
         let (server, timeout_ms) = {
             let census = self.census.borrow();
@@ -271,7 +271,7 @@ impl Session {
         Ok(parts)
     }
 
-    /// Pings until the connection is lost, or until all is over; says whether it is.
+    /// Pings until the connection is lost or the run ends. Returns whether the run has ended.
     async fn be_idle(
         &mut self,
         mut stream: TcpStream,
@@ -303,7 +303,7 @@ impl Session {
                 return false;
             }
             if closing {
-                // The answer, or the end.
+                // Wait for the reply or for the close.
                 let _ = next_packet(&mut stream, &mut framer, &mut buffer).await;
                 return true;
             }

@@ -1,7 +1,7 @@
-//! `quorate bench watch`: how soon watchers hear of a change.
+//! `quorate bench watch`: measures the latency from a write to its watch events.
 //!
-//! A writer puts one key at a fixed rate, with the time in the value; every watcher notes how old the news is. The writer and the
-//! watchers are one process, so there is one clock.
+//! A writer puts one key at a fixed rate, with a timestamp as the value. Each watcher records the event's age. All run
+//! in one process, and so share a clock.
 
 use std::cell::RefCell;
 use std::io;
@@ -21,11 +21,11 @@ use super::load::{Load, Measured, Period, account};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
 
-/// After the last write, watchers have so long to hear of it.
+/// How long to wait for events after the last write.
 const PATIENCE: Duration = Duration::from_secs(10);
 const KEY: &[u8] = b"quorate-bench-watched";
 
-/// Measure how soon the watchers of one key hear of a change
+/// Measure the latency from a write to the watchers of its key
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate bench watch --watchers 1000
@@ -43,7 +43,7 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     connections: u64,
 
-    /// Writes a second
+    /// Writes per second
     #[arg(long, value_name = "R", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     writes: u64,
 
@@ -65,7 +65,7 @@ impl Watch {
         let load = self.load();
         let (measured, missed) = block_on(self.drive(&self.servers.etcd()?, &load))?;
         if missed != 0 {
-            say(&format!("{missed} changes were not heard of within {PATIENCE:?}"));
+            say(&format!("{missed} events did not arrive within {PATIENCE:?}"));
         }
         let more =
             json!({ "watchers": self.watchers, "connections": self.connections, "missed": missed });
@@ -107,11 +107,11 @@ impl Watch {
         }
         accounting.await.map_err(io::Error::other)?;
         let measured = Rc::into_inner(measured).map(RefCell::into_inner);
-        Ok((measured.ok_or_else(|| io::Error::other("a watcher still measures"))?, missed))
+        Ok((measured.ok_or_else(|| io::Error::other("a watcher is still running"))?, missed))
     }
 }
 
-/// Opens so many watches on a channel, and waits until all are there.
+/// Opens watches on a channel, and waits until all are created.
 async fn watch(channel: &mut Channel, watches: usize) -> io::Result<()> {
     let create = pb::WatchCreateRequest { key: KEY.into(), ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -129,7 +129,7 @@ async fn watch(channel: &mut Channel, watches: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Puts the key as long as the period lasts; how often.
+/// Puts the key until the period ends. Returns the number of writes.
 async fn write(
     channel: &mut Channel,
     load: &Load,
@@ -163,7 +163,7 @@ async fn listen(
     }
 }
 
-/// Waits until everything was heard; how much was not.
+/// Waits for all events. Returns how many are missing.
 async fn settle(heard: &RefCell<u64>, expected: u64) -> u64 {
     let end = Instant::now() + PATIENCE;
     while *heard.borrow() < expected && Instant::now() < end {

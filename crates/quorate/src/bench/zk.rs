@@ -1,6 +1,6 @@
 //! `quorate bench zk`: a load on any server that speaks ZooKeeper's protocol.
 //!
-//! One thread, one task a client, each with a number of requests in flight.
+//! One thread, with one task per client. Each client pipelines its requests.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -53,9 +53,9 @@ const ROOT: &str = "/quorate-bench";
 const FILLERS: u64 = 6;
 const FILL_IN_FLIGHT: usize = 128;
 const FILL_MAX: Duration = Duration::from_secs(3600);
-/// Room for many answers, or each takes several system calls.
+/// Large enough to read many replies with one system call.
 const READ_BYTES: usize = 16 << 10;
-/// It is there from an earlier run.
+/// The znode exists from an earlier run.
 const NODE_EXISTS: i32 = -110;
 
 impl Zk {
@@ -88,7 +88,7 @@ fn key(number: u64) -> String {
     format!("{ROOT}/k{number}")
 }
 
-/// Creates the first so many znodes of the load, where they are not there yet.
+/// Creates the first `keys` znodes, unless they exist.
 pub(super) async fn fill(servers: &Endpoints, keys: u64, size: usize) -> io::Result<()> {
     let period = Period { from: Instant::now(), until: Instant::now() + FILL_MAX };
     let measured = Rc::new(RefCell::new(Measured::new(period)?));
@@ -110,13 +110,13 @@ pub(super) async fn fill(servers: &Endpoints, keys: u64, size: usize) -> io::Res
     }
 }
 
-/// What a client asks for next.
+/// Generates a client's requests.
 enum Work {
-    /// Reads and writes of what is there.
+    /// Reads and writes of existing znodes.
     Mixed { random: Random, reads_ppm: u32, keys: u64 },
-    /// The znode above all others, if it is not made yet.
+    /// Creates the parent znode.
     CreateRoot { made: bool },
-    /// Every so manyth znode, from one on.
+    /// Creates every `step`th znode, starting at `next`.
     Create { next: u64, step: u64, until: u64 },
 }
 
@@ -129,7 +129,7 @@ impl Work {
         }
     }
 
-    /// Puts the next request behind its number.
+    /// Appends the next request after its xid.
     fn request(&mut self, data: &[u8], packet: &mut JuteWriter) {
         match self {
             Self::Mixed { random, reads_ppm, keys } => {
@@ -174,7 +174,7 @@ struct Client {
 }
 
 impl Client {
-    /// Connects the client of this number to its server.
+    /// Connects a client to its assigned server.
     async fn connect(
         servers: &Endpoints,
         number: usize,
@@ -223,7 +223,7 @@ impl Client {
                 packet = self.packet() => packet?,
                 () = at(next) => continue,
             };
-            // Whatever has come is taken before anything new is sent.
+            // Handle all received replies before sending more.
             let mut packet = Some(packet);
             while let Some(bytes) = packet {
                 let header =
@@ -250,7 +250,7 @@ impl Client {
         self.stream.flush().await
     }
 
-    /// The next packet. May be given up at any time.
+    /// Reads the next packet. Cancel-safe.
     async fn packet(&mut self) -> io::Result<bytes::Bytes> {
         loop {
             if let Some(packet) = self.packet_at_hand()? {

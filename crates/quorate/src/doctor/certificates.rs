@@ -1,4 +1,4 @@
-//! Certificates: do they read, does the key belong to them, do they hold, will the other members trust them.
+//! Checks that certificates parse, match their keys, are valid and will be trusted by the other members.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,7 +7,7 @@ use quorate_server::{CertificateUse, ServeConfig};
 use super::{Findings, Level};
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// With less left, somebody must make new ones.
+/// Warn if a certificate expires within this many days.
 const SOON: u64 = 30;
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {
@@ -21,7 +21,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     found
 }
 
-/// What a port needs besides its certificate: who vouches for clients, and what was taken back.
+/// Checks each port's client CA and revocation list.
 fn ports(found: &mut Findings, config: &ServeConfig) {
     for (table, tls) in config.client_tls() {
         if let Err(error) = tls.check() {
@@ -50,7 +50,7 @@ fn look_at(found: &mut Findings, used: &CertificateUse, now: SystemTime) {
         let days = now.duration_since(validity.until).unwrap_or_default().as_secs() / DAY.as_secs();
         return found.bad(
             format!("{name} expired {days} days ago"),
-            "replace the file: a running node reads it by itself",
+            "replace the file: a running node reloads it",
         );
     };
     if let Err(error) = used.verify(now) {

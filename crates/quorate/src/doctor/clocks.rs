@@ -1,5 +1,5 @@
-//! What the other members say of themselves. The time of day: nothing that is promised hangs on it; what people read does, times of
-//! znodes, logs, certificates. And whose members they are.
+//! Checks the other members' clocks and cluster ids. No guarantee depends on the time of day, but znode timestamps,
+//! logs and certificates do.
 
 use quorate_server::{DataDir, NodeStatus, ServeConfig, unix_ms};
 
@@ -7,7 +7,7 @@ use super::Findings;
 use crate::admin::is_closed;
 use crate::cluster::{ask_cluster, ask_status};
 
-/// Two clocks that are kept do not differ by more.
+/// Synchronized clocks differ by less than this.
 const APART_MS: u64 = 500;
 /// Clock sources that cost a system call or more each time they are read.
 const SLOW_SOURCES: [&str; 3] = ["hpet", "acpi_pm", "jiffies"];
@@ -42,7 +42,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     found
 }
 
-/// Directories that were made one by one, each with an id that it drew, are of as many clusters.
+/// Reports nodes with another cluster id, which happens if each was formatted without `--cluster`.
 fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
     let mut found = Findings::about("members");
     let told = nodes.iter().filter(|node| !node.cluster.is_empty());
@@ -56,8 +56,7 @@ fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
     found
 }
 
-/// The other members, by way of this node if it runs and they talk to it, else asked one by one; and whether somebody was there who
-/// did not let us ask.
+/// Fetches the other members' status, through this node if possible. Also returns whether one denied access.
 fn others(config: &ServeConfig) -> (Vec<NodeStatus>, bool) {
     let own = config.own_address().and_then(|own| ask_cluster(own.admin).ok());
     let mut nodes = own.map(|cluster| cluster.nodes).unwrap_or_default();
@@ -75,7 +74,7 @@ fn others(config: &ServeConfig) -> (Vec<NodeStatus>, bool) {
     (nodes, closed)
 }
 
-/// The other's clock was read at some time between; only what that does not explain is a difference.
+/// The other clock was read between `began` and `ended`. Only a time outside that interval counts as skew.
 fn compare(found: &mut Findings, node: &NodeStatus, began: u64, ended: u64) {
     let apart = began.saturating_sub(node.unix_ms).max(node.unix_ms.saturating_sub(ended));
     if apart > APART_MS {
@@ -98,7 +97,7 @@ mod tests {
     use super::super::{Level, would_be};
     use super::*;
 
-    /// A port that wants TLS or a token is no member that is down.
+    /// A member that requires TLS or a token is not reported as down.
     #[test]
     fn members_that_do_not_let_us_ask_are_told_from_those_that_are_down() {
         let port = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,4 +1,4 @@
-//! The file itself, the directory it names, and who may reach what.
+//! Checks the configuration file, its data directory and its exposed ports.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -73,12 +73,12 @@ fn data_directory(found: &mut Findings, config: &ServeConfig) {
     }
 }
 
-/// What a command made there as root is closed to a node that runs as the directory's owner.
+/// Finds files of another user, such as root, which the node may be unable to open.
 fn ownership(found: &mut Findings, directory: &Path, owner: u32) {
     let log = DataDir::log_of(directory);
     let places = [directory, log.as_path()].into_iter();
     let files = places.filter_map(|place| std::fs::read_dir(place).ok()).flatten().flatten();
-    // Where a file system begins there is one that is always root's.
+    // `lost+found` always belongs to root.
     let mut files = files.filter(|file| file.file_name() != "lost+found");
     let strange = files.find(|file| file.metadata().is_ok_and(|file| file.uid() != owner));
     if let Some(file) = strange {
@@ -92,7 +92,7 @@ fn ownership(found: &mut Findings, directory: &Path, owner: u32) {
     }
 }
 
-/// A port that strangers reach needs something that keeps them out.
+/// Checks that ports beyond loopback are protected.
 fn exposure(found: &mut Findings, config: &ServeConfig) {
     let Some(own) = config.own_address() else { return };
     let member = own.member_listen.as_ref().unwrap_or(&own.member);
@@ -120,14 +120,14 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
         let mend = match who {
             "administrators" => "bind it to loopback, or set `admin_tls` and `admin_access`",
             _ => {
-                "use TLS (`[zookeeper.tls]`, `[etcd.tls]`), or make sure that a firewall lets in nobody but clients"
+                "use TLS (`[zookeeper.tls]`, `[etcd.tls]`), or make sure that a firewall admits only your clients"
             }
         };
         found.warn(what, mend);
     }
 }
 
-/// What the administrators' port lacks to be opened to others; `None` if nothing.
+/// The protection that an exposed admin port would lack, if any.
 fn lack_of_administrators(config: &ServeConfig) -> Option<&'static str> {
     let Some(tls) = &config.admin_tls else { return Some("without TLS") };
     let asks = config.admin_access.is_some() || tls.client_certificate == ClientCertificate::Need;
@@ -142,7 +142,7 @@ fn reaches_out(address: &str) -> bool {
         || all.any(|address| !loopback(address))
 }
 
-/// A key that others on the machine read is nobody's secret.
+/// Reports a secret file that other users can read.
 fn secrecy(found: &mut Findings, path: &Path) {
     let Ok(metadata) = path.metadata() else { return };
     let mode = metadata.permissions().mode() & 0o777;
@@ -183,7 +183,7 @@ mod tests {
         std::fs::remove_dir_all(&directory).unwrap();
     }
 
-    /// Who has TLS and lets everybody in is not told that TLS is what is missing.
+    /// A port with TLS but no authentication is reported as lacking authentication.
     #[test]
     fn what_an_open_port_lacks_is_named() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);

@@ -1,4 +1,4 @@
-//! Where the log is: what room there is, on what kind of file system, and how fast it makes things durable.
+//! Checks the log's disk: free space, file system and sync latency.
 
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind};
@@ -15,9 +15,9 @@ const WRITES: usize = 200;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// What a group commit writes, roughly.
 const BLOCK_BYTES: usize = 4096;
-/// Slower than that, writes are slow; etcd's guide draws the same line.
+/// Syncs above this latency count as slow, as in etcd's guide.
 const SLOW: Duration = Duration::from_millis(10);
-/// No medium is durable so fast: something on the way only says that it is.
+/// No device syncs this fast, so some layer must be ignoring syncs.
 const TOO_FAST: Duration = Duration::from_micros(8);
 /// `statfs` magic numbers (linux/magic.h).
 const KINDS: [(u64, &str); 3] = [(0x0102_1994, "tmpfs"), (0x6969, "nfs"), (0xff53_4d42, "cifs")];
@@ -52,7 +52,7 @@ fn mend(error: &io::Error, directory: &Path) -> String {
     }
 }
 
-/// The directory, or what is there of the way to it.
+/// The directory, or its nearest existing ancestor.
 fn existing(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("/")).to_path_buf()
@@ -86,7 +86,7 @@ fn kind(found: &mut Findings, directory: &Path) {
     }
 }
 
-/// Sorted times of writes made durable one by one, into space that was reserved, as the log does it.
+/// Times single writes with a sync into preallocated space, as the log does them. Returns sorted durations.
 fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
     let file = OpenOptions::new().write(true).create_new(true).open(path)?;
     let bytes = (WRITES * BLOCK_BYTES) as u64;
@@ -153,7 +153,7 @@ mod tests {
         }
     }
 
-    /// A unit's process sees other directories as read-only, which no change of owner mends.
+    /// The systemd unit mounts other directories read-only, so changing the owner does not help.
     #[test]
     fn a_directory_that_the_unit_does_not_name_is_told() {
         let error = io::Error::from(ErrorKind::ReadOnlyFilesystem);

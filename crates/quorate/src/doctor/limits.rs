@@ -1,13 +1,13 @@
-//! Bounds that the kernel sets: those of the node's process if it runs, of this one else.
+//! Checks the kernel's limits for the node's process, or for this one if the node is not running.
 
 use quorate_server::ServeConfig;
 
 use super::{Findings, running};
 
-/// Each client is one open file; so many leave room for a small cluster's.
+/// Each client needs a file descriptor. This many are enough for a small cluster.
 const FILES_FEW: u64 = 4_096;
 const FILES_MANY: u64 = 65_536;
-/// Connections that may knock at the same instant.
+/// The smallest recommended listen backlog.
 const BACKLOG: u64 = 1_024;
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {

@@ -1,4 +1,4 @@
-//! Whether an import has all writes that were acknowledged. What speaks against it is told, and stops the import unless that is allowed.
+//! Reports signs that an import lacks acknowledged writes. They stop the import unless `--allow-incomplete` is given.
 
 use std::fmt::Display;
 
@@ -6,10 +6,10 @@ use clap::Args;
 
 use crate::failure::{Failure, Kind};
 
-/// What becomes of an import that may lack acknowledged writes.
+/// Whether an import may lack acknowledged writes.
 #[derive(Args, Clone, Copy)]
 pub(super) struct Completeness {
-    /// Import what is there, even if writes that were acknowledged may be missing
+    /// Import the available data, even if acknowledged writes may be missing
     #[arg(long)]
     allow_incomplete: bool,
 }
@@ -31,14 +31,14 @@ impl Lacks {
         self.0.iter().map(|(cause, _)| cause.as_str())
     }
 
-    /// The same as lines of a report.
+    /// The causes as report lines.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         self.causes().map(|cause| format!("lacking   writes may be missing: {cause}"))
     }
 }
 
 impl Completeness {
-    /// The error with which an import ends that lacks something, if that is not allowed.
+    /// Fails if the import is incomplete and that is not allowed.
     pub(super) fn check(self, what: &str, lacks: &Lacks) -> Result<(), Failure> {
         let Some((cause, help)) = lacks.0.first().filter(|_| !self.allow_incomplete) else {
             return Ok(());

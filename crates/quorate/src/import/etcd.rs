@@ -1,4 +1,4 @@
-//! `quorate import etcd`: a new cluster that begins with a snapshot in etcd's format (KV-8), of etcd's or of ours.
+//! `quorate import etcd`: makes a new cluster from a snapshot in etcd's format, written by etcd or Quorate (KV-8).
 
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ use crate::failure::{Done, Failure, tell};
   etcdctl snapshot save etcd.db
   quorate import etcd --from etcd.db --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
-  quorate import etcd --from /var/lib/etcd         a member that has stopped, with what only its log has
+  quorate import etcd --from /var/lib/etcd         a stopped member, including its write-ahead log
 
 Keys keep their revisions and leases, users their passwords. The list of members is not imported. Without --to nothing is written, and
 the report shows what the snapshot contains.")]
@@ -85,7 +85,7 @@ impl Etcd {
     }
 }
 
-/// What a store holds, for people.
+/// A readable summary of a store.
 pub(super) fn summary(store: &Store) -> String {
     let (keys, leases, users) = (store.keys(), store.leases().len(), store.auth().users().len());
     let (revision, compacted) = (store.revision(), store.compacted().0.max(0));

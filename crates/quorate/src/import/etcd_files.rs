@@ -1,4 +1,4 @@
-//! What etcd leaves on disk: a snapshot that was saved, or the database of a member, which may lack what only the member's log has.
+//! Reads etcd's files: a saved snapshot, or a member's database and write-ahead log.
 
 use std::fmt::Display;
 use std::fs::{File, TryLockError};
@@ -15,19 +15,20 @@ use ring::digest;
 use super::complete::Lacks;
 use crate::failure::{Failure, Kind};
 
-/// A file with a checksum behind it is a multiple of this and 32 bytes more; a member's own has none.
+/// A saved snapshot's size is a multiple of this, plus a checksum of 32 bytes. A member's database has no checksum.
 const BLOCK_BYTES: u64 = 512;
 
-/// What was read of a saved snapshot, or of a member's files.
+/// The data read from a snapshot or a member's files.
 pub(super) struct Found {
     pub(super) store: Store,
-    /// What was read beside the database, for people.
+    /// Report lines about what was read besides the database.
     pub(super) lines: Vec<String>,
     pub(super) lacks: Lacks,
 }
 
-const NO_LOG: &str = "name the member's whole data directory, and with --wal-from its log if that has a folder of its own";
-const IN_USE: &str = "stop it, or take what `etcdctl snapshot save` writes";
+const NO_LOG: &str =
+    "give the member's whole data directory, and --wal-from if its log is in a separate directory";
+const IN_USE: &str = "stop it, or import a file from `etcdctl snapshot save`";
 
 /// Reads a saved snapshot, or a member's files: its data directory, or the database in it.
 pub(super) fn read(from: &Path, log: Option<&Path>) -> Result<Found, Failure> {
@@ -39,7 +40,7 @@ pub(super) fn read(from: &Path, log: Option<&Path>) -> Result<Found, Failure> {
     let mut found = Found { store, lines: Vec::new(), lacks: Lacks::default() };
     let Some(applied) = applied else { return Ok(found) };
     if is_in_use(&path) {
-        let cause = format!("an etcd that runs has {} open, and goes on writing", path.display());
+        let cause = format!("a running etcd has {} open, and is still writing", path.display());
         found.lacks.add(cause, IN_USE);
     }
     let log = log.map(Path::to_path_buf).or_else(|| log_beside(&path));
@@ -49,7 +50,7 @@ pub(super) fn read(from: &Path, log: Option<&Path>) -> Result<Found, Failure> {
         Some(Err(cause)) => found.lacks.add(cause, NO_LOG),
         None => {
             let cause = format!(
-                "{} is a member's own database, and what only its log has is not there",
+                "{} is a member's own database, which lacks the writes that are only in its log",
                 path.display()
             );
             found.lacks.add(cause, NO_LOG);
@@ -66,7 +67,7 @@ fn line(Replayed { entries, last, uncommitted }: Replayed) -> String {
     }
 }
 
-/// The database in a data directory, or in the part of one.
+/// Finds the database in a data directory or one of its subdirectories.
 fn database_in(from: &Path) -> PathBuf {
     let places = ["member/snap/db", "snap/db", "db"].map(|place| from.join(place));
     places.into_iter().find(|place| place.is_file()).unwrap_or_else(|| from.to_path_buf())
@@ -78,7 +79,7 @@ fn log_beside(database: &Path) -> Option<PathBuf> {
     Some(path.parent()?.parent()?.join("wal")).filter(|log| log.is_dir())
 }
 
-/// What a database holds; of a member's own also the last entry of its log that it has.
+/// Reads a database. For a member's own, also returns the index of the last applied entry.
 fn read_database(path: &Path) -> Result<(Store, Option<u64>), DbError> {
     let mut file = BufReader::with_capacity(1 << 16, File::open(path)?);
     let is_saved = check_sum(&mut file)?;
@@ -87,18 +88,18 @@ fn read_database(path: &Path) -> Result<(Store, Option<u64>), DbError> {
     Ok((db::import(&mut database)?, applied))
 }
 
-/// Whether etcd has the database open: it locks it.
+/// Whether etcd holds its lock on the database.
 fn is_in_use(path: &Path) -> bool {
     File::open(path)
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Carries out on a store what only the log has.
+/// Applies the log entries after `applied` to the store.
 fn replay(directory: &Path, applied: u64, store: &mut Store) -> Result<Option<Replayed>, String> {
     let entries = std::fs::read_dir(directory).map_err(|error| at(directory, &error))?;
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let files = wal_files(names, applied).map_err(|error| at(directory, &error))?;
-    let last = files.last().ok_or_else(|| at(directory, &"it has no files of a log"))?;
+    let last = files.last().ok_or_else(|| at(directory, &"it contains no log files"))?;
     let mut log = Wal::after(applied);
     for name in &files {
         let path = directory.join(name);
@@ -116,7 +117,7 @@ fn at(path: &Path, cause: &dyn Display) -> String {
 fn hashed(logged: LoggedPassword<'_>) -> String {
     match logged {
         LoggedPassword::Plain(password) => hash_password(password),
-        // One that is not readable is nobody's.
+        // An undecodable hash matches no password.
         LoggedPassword::Hashed(hash) => BASE64
             .decode(hash)
             .ok()
@@ -125,7 +126,7 @@ fn hashed(logged: LoggedPassword<'_>) -> String {
     }
 }
 
-/// Whether there is a checksum behind a database, and it fits: `etcdctl snapshot save` writes one.
+/// Verifies the checksum that `etcdctl snapshot save` appends. Returns whether there is one.
 fn check_sum(file: &mut (impl Read + Seek)) -> io::Result<bool> {
     let bytes = file.seek(io::SeekFrom::End(0))?;
     file.rewind()?;
@@ -135,7 +136,7 @@ fn check_sum(file: &mut (impl Read + Seek)) -> io::Result<bool> {
     }
     if bytes % BLOCK_BYTES != sum_bytes {
         return Err(io::Error::other(format!(
-            "its {bytes} bytes are no whole pages and a checksum: it is cut"
+            "its {bytes} bytes are not whole pages plus a checksum: it is truncated"
         )));
     }
     let mut sum = digest::Context::new(&digest::SHA256);
@@ -153,6 +154,6 @@ fn check_sum(file: &mut (impl Read + Seek)) -> io::Result<bool> {
     if sum.finish().as_ref() == told {
         Ok(true)
     } else {
-        Err(io::Error::other("its checksum does not fit: it is damaged"))
+        Err(io::Error::other("its checksum does not match: it is damaged"))
     }
 }

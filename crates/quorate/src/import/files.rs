@@ -1,4 +1,4 @@
-//! ZooKeeper's files: found, decompressed, and handed to the parser.
+//! Finds ZooKeeper's files, decompresses them and passes them to the parser.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::failure::{Failure, Kind};
 
 const WHAT: &str = "read ZooKeeper's files";
 
-/// Reads the newest whole snapshot of a directory, and replays the logs that follow it.
+/// Reads the newest intact snapshot in a directory, and replays the logs after it.
 pub(super) fn read(
     snapshots: &Path,
     logs: Option<&Path>,
@@ -34,13 +34,13 @@ pub(super) fn read(
                 lacks(&path, &read).for_each(|lack| report.lacks.add(lack, ANOTHER_LOG));
             }
             Err(bad) => {
-                // What comes later may rest on what is lost.
+                // Later transactions may depend on the lost ones.
                 report.lacks.add(format!("{}, {bad}", path.display()), ANOTHER_SERVER);
                 return Ok((tree, report));
             }
         }
     }
-    // A damaged one tells as well how far the server had come.
+    // Even a damaged snapshot shows how far the server got.
     let newest = files.snapshots.first().filter(|(zxid, _)| ends_before(reached, *zxid));
     if let Some((zxid, name)) = newest {
         let logs = logs.display();
@@ -53,8 +53,8 @@ pub(super) fn read(
 const ANOTHER_LOG: &str = "is the log in a dataLogDir of its own? name it with --log-from, or the server's configuration with --zoo-cfg";
 const ANOTHER_SERVER: &str = "copy the files of another server of the ensemble";
 
-/// A server writes its log before its snapshots: one that ends earlier than they do is not the one that goes on from there. A snapshot between two
-/// epochs ends with a number that no transaction has.
+/// A server writes its log before its snapshots, so a log that ends earlier is not the current one. A snapshot between
+/// two epochs ends with a zxid that no transaction has.
 fn ends_before(log: Option<Zxid>, snapshot: Zxid) -> bool {
     log.is_none_or(|last| last < snapshot && snapshot.0 as u32 != 0)
 }
@@ -69,12 +69,12 @@ fn replayed(name: &str, read: &LogRead) -> String {
     }
 }
 
-/// What a log shows to be missing.
+/// The gaps in a log.
 fn lacks(path: &Path, read: &LogRead) -> impl Iterator<Item = String> {
     let path = path.display();
-    let gap = read
-        .gap
-        .map(|(before, next)| format!("{path} goes on with 0x{:x} after 0x{:x}", next.0, before.0));
+    let gap = read.gap.map(|(before, next)| {
+        format!("{path} continues with 0x{:x} after 0x{:x}", next.0, before.0)
+    });
     let cut = read.cut_at.map(|at| {
         format!("{path} ends in the middle of the record at byte {at}: it was not copied whole")
     });
@@ -91,7 +91,7 @@ fn unreadable(path: &Path, error: io::Error) -> Failure {
     Failure::new(Kind::Data, WHAT, cause, "give ZooKeeper's dataDir with --from")
 }
 
-/// A damaged snapshot is told, and the one before it is taken: the logs lead on from there just as well.
+/// Loads the newest intact snapshot, and reports damaged ones. The logs can be replayed from an older one too.
 fn newest_snapshot(
     directory: &Path,
     files: &Files,
@@ -121,7 +121,7 @@ fn newest_snapshot(
     Err(Failure::new(Kind::BadInput, WHAT, cause, help))
 }
 
-/// What a snapshot's file holds; its name tells how it is compressed.
+/// Decompresses a snapshot according to its file name.
 fn decompressed(name: &str, file: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     match name.rsplit('.').next() {
@@ -134,10 +134,10 @@ fn decompressed(name: &str, file: Vec<u8>) -> io::Result<Vec<u8>> {
     }
 }
 
-/// What snappy-java's stream holds: a header of 16 bytes, then blocks with their compressed length before each.
+/// Decodes snappy-java's stream: a header of 16 bytes, then length-prefixed blocks.
 fn unsnapped(mut stream: &[u8]) -> io::Result<Vec<u8>> {
     const HEADER_BYTES: usize = 16;
-    let bad = || io::Error::new(io::ErrorKind::InvalidData, "no snappy stream");
+    let bad = || io::Error::new(io::ErrorKind::InvalidData, "not a snappy stream");
     if !stream.starts_with(b"\x82SNAPPY\0") {
         return Err(bad());
     }
@@ -157,7 +157,7 @@ mod tests {
 
     use super::*;
 
-    /// ZooKeeper's two ways to compress give the same content; a cut stream gives none.
+    /// Both of ZooKeeper's compressions give the same content. A truncated stream fails.
     #[test]
     fn compressed_snapshots_are_read() {
         let content = b"ZKSN and so on ".repeat(5_000);

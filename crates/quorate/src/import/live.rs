@@ -1,5 +1,5 @@
-//! A running ensemble's tree, read over the client protocol. Znodes that go meanwhile are left out; what comes meanwhile
-//! may be missing: for an exact copy nobody may write.
+//! Copies a running ensemble's tree over the client protocol. Znodes deleted meanwhile are skipped, and new ones may be
+//! missed. An exact copy requires that all writers stop.
 //!
 //! Clients do not see which znodes are containers or have a time to live: those become persistent ones.
 
@@ -10,10 +10,10 @@ use quorate_zk::import::{ImportedTree, ImportedZnode, Owner};
 use crate::failure::{Failure, Kind};
 use crate::servers::unreached;
 
-/// Requests that are on their way at once.
+/// Requests in flight.
 const IN_FLIGHT: usize = 500;
 
-/// Reads the whole tree, as the callers named by `auth` (`SCHEME:CREDENTIALS`), or by the environment where nobody is.
+/// Reads the whole tree with the credentials in `auth` (`SCHEME:CREDENTIALS`), or else those in the environment.
 pub(super) fn read(
     servers: &[String],
     tls: Option<Tls>,
@@ -31,7 +31,7 @@ pub(super) fn read(
         })?;
         for text in auth.iter().chain(&unnamed) {
             let Some((scheme, credentials)) = text.split_once(':') else {
-                let cause = "--auth has no scheme"; // and may be a password: it is not repeated
+                let cause = "--auth has no scheme"; // do not print the value, which may be a password
                 return Err(Failure::new(
                     Kind::Usage,
                     &what,
@@ -68,7 +68,7 @@ impl Walk<'_> {
         Ok(self.tree)
     }
 
-    /// Takes these znodes; those that have children come back.
+    /// Reads these znodes, and returns those that have children.
     async fn take(&mut self, paths: Vec<String>) -> Result<Vec<String>, Failure> {
         let asked: Vec<_> = paths
             .into_iter()
@@ -106,7 +106,7 @@ impl Walk<'_> {
         Ok(children)
     }
 
-    /// An answer, unless the znode went meanwhile.
+    /// Unwraps a reply; `None` if the znode was deleted meanwhile.
     fn there<T>(
         &self,
         path: &str,
@@ -129,7 +129,7 @@ fn unread(what: &str, path: &str, failure: quorate_client::Failure) -> Failure {
     Failure::new(Kind::Refused, what, format!("{path}: {failure}"), help)
 }
 
-/// What a server shows in place of a digest to those who may not change the list.
+/// Whether the server masked the digest, as it does for users without the admin permission.
 fn is_masked(entry: &AclEntry) -> bool {
     entry.identity.scheme == "digest" && entry.identity.id.ends_with(":x")
 }
@@ -139,7 +139,7 @@ fn znode(data: Option<Vec<u8>>, acl: AclList, seen: Stat) -> ImportedZnode {
         0 => Owner::Nobody,
         session => Owner::Session(SessionId(session)),
     };
-    // Clients see creations twice, less the children there are.
+    // The cversion that clients see is twice the creations, minus the current children.
     let created = (i64::from(seen.cversion) + i64::from(seen.num_children)) / 2;
     let created = u64::try_from(created).unwrap_or_default();
     let stat = Stat { cversion: 0, data_length: 0, num_children: 0, ephemeral_owner: 0, ..seen };

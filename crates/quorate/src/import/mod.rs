@@ -1,4 +1,4 @@
-//! `quorate import`: a new cluster that goes on where a ZooKeeper ensemble stops (ZK-19), or etcd (KV-8), or both.
+//! `quorate import`: makes a new cluster from the data of ZooKeeper (ZK-19), etcd (KV-8), or both.
 
 mod complete;
 mod etcd;
@@ -31,7 +31,7 @@ use report::Report;
 pub(crate) enum Import {
     /// Make the data directories of a new cluster from ZooKeeper's files or a running ensemble
     Zookeeper(Zookeeper),
-    /// Read a snapshot of etcd, or of a cluster of ours, into new data directories
+    /// Make the data directories of a new cluster from a snapshot of etcd or Quorate
     Etcd(etcd::Etcd),
     /// Show the differences between two running ensembles
     Compare(Compare),
@@ -85,7 +85,7 @@ pub(crate) struct Zookeeper {
     #[arg(long)]
     tls: bool,
 
-    /// Credentials for a running ensemble, as SCHEME:CREDENTIALS; better set QUORATE_ZK_AUTH, which `ps` does not show
+    /// Credentials for a running ensemble, as SCHEME:CREDENTIALS; prefer the variable QUORATE_ZK_AUTH, which `ps` does not show
     #[arg(long, value_name = "AUTH")]
     auth: Vec<String>,
 
@@ -117,7 +117,7 @@ pub(crate) struct Compare {
     #[arg(long)]
     tls: bool,
 
-    /// Credentials for both, as SCHEME:CREDENTIALS; better set QUORATE_ZK_AUTH, which `ps` does not show
+    /// Credentials for both, as SCHEME:CREDENTIALS; prefer the variable QUORATE_ZK_AUTH, which `ps` does not show
     #[arg(long, value_name = "AUTH")]
     auth: Vec<String>,
 
@@ -188,7 +188,7 @@ impl Zookeeper {
         Ok(found.store)
     }
 
-    /// Copies a running ensemble, and reads it once more: what has changed may be missing, or be of another moment than the rest.
+    /// Copies a running ensemble, then reads it again to detect changes that would make the copy inconsistent.
     fn copy(&self) -> Result<(ImportedTree, Report), Failure> {
         let tls = admin::tls(self.tls)?;
         let tree = live::read(&self.live, tls.clone(), &self.auth)?;
@@ -198,7 +198,7 @@ impl Zookeeper {
         if let Some(first) = changed.first() {
             let cause =
                 format!("{} znodes changed meanwhile, such as {}", changed.len(), first.path);
-            report.lacks.add(cause, "stop whoever writes, and try again");
+            report.lacks.add(cause, "stop all writers, and try again");
         }
         Ok((tree, report))
     }
@@ -225,13 +225,13 @@ fn directories(zoo_cfg: &Path) -> Result<(Option<PathBuf>, Option<PathBuf>), Fai
     Ok((Some(found.0), found.1))
 }
 
-/// Makes new data directories that begin with these states: of nodes 1, 2, ... of a cluster with a new id, which is returned.
+/// Makes data directories for nodes 1, 2, ... with these initial states. Returns the new cluster's id.
 pub(crate) fn found_cluster(
     directories: &[PathBuf],
     tree: Option<&mut Tree>,
     store: Option<&mut Store>,
 ) -> Result<u64, Failure> {
-    let what = "found a cluster";
+    let what = "create a cluster";
     let cluster = random_u64()
         .map_err(|error| Failure::new(Kind::Data, what, error, "is /dev/urandom available?"))?;
     let numbered: Vec<(NodeId, PathBuf)> = (1..).map(NodeId).zip(directories.to_vec()).collect();
@@ -256,7 +256,7 @@ fn found(
 }
 
 fn explain_found(error: FoundError) -> Failure {
-    let what = "found a cluster";
+    let what = "create a cluster";
     match error {
         FoundError::DataDir(error) => explain_data_dir(what, error),
         error => {
@@ -283,7 +283,7 @@ impl Compare {
     }
 }
 
-/// ZooKeeper keeps its files one folder deeper; both folders may be named.
+/// ZooKeeper keeps its files in `version-2`. The user may name that directory or its parent.
 fn version_2(directory: &Path) -> PathBuf {
     let below = directory.join("version-2");
     if below.is_dir() { below } else { directory.to_path_buf() }

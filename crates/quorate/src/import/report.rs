@@ -1,4 +1,4 @@
-//! What an import tells when it is done.
+//! The report that an import prints.
 
 use std::path::PathBuf;
 
@@ -9,20 +9,20 @@ use serde_json::json;
 use super::complete::Lacks;
 use crate::failure::tell;
 
-/// More differences than this are counted only.
+/// Further differences are only counted.
 const DIFFERENCES_SHOWN: usize = 20;
 
-/// An import, told.
+/// The results of an import.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// What was read, one line a file.
+    /// One line for each file read.
     pub(super) lines: Vec<String>,
     /// What may be missing.
     pub(super) lacks: Lacks,
     pub(super) summary: Summary,
-    /// What an etcd's snapshot holds, if one was read too.
+    /// A summary of the etcd snapshot, if there was one.
     pub(super) keys: Option<String>,
-    /// In what a running ensemble differs from it, if one was asked.
+    /// The differences from a running ensemble, with `--check`.
     pub(super) differences: Option<Vec<Difference>>,
     pub(super) founded: Option<Founded>,
 }
@@ -33,9 +33,9 @@ pub(crate) struct Founded {
     pub(crate) cluster: u64,
     pub(crate) zxid: Zxid,
     pub(crate) directories: Vec<PathBuf>,
-    /// Znodes that it begins with ...
+    /// Its initial number of znodes.
     pub(crate) znodes: usize,
-    /// ... and keys.
+    /// Its initial number of keys.
     pub(crate) keys: u64,
 }
 
@@ -52,7 +52,7 @@ impl Report {
             s.znodes, s.data_bytes, s.sessions, s.last_zxid.0
         ));
         lines.push(format!(
-            "          {} containers, {} with a time to live, {} with lists of their own, {} quotas",
+            "          {} containers, {} with a time to live, {} with their own ACLs, {} quotas",
             s.containers, s.ttl, s.restricted, s.quotas
         ));
         lines.push(format!(
@@ -85,7 +85,7 @@ impl Report {
 }
 
 impl Founded {
-    /// As the last lines of a report.
+    /// The last lines of a report.
     pub(crate) fn text(&self) -> String {
         let directories: Vec<String> =
             self.directories.iter().map(|path| path.display().to_string()).collect();
@@ -99,7 +99,7 @@ impl Founded {
         )
     }
 
-    /// For a program.
+    /// The same as JSON.
     pub(crate) fn json(&self) -> serde_json::Value {
         json!({
             "cluster": format!("{:x}", self.cluster), "zxid": format!("0x{:x}", self.zxid.0),

@@ -1,4 +1,5 @@
-//! `quorate kv alarm`: what members have raised, and taking it back. A store without space takes no more until somebody does.
+//! `quorate kv alarm`: lists and disarms alarms. A store that ran out of space refuses puts until its alarm is
+//! disarmed.
 
 use clap::Subcommand;
 use quorate_client::kv::pb::alarm_request::AlarmAction;
@@ -16,7 +17,7 @@ pub(super) enum Alarm {
     /// Disarm all alarms that are raised, and print them
     #[command(after_help = "Example, once the alarm NOSPACE is raised:
   quorate kv del --prefix old/
-  quorate kv compact 1234        `quorate kv status` tells the newest revision
+  quorate kv compact 1234        `quorate kv status` shows the newest revision
   quorate kv alarm disarm
 
 If there is still no space, the next write raises it again.")]
@@ -42,7 +43,7 @@ impl Alarm {
     }
 }
 
-/// One after the other, as etcd's own client does: the API takes back one alarm of one member at a time.
+/// The API disarms one alarm of one member per call, so this loops as etcd's client does.
 async fn disarm(
     client: &Client,
     raised: Vec<pb::AlarmMember>,

@@ -13,18 +13,18 @@ use super::text::{key_value, print, shown};
 use crate::failure::{Done, Failure, say};
 use crate::turns::Running;
 
-/// A lost server is followed by the next one after so long.
+/// The pause before trying the next server.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What is waited for.
+/// What to acquire.
 pub(super) enum Wanted {
     /// A lock.
     Lock(String),
-    /// To lead, and what the others are told then.
+    /// Leadership of an election, with the value to publish.
     Lead { election: String, value: String },
 }
 
-/// Waits for its turn, holds it while a command runs or until Ctrl-C, and gives it back.
+/// Acquires the lock, holds it while a command runs or until Ctrl-C, and releases it.
 pub(super) async fn hold(
     client: &Client,
     wanted: &Wanted,
@@ -37,16 +37,16 @@ pub(super) async fn hold(
         held = take_and_hold(client, wanted, &lease, command, json) => held,
         _ = tokio::signal::ctrl_c() => Ok(Done::Yes),
     };
-    // The lock's key goes with the lease; so does a place in the queue.
+    // Revoking the lease releases the lock, or the place in the queue.
     let given_back = client.lease_revoke(lease.id).await;
     match held {
-        // A lease that is lost may be gone already.
+        // A lost lease may have expired already.
         Err(_) | Ok(Done::Undecided) => held,
         held => given_back.map_err(explain).and(held),
     }
 }
 
-/// Who has lost the lease must not go on: the command is told to end, and what it did is of unknown worth.
+/// If the lease is lost, the command is interrupted and the outcome is unknown.
 async fn take_and_hold(
     client: &Client,
     wanted: &Wanted,
@@ -62,13 +62,13 @@ async fn take_and_hold(
     tokio::select! {
         done = run(command, &key, revision, json) => done,
         lost = kept => {
-            say(&format!("it is lost: {lost}"));
+            say(&format!("the lock is lost: {lost}"));
             Ok(Done::Undecided)
         }
     }
 }
 
-/// The key that stands for what is held, and its create revision.
+/// Acquires the lock. Returns its key and the key's create revision.
 async fn take(client: &Client, wanted: &Wanted, lease: i64) -> Result<(String, i64), KvError> {
     match wanted {
         Wanted::Lock(name) => {
@@ -91,7 +91,7 @@ async fn take(client: &Client, wanted: &Wanted, lease: i64) -> Result<(String, i
     }
 }
 
-/// Asks again when the server that was asked is lost: the place in the queue is the lease's, and stays.
+/// Retries if the server is lost. The place in the queue belongs to the lease, and so is kept.
 async fn patiently<M: Message + Default>(
     client: &Client,
     method: &str,
@@ -108,14 +108,14 @@ async fn patiently<M: Message + Default>(
 fn may_pass(error: &KvError) -> bool {
     match error {
         KvError::Unreachable(_) => true,
-        // It grew old in the queue; the next call brings another one.
+        // The token expired during the wait. The next call gets a new one.
         KvError::Refused(Refusal::InvalidAuthToken) => true,
         KvError::Refused(refusal) => refusal.code() == Code::Unavailable,
         _ => false,
     }
 }
 
-/// Tells who leads, now and whenever that changes.
+/// Prints the current leader, and optionally every change.
 pub(super) async fn observe(
     client: &Client,
     election: &str,
@@ -153,7 +153,7 @@ async fn run(command: &[String], key: &str, revision: i64, json: bool) -> Result
     Ok(Running::start(command, &variables)?.done().await)
 }
 
-/// Comes back when the lease cannot be kept: at the latest when its time is over since it was last known to live.
+/// Renews the lease. Returns when that fails, at the latest one TTL after the last renewal.
 async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> KvError {
     let ttl = Duration::from_secs(ttl.unsigned_abs());
     let mut until = Instant::now() + ttl;
@@ -171,7 +171,7 @@ async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> KvError {
     }
 }
 
-/// Whether a lease lives on; `None` if no server says.
+/// Renews a lease once. Returns whether it is alive, or `None` if no server answers.
 async fn renewed(client: &Client, lease: i64) -> Option<bool> {
     let mut stream = client.keep_alive(lease).await.ok()?;
     let reply = stream.next().await?.ok()?;

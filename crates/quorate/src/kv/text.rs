@@ -1,4 +1,4 @@
-//! Keys, values and leases as people and programs read them.
+//! Formats keys, values and leases as text and JSON.
 
 use quorate_client::kv::mvccpb::{Event, KeyValue, event::EventType};
 use quorate_contracts::hex;
@@ -12,17 +12,17 @@ pub(super) fn lease(text: &str) -> Result<i64, String> {
     id.map_err(|_| "a lease's id is up to 16 hexadecimal digits".to_string())
 }
 
-/// One or the other.
+/// Prints either the JSON or the text.
 pub(super) fn print(as_json: bool, value: &Value, text: &str) {
     if as_json { tell(&value.to_string()) } else { tell(text) }
 }
 
-/// Bytes on a terminal.
+/// Formats bytes for a terminal.
 pub(super) fn shown(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A key and what is known of it. What is no text is given in hexadecimal, under another name.
+/// A key and its metadata as JSON. Binary data is given in hexadecimal, under another field name.
 pub(super) fn key_value(kv: &KeyValue) -> Value {
     let mut object = Map::new();
     put(&mut object, "key", &kv.key);
@@ -43,7 +43,7 @@ fn put(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     };
 }
 
-/// Something that happened to a key.
+/// A watch event as JSON and as text.
 pub(super) fn event(event: &Event) -> (Value, String) {
     let kv = event.kv.clone().unwrap_or_default();
     let (kind, text) = match event.r#type() {

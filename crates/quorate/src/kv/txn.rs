@@ -1,4 +1,4 @@
-//! Comparisons and operations of a transaction as one types them.
+//! Parses the comparisons and operations of a transaction.
 //!
 //! ```text
 //! value(KEY) = TEXT        version(KEY) > 3      create(KEY) = 0     mod(KEY) != 7      lease(KEY) = 694d7a1c
@@ -18,7 +18,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   quorate kv txn --if 'create(leader) = 0' --then 'put leader me' --else 'get leader'
   quorate kv txn --if 'value(\"my key\") = \"my value\"' --then 'del \"my key\"'";
 
-/// A transaction out of words.
+/// Builds a transaction from the arguments.
 pub(super) fn parse(
     compare: &[String],
     then: &[String],
@@ -32,7 +32,7 @@ pub(super) fn parse(
 }
 
 fn comparison(text: &str) -> Result<pb::Compare, String> {
-    let malformed = || format!("`{text}` is not like `value(KEY) = TEXT`");
+    let malformed = || format!("`{text}` does not have the form `value(KEY) = TEXT`");
     let (target, rest) = text.split_once('(').ok_or_else(malformed)?;
     let close = closing(rest).ok_or_else(malformed)?;
     let key = words(&rest[..close])?.pop().ok_or_else(malformed)?;
@@ -52,7 +52,9 @@ fn comparison(text: &str) -> Result<pb::Compare, String> {
         "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "lease" => (CompareTarget::Lease, TargetUnion::Lease(text::lease(&value)?)),
-        other => return Err(format!("there is no `{other}`: value, version, create, mod, lease")),
+        other => {
+            return Err(format!("`{other}` is not one of: value, version, create, mod, lease"));
+        }
     };
     Ok(pb::Compare {
         result: result.into(),
@@ -63,7 +65,7 @@ fn comparison(text: &str) -> Result<pb::Compare, String> {
     })
 }
 
-/// Where the parenthesis closes; one in quotes does not.
+/// The position of the closing parenthesis, ignoring quoted ones.
 fn closing(text: &str) -> Option<usize> {
     let mut quoted = false;
     text.bytes().position(|byte| {
@@ -94,13 +96,15 @@ fn operation(text: &str) -> Result<pb::RequestOp, String> {
     Ok(pb::RequestOp { request: Some(request) })
 }
 
-/// Words between spaces, or in double quotes.
+/// Splits at spaces, except inside double quotes.
 fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (word, after) = match rest.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"').ok_or(format!("`{text}`: a quote is open"))?,
+            Some(quoted) => {
+                quoted.split_once('"').ok_or(format!("`{text}`: the closing quote is missing"))?
+            }
             None => rest.split_once(' ').unwrap_or((rest, "")),
         };
         words.push(word.to_string());

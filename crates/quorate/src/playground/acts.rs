@@ -1,5 +1,4 @@
-//! What may be done to the nodes of a playground. A node's state is what the kernel says of its process, so that it is
-//! right whoever did something to it.
+//! The playground's actions on nodes. A node's state comes from the kernel, so signals from elsewhere show too.
 
 use std::path::{Path, PathBuf};
 
@@ -8,39 +7,39 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{ClusterFile, NodeEntry, is_alive, node_directory};
 
-/// Something to be done to a node.
+/// An action on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub(crate) struct Act {
-    /// Which one.
+    /// The node's id.
     pub(crate) node: u64,
-    /// What.
+    /// The action.
     #[serde(rename = "do")]
     pub(crate) what: What,
 }
 
-/// What to do to it.
+/// The kinds of action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum What {
-    /// It is told to stop, and hands over first: SIGTERM.
+    /// Graceful shutdown: SIGTERM.
     Stop,
-    /// It is gone: SIGKILL.
+    /// Crash: SIGKILL.
     Kill,
-    /// It gets no processor: SIGSTOP.
+    /// SIGSTOP.
     Pause,
-    /// It goes on: SIGCONT.
+    /// SIGCONT.
     Resume,
-    /// It is started again.
+    /// Restart.
     Start,
-    /// Each sync of its log takes longer by so many milliseconds; 0 makes the disk quick again.
+    /// Delays each sync of the log by this many milliseconds. 0 removes the delay.
     Slow(u32),
 }
 
-/// Slower, no member would ever have anything on its disk.
+/// With a longer delay, members would make no visible progress.
 const DELAY_MAX_MS: u32 = 10_000;
 
-/// How a node's process is.
+/// The state of a node's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum State {
@@ -55,7 +54,7 @@ impl State {
             return Self::Stopped;
         }
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        // Behind the name, which may hold anything.
+        // The state follows the process name, which may contain anything.
         match stat.rsplit_once(") ") {
             Some((_, rest)) if rest.starts_with('T') => Self::Paused,
             _ => Self::Runs,
@@ -63,13 +62,13 @@ impl State {
     }
 }
 
-/// The nodes, as acts find them.
+/// The nodes of the cluster in a directory.
 pub(crate) struct Nodes<'a> {
     pub(crate) directory: &'a Path,
 }
 
 impl Nodes<'_> {
-    /// Does it, but for a start: that is for `up`, whose child the node becomes. Says what was done, in words.
+    /// Performs an action and describes it. A restart is left to `up`, so that the node becomes its child.
     pub(crate) fn act(
         &self,
         act: Act,
@@ -81,13 +80,13 @@ impl Nodes<'_> {
         let id = node.id;
         Ok(match act.what {
             What::Stop => {
-                // Who is paused hears of nothing.
+                // A paused process would not handle the signal.
                 send(&node, Signal::TERM).and(send(&node, Signal::CONT))?;
                 format!("stopping n{id}")
             }
             What::Kill => send(&node, Signal::KILL).map(|()| format!("killed n{id} (-9)"))?,
             What::Pause => send(&node, Signal::STOP).map(|()| format!("n{id} is paused"))?,
-            What::Resume => send(&node, Signal::CONT).map(|()| format!("n{id} goes on"))?,
+            What::Resume => send(&node, Signal::CONT).map(|()| format!("n{id} has resumed"))?,
             What::Start => start(id).map(|pid| format!("started n{id}, as process {pid}"))?,
             What::Slow(ms) => {
                 self.delay(id, ms)?;
@@ -111,7 +110,7 @@ impl Nodes<'_> {
     }
 }
 
-/// Whether it makes sense, as the process is.
+/// Checks that the action is possible in this state.
 fn allowed(act: Act, state: State) -> Result<(), String> {
     let id = act.node;
     match (act.what, state) {
@@ -127,7 +126,7 @@ fn allowed(act: Act, state: State) -> Result<(), String> {
     }
 }
 
-/// The file that says how slow a node's disk is to be; without it the node does not ask.
+/// The file with a node's disk delay. The node reads it only if it existed at startup.
 pub(crate) fn delay_file(directory: &Path, id: u64) -> PathBuf {
     node_directory(directory, id).join("disk-delay-ms")
 }
@@ -180,7 +179,7 @@ mod tests {
         }
     }
 
-    /// A child of this test is paused, goes on, and is killed; the kernel tells.
+    /// Pauses, resumes and kills a child process, and checks its state each time.
     #[test]
     fn the_state_of_a_process_is_what_the_kernel_says() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();

@@ -1,14 +1,13 @@
-//! What the clients asked and were told, in batches that can be judged alone and forgotten.
+//! The clients' history, in batches that can be checked independently and then dropped.
 //!
-//! Linearizability is local: a history is linearizable if for each object what happened to it is (Herlihy & Wing 1990,
-//! Theorem 1). So the clients take new keys every second, and a second's operations are a batch. It is judged once no
-//! operation in it is open any more; and once more a while later, when its keys were read a last time: what a
-//! node lost when it died meanwhile would be missed then. Afterwards it is forgotten, so that memory is bounded however
-//! long the playground runs.
+//! Linearizability is local: a history is linearizable if each object's history is (Herlihy & Wing 1990, Theorem 1). So
+//! the clients use new keys every second, and each second is a batch. A batch is checked when its last operation ends.
+//! It is checked again later, after a final read of its keys, to catch writes lost in a crash. Then it is dropped,
+//! which bounds memory.
 //!
-//! An operation whose outcome is unknown may take effect at any later time: on this batch's keys, and on no others.
+//! An operation with an unknown outcome may take effect at any later time, but only on its own batch's keys.
 //!
-//! Not here: a clock, clients, and the check itself.
+//! This module is pure. `load` runs the clients, and `judge` the check.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +16,25 @@ use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Outcome};
 
 use crate::verify::record::{End, tell};
 
-/// A batch has this length ...
+/// The length of a batch.
 pub(super) const BATCH: Nanos = Nanos(1_000_000_000);
-/// ... and its keys are read a last time so many batches later.
+/// The final read of a batch comes this many batches later.
 pub(super) const LATER: u64 = 10;
-/// Batches that are remembered. If the last reads cannot be had for so long, they are done without.
+/// The most batches to keep. Beyond that, the final reads are skipped.
 const BATCHES_MAX: usize = 60;
 
-/// Which batch: the seconds since the beginning.
+/// A batch's number: the seconds since the start.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Number(pub(super) u64);
 
 impl Number {
-    /// The batch that is filled at a time.
+    /// The batch that is current at this time.
     pub(super) fn at(now: Nanos) -> Self {
         Self(now.0 / BATCH.0)
     }
 }
 
-/// An operation whose end is to be told.
+/// A handle to a pending operation.
 #[derive(Clone, Copy)]
 pub(super) struct Open(Number, OpId);
 
@@ -46,12 +45,12 @@ struct Batch {
     judged: bool,
 }
 
-/// The batches that are not forgotten.
+/// The batches that are still kept.
 #[derive(Default)]
 pub(super) struct Batches(BTreeMap<Number, Batch>);
 
 impl Batches {
-    /// A client asks.
+    /// Records the start of an operation.
     pub(super) fn invoke(
         &mut self,
         to: Number,
@@ -65,7 +64,7 @@ impl Batches {
         Open(to, batch.history.invoke(client, now, kv::Input::new(key, op)))
     }
 
-    /// And is told, or gives up. Nothing if the batch is forgotten.
+    /// Records the end of an operation, unless its batch was dropped.
     pub(super) fn end(&mut self, open: Open, now: Nanos, end: &End<register::Output>) {
         let Open(number, op) = open;
         if let Some(batch) = self.0.get_mut(&number) {
@@ -74,7 +73,7 @@ impl Batches {
         }
     }
 
-    /// Batches that are to be judged for the first time.
+    /// Takes the batches that are ready for their first check.
     pub(super) fn ripe(&mut self, now: Nanos) -> Vec<(Number, HistoryOf<Kv>)> {
         let now = Number::at(now);
         let is_ripe =
@@ -87,19 +86,19 @@ impl Batches {
         .collect()
     }
 
-    /// The oldest batch whose keys are to be read a last time.
+    /// The oldest batch that is due for its final reads.
     pub(super) fn due(&self, now: Nanos) -> Option<Number> {
         let (number, batch) = self.0.first_key_value()?;
         let is_due = number.0 + LATER < Number::at(now).0 && batch.judged;
         is_due.then_some(*number)
     }
 
-    /// Whether its last reads need not be waited for any longer.
+    /// Whether so many batches are waiting that final reads should be skipped.
     pub(super) fn is_late(&self) -> bool {
         self.0.len() > BATCHES_MAX
     }
 
-    /// Forgets it; what is left of it is to be judged a last time.
+    /// Removes a batch, and returns its history for the final check.
     pub(super) fn forget(&mut self, number: Number) -> HistoryOf<Kv> {
         self.0.remove(&number).unwrap_or_default().history
     }
@@ -137,7 +136,7 @@ mod tests {
         ripe.iter().map(|(number, _)| number.0).collect()
     }
 
-    /// Batch 0 waits for an operation that takes long, batch 1 does not; each is judged once, read again later, forgotten.
+    /// Batch 0 waits for a slow operation, and batch 1 does not. Each is checked, read again later, and dropped.
     #[test]
     fn a_batch_is_judged_when_it_is_full_and_nothing_in_it_is_open() {
         let mut batches = Batches::default();
@@ -165,7 +164,7 @@ mod tests {
         assert!(batches.ripe(second(9)).is_empty());
     }
 
-    /// Without the last reads for a minute a batch is given up: memory is bounded.
+    /// A batch whose final reads fail for a minute is dropped, which bounds memory.
     #[test]
     fn batches_do_not_heap_up() {
         let mut batches = Batches::default();

@@ -1,4 +1,4 @@
-//! The verdict on each batch, and what all of them come to.
+//! Checks each batch and sums up the results.
 
 use std::path::Path;
 use std::sync::mpsc::Receiver;
@@ -12,33 +12,33 @@ use super::Shared;
 use super::batches::{Number, counted};
 use crate::check::breach_lines;
 
-/// A second of a few clients takes thousands of steps. More than a few seconds' worth of them is not spent.
+/// Limits a check to a few seconds. A typical batch needs only thousands of steps.
 const STEPS_MAX: u64 = 20_000_000;
 
-/// A batch to be judged.
+/// A batch to check.
 pub(super) struct Case {
     pub(super) number: Number,
     pub(super) history: HistoryOf<Kv>,
-    /// Its keys were read a last time: it comes no more.
+    /// Whether this is the batch's final check.
     pub(super) last: bool,
 }
 
-/// What all batches come to.
+/// The results of all batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
-    /// Operations that can be explained.
+    /// Operations found linearizable.
     linearizable: u64,
-    /// Those of them whose outcome the client does not know.
+    /// How many of them have an unknown outcome.
     unknown: u64,
-    /// Operations of which a limit was met before it was known.
+    /// Operations whose check reached its limit.
     undecided: u64,
     /// Batches that were read a last time.
     reread: u64,
-    /// The first batch that cannot be explained; nothing is counted after it.
+    /// The first batch that is not linearizable. Counting stops there.
     broken: Option<Broken>,
 }
 
-/// What cannot be explained.
+/// A violation of linearizability.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Broken {
     /// Why, and the operations that contradict each other.
@@ -47,7 +47,7 @@ struct Broken {
     file: String,
 }
 
-/// Judges until nobody has anything to be judged.
+/// Checks batches until the channel closes.
 pub(super) fn run(cases: &Receiver<Case>, directory: &Path, shared: &Shared) {
     let mut first = Counted::default();
     for case in cases {
@@ -68,12 +68,12 @@ pub(super) fn run(cases: &Receiver<Case>, directory: &Path, shared: &Shared) {
     }
 }
 
-/// What was counted of batches when they were judged first.
+/// The counts from each batch's first check.
 #[derive(Default)]
 struct Counted(std::collections::BTreeMap<Number, (u64, u64)>);
 
 impl Counted {
-    /// What was counted of this one before.
+    /// What was already counted for this batch.
     fn before(&mut self, case: &Case) -> (u64, u64) {
         match case.last {
             true => self.0.remove(&case.number).unwrap_or_default(),
@@ -99,7 +99,7 @@ impl Tally {
     }
 }
 
-/// Writes the history down, and says where.
+/// Saves the history and returns the file's path.
 fn keep(directory: &Path, case: &Case) -> String {
     let file = directory.join(format!("playground-{}.jsonl", case.number.0));
     match std::fs::write(&file, json_lines::write(&Kv::default(), &case.history)) {
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(tally, expected);
     }
 
-    /// A read that is behind an acknowledged write is told in words, and its history is kept; nothing is counted then.
+    /// A stale read is explained, its history is saved, and counting stops.
     #[test]
     fn an_old_read_is_told_in_words() {
         let directory = std::env::temp_dir().join(format!("quorate-judge-{}", std::process::id()));

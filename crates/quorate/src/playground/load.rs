@@ -20,19 +20,19 @@ use crate::verify::grpc::{Answer, KvClient, Unanswered};
 use crate::verify::record::End;
 
 const CLIENTS: u64 = 6;
-/// Keys of a batch; few, so that clients meet.
+/// Keys per batch. There are few, so that clients contend.
 const KEYS: u64 = 3;
-/// Clients rest a random time below this between operations: to see something, a machine need not be kept busy.
+/// Clients pause a random time up to this between operations, to keep the load light.
 const REST_MAX_MS: u64 = 20;
-/// A batch waits for its last operation, and people for the batch.
+/// The request timeout. It is short, because a batch waits for its last operation.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// A client to which nothing happens rests longer.
+/// The pause after a refused request.
 const REFUSED_REST: Duration = Duration::from_millis(200);
-/// Between looks for batches to be judged.
+/// How often to poll for batches to check.
 const LOOK: Duration = Duration::from_millis(200);
-/// Everything is below this, in a place of the run's own, whose names count up.
+/// The prefix of all keys. Each run adds a name that sorts after those of earlier runs.
 const PLACE: &str = "quorate-playground/";
-/// Deletions after which what was deleted is compacted, so that the store does not grow.
+/// Compact after this many deletions, so that the store does not grow.
 const COMPACT_EVERY: u64 = 30;
 
 /// What the clients share.
@@ -70,7 +70,7 @@ pub(super) fn begin(
 impl Load {
     async fn run(self, cases: Sender<Case>) {
         let mut cleaner = KvClient::new(&self.servers, 0);
-        // What an earlier run left; if this takes effect late, it does no harm to ours.
+        // Delete the keys of earlier runs. If this takes effect late, it does not touch this run's keys.
         let _ = cleaner.delete_range(PLACE, &self.place).await;
         for id in 1..=CLIENTS {
             tokio::spawn(Worker::new(&self, id).run());
@@ -87,7 +87,7 @@ impl Load {
         self.batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Batches that are full and done go to the judge.
+    /// Sends completed batches to the checker.
     async fn submit(self, cases: Sender<Case>) {
         loop {
             tokio::time::sleep(LOOK).await;
@@ -99,7 +99,7 @@ impl Load {
         }
     }
 
-    /// Reads the keys of old batches a last time, has those judged again, and deletes what was in them.
+    /// Does the final reads of old batches, submits them again, and deletes their keys.
     async fn read_a_last_time(self, mut cleaner: KvClient, cases: &Sender<Case>) {
         let mut reader = Worker::new(&self, CLIENTS + 1);
         loop {
@@ -123,20 +123,20 @@ impl Load {
             if let Ok(deleted) = cleaner.delete_all(&format!("{}{}/", self.place, number.0)).await
                 && number.0 % COMPACT_EVERY == 0
             {
-                // Whether it was, the next one shows.
+                // If this fails, the next compaction covers it.
                 let _ = cleaner.compact(deleted.revision).await;
             }
         }
     }
 }
 
-/// One client at work.
+/// One client.
 struct Worker {
     load: Load,
     id: ClientId,
     client: KvClient,
     random: Random,
-    /// What it saw last of each key of a batch.
+    /// The last value seen for each key of a batch.
     seen: (Number, [Option<i64>; KEYS as usize]),
 }
 
@@ -168,11 +168,11 @@ impl Worker {
         }
     }
 
-    /// Whether there was no answer; all others too.
+    /// Like the other operations, returns true if there was no answer.
     async fn read(&mut self, number: Number, key: u64) -> bool {
         let open = self.invoke(number, key, Input::Read);
         let answer = self.client.get(&self.path(number, key), false).await;
-        // A read without an answer tells nothing.
+        // An unanswered read carries no information.
         let end = answer
             .as_ref()
             .map_or(End::Refused, |found| End::Returned(Output::Value(told(found.result))));

@@ -1,7 +1,7 @@
-//! `quorate up --playground`: a cluster to be hurt, from a page of its own, while clients work and what they see is checked.
+//! `quorate up --playground`: a web page that injects faults, while a workload runs and is checked for linearizability.
 //!
 //! ```text
-//!  page ──key──▶ web ──▶ acts ──▶ processes: stop, kill, pause, go on, start; slow a disk
+//!  page ──key──▶ web ──▶ acts ──▶ processes: stop, kill, pause, resume, start; slow a disk
 //!                 │
 //!                 └────▶ relay ─▶ links between members: cut, heal
 //!  load ── clients at work on the key/value store ──▶ record ──▶ judge ──▶ "linearizable so far: ..."
@@ -9,16 +9,15 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `acts` | what may be done to a node's process, and what becomes of it |
-//! | `relay` | stands between the members' ports: each connection passes here, or is cut |
-//! | `batches` | what clients asked and were told, in batches that can be judged alone (pure) |
-//! | `judge` | the verdict on each batch, and what all of them come to |
+//! | `acts` | actions on a node's process |
+//! | `relay` | a proxy between the members that can cut links |
+//! | `batches` | the history, in batches that can be checked independently (pure) |
+//! | `judge` | checks each batch and sums up the results |
 //! | `load` | the clients |
-//! | `web` | the page, what it is told, and who may ask |
+//! | `web` | the page, its API and its authentication |
 //!
-//! The nodes are those that `quorate serve` runs; only their disk can be told to be slow, by a file that no other verb
-//! makes. Everything listens on the loopback, and whoever cannot show the run's key is refused: another web page, or
-//! another user of this machine, cannot stop a node.
+//! The nodes are ordinary `quorate serve` processes, except that a file can slow their disks. Everything listens on
+//! loopback and requires the run's key. So neither another web page nor another local user can stop a node.
 
 mod acts;
 mod batches;
@@ -43,18 +42,18 @@ use relay::Cuts;
 use crate::cluster::NodeEntry;
 use crate::failure::{Failure, Kind};
 
-/// Orders that wait for `up`, which does one after another.
+/// The length of the queue of orders, which `up` executes one at a time.
 const ORDERS_MAX: usize = 16;
-/// Things done that the page tells of.
+/// The number of past actions that the page lists.
 const STORY_MAX: usize = 60;
 
-/// What somebody wants done to a node, and where they wait to hear what came of it.
+/// An action on a node, with the channel for its result.
 pub(crate) struct Order {
     pub(crate) act: Act,
     pub(crate) answer: oneshot::Sender<Result<String, String>>,
 }
 
-/// What was done, and when, in milliseconds since 1970.
+/// A past action and its time, in Unix milliseconds.
 #[derive(Clone, Serialize)]
 struct Done {
     at: u64,
@@ -91,18 +90,18 @@ impl Shared {
     }
 }
 
-/// A playground that is open.
+/// A running playground.
 pub(crate) struct Playground {
     orders: mpsc::Receiver<Order>,
     shared: Shared,
     directory: Arc<Path>,
     servers: Vec<String>,
-    /// Where its page is, with the key.
+    /// The page's URL, including the key.
     pub(crate) url: String,
 }
 
 impl Playground {
-    /// Opens the page and the relays between members, in a thread of their own; nodes may be started then.
+    /// Starts the web server and the relays on a separate thread. Call this before starting the nodes.
     pub(crate) fn open(
         directory: &Path,
         nodes: &[NodeEntry],
@@ -136,7 +135,7 @@ impl Playground {
         Ok(Self { orders, shared, directory, servers, url: format!("http://{page}/#{key}") })
     }
 
-    /// All nodes serve: clients begin to work, and what they see is judged.
+    /// Starts the workload and the checker. Call this once all nodes serve.
     pub(crate) fn begin(&self) -> Result<(), Failure> {
         load::begin(self.servers.clone(), self.directory.clone(), self.shared.clone()).map_err(
             |error| {
@@ -146,7 +145,7 @@ impl Playground {
         )
     }
 
-    /// What somebody wants done next.
+    /// Waits for the next order.
     pub(crate) async fn order(&mut self) -> Option<Order> {
         self.orders.recv().await
     }
@@ -154,11 +153,16 @@ impl Playground {
 
 fn random() -> Result<u64, Failure> {
     random_u64().map_err(|error| {
-        Failure::new(Kind::Data, "draw the playground's key", error, "is /dev/urandom available?")
+        Failure::new(
+            Kind::Data,
+            "generate the playground's key",
+            error,
+            "is /dev/urandom available?",
+        )
     })
 }
 
-/// Bound before the runtime's thread begins, so that a port that is taken is told at once.
+/// Binds before the server's thread starts, so that a port in use is reported at once.
 fn bind(address: SocketAddr) -> std::io::Result<tokio::net::TcpListener> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;

@@ -1,6 +1,5 @@
-//! Stands between the members: who dials a member comes here first, says who it is in the first words of the members'
-//! protocol (`server`, `members/hello`), and is passed on. Over a link that is cut nothing passes and nobody is told, as
-//! when a cable is pulled: the members find out by the silence. When it is mended both ends' old connections are closed.
+//! A proxy in front of each member port. It identifies the dialler by its hello (`members/hello` in `server`). A cut
+//! link drops everything silently, like a pulled cable. Healing it closes the old connections at both ends.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -18,7 +17,7 @@ use crate::cluster::NodeEntry;
 
 /// `"QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8`.
 const HELLO_BYTES: usize = 40;
-/// How long a member may take to say who it is.
+/// The timeout for the hello.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Two members, the smaller id first: a link is cut in both directions.
@@ -36,12 +35,12 @@ impl Link {
 pub(super) struct Cuts(Arc<watch::Sender<BTreeSet<Link>>>);
 
 impl Cuts {
-    /// Whether that changed anything.
+    /// Cuts a link. Returns false if it was cut already.
     pub(super) fn cut(&self, link: Link) -> bool {
         self.0.send_if_modified(|cuts| cuts.insert(link))
     }
 
-    /// Likewise.
+    /// Heals a link. Returns false if it was not cut.
     pub(super) fn heal(&self, link: Link) -> bool {
         self.0.send_if_modified(|cuts| cuts.remove(&link))
     }
@@ -54,13 +53,13 @@ impl Cuts {
         self.0.borrow().contains(&link)
     }
 
-    /// Returns once the link is cut, or is whole.
+    /// Waits until the link is in the given state.
     async fn until(&self, link: Link, cut: bool) {
         let _ = self.0.subscribe().wait_for(|cuts| cuts.contains(&link) == cut).await;
     }
 }
 
-/// The relays of all members; each is a task to be run.
+/// Binds the relays of all members, and returns their tasks.
 pub(super) fn open(
     nodes: &[NodeEntry],
     cuts: &Cuts,
@@ -81,8 +80,8 @@ async fn relay(listener: TcpListener, to: u64, member: SocketAddr, cuts: Cuts) {
     }
 }
 
-/// Carries one connection until an end of it closes or the link was cut and is whole again. What goes wrong closes it,
-/// and the member that dialled dials again.
+/// Forwards one connection until either end closes, or until its link is cut and healed. After an error, the member
+/// dials again.
 async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) -> io::Result<()> {
     let mut hello = [0; HELLO_BYTES];
     tokio::time::timeout(HELLO_PATIENCE, dials.read_exact(&mut hello)).await??;
@@ -98,13 +97,13 @@ async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) ->
     dialled.write_all(&hello).await?;
     tokio::select! {
         over = copy_bidirectional(&mut dials, &mut dialled) => over.map(drop)?,
-        // Both connections stay, and are silent.
+        // Both connections stay open but silent.
         () = cuts.until(link, true) => cuts.until(link, false).await,
     }
     Ok(())
 }
 
-/// The member that says this hello.
+/// The id of the member that sent this hello.
 fn who_dials(hello: &[u8; HELLO_BYTES]) -> u64 {
     let mut id = [0; 8];
     id.copy_from_slice(&hello[16..24]);
@@ -126,8 +125,8 @@ mod tests {
         assert_eq!(who_dials(&hello(3)), 3);
     }
 
-    /// What is said over a whole link arrives; over one that is cut nothing does, and the end is not closed until it is
-    /// whole again. Another link does not care.
+    /// An intact link forwards data. A cut link forwards nothing, and closes only when healed. Other links are
+    /// unaffected.
     #[tokio::test]
     async fn a_cut_link_is_silent_and_closes_when_it_is_whole_again() {
         let member = bind(([127, 0, 0, 1], 0).into()).unwrap();

@@ -1,15 +1,15 @@
-//! The playground's page, and what it is told and may do: on the loopback, and only for who shows the run's key.
+//! The playground's web server. It listens on loopback and requires the run's key.
 //!
 //! | path | what it gives |
 //! | --- | --- |
-//! | `/` | the page; the key is behind the `#` of its address, which browsers keep to themselves |
-//! | `/dashboard/FILE` | what it is made of |
-//! | `/state` | JSON: the cluster as every node says it is, processes, cut links, the tally, what was done |
+//! | `/` | the page; the key is in the URL's fragment, which browsers do not send |
+//! | `/dashboard/FILE` | its scripts and styles |
+//! | `/state` | JSON: each node's status, processes, cut links, results and past actions |
 //! | `POST /nodes` | an [`Act`](super::Act) |
 //! | `POST /links` | cuts or heals a link |
 //!
-//! `/state` and the two `POST`s want the key in a header of their own, which a page of another site cannot send; and Host
-//! and Origin are looked at as at the nodes' admin port.
+//! `/state` and both `POST`s need the key in a custom header, which another site cannot send. Host and Origin are
+//! checked as on the admin port.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -35,11 +35,11 @@ use crate::cluster::{ClusterFile, NodeEntry, ask_status_within};
 
 /// The header that holds the key.
 const KEY: &str = "x-quorate-playground";
-/// What was found out so short a time ago is told again.
+/// How long the cluster's state is cached.
 const FRESH: Duration = Duration::from_millis(250);
-/// A node that runs and does not answer within this time is taken to be busy, or starting.
+/// A running node that does not answer within this time counts as busy or starting.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// More than any question.
+/// Larger than any valid request.
 const BODY_BYTES_MAX: usize = 4096;
 
 /// The web server of a playground.
@@ -52,7 +52,7 @@ pub(super) struct Web {
     seen: Arc<Mutex<Option<(Instant, ClusterSeen)>>>,
 }
 
-/// The cluster, as `up` sees it: whoever is cut off from the others still tells what it believes.
+/// The cluster as `up` sees it. A partitioned node still reports its own view.
 #[derive(Clone, Serialize)]
 struct ClusterSeen {
     #[serde(flatten)]
@@ -114,7 +114,7 @@ impl Web {
             .with_state(self)
     }
 
-    /// How the cluster is; nothing is found out while nobody asks.
+    /// Fetches the cluster's state on demand.
     async fn look(&self) -> ClusterSeen {
         let mut seen = self.seen.lock().await;
         if let Some((at, seen)) = &*seen
@@ -148,7 +148,7 @@ impl Web {
     }
 }
 
-/// A process that is paused is not asked: it would answer when it goes on, and until then who asks would wait.
+/// Skips a paused process, which would not answer until it resumes.
 async fn ask(node: NodeEntry) -> (acts::State, Option<NodeStatus>) {
     let state = acts::State::of(node.pid);
     let asked = async move |admin: SocketAddr| {
@@ -204,7 +204,7 @@ async fn tie(State(web): State<Web>, request: Request) -> Response {
     told(&web, if changed { Ok(text) } else { Err(format!("{text} already")) }).await
 }
 
-/// What came of it; what was done stands in the story, and the next look is a new one.
+/// Responds with an action's result, records the action, and invalidates the cached state.
 async fn told(web: &Web, done: Result<String, String>) -> Response {
     match done {
         Ok(text) => {
@@ -256,7 +256,7 @@ mod tests {
 
     use super::*;
 
-    /// Asks a playground of no nodes whose key is `k`; gives the status.
+    /// Sends a request to an empty playground whose key is `k`. Returns the HTTP status.
     async fn ask(request: &str, headers: &str, body: &str) -> u16 {
         let (orders, _kept) = mpsc::channel(1);
         let directory: Arc<Path> = Path::new("/nowhere").into();
@@ -276,7 +276,7 @@ mod tests {
         answer.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap()
     }
 
-    /// Without the key nothing is told and nothing is done; with it, a page of another site is refused all the same.
+    /// Requests without the key are refused. So are cross-site requests, even with the key.
     #[tokio::test]
     async fn only_who_shows_the_key_is_answered() {
         let (host, key) = ("Host: 127.0.0.1\r\n", "X-Quorate-Playground: k\r\n");

@@ -1,5 +1,5 @@
-//! Many seeds on all cores: independent worlds, whose results are put together in the order of their seeds. The first one that
-//! fails is run again, with everything kept, and leaves its files behind.
+//! Runs many seeds in parallel, and merges the results in seed order. The first failing seed is run again with full
+//! recording, and its files are saved.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use super::files;
 use crate::bench::cpu_seconds;
 use crate::failure::{say, tell};
 
-/// What a seed came to.
+/// The result of one seed.
 type Outcome = Result<Summary, Box<Report>>;
 /// Runs a seed.
 pub(super) type Scenario<'a> = dyn Fn(u64, &RunOptions) -> Outcome + Sync + 'a;
@@ -30,15 +30,15 @@ pub(super) struct Seeds {
 /// Seeds of one scenario.
 pub(super) struct Campaign {
     pub(super) seeds: Seeds,
-    /// What to keep of the first seed if none fails, and how many runs may be spent on making the first failure smaller.
+    /// What to record of the first seed, and how many runs to spend on shrinking the first failure.
     pub(super) options: RunOptions,
-    /// Tell of failures on stdout too, as JSON.
+    /// Also print failures to stdout as JSON.
     pub(super) json: bool,
     /// The first failure leaves its files in a folder below this one.
     pub(super) folder: PathBuf,
 }
 
-/// What all seeds came to.
+/// The results of all seeds.
 #[derive(Default)]
 pub(super) struct Total {
     pub(super) seeds: u64,
@@ -52,7 +52,7 @@ pub(super) struct Total {
     /// The first seed that failed.
     pub(super) failed: Option<u64>,
     pub(super) seconds: f64,
-    /// Of all threads together.
+    /// The CPU time of all threads.
     pub(super) cpu_seconds: f64,
     /// The trace of the first failure, or of the first seed if none failed.
     pub(super) trace: Vec<TraceEvent>,
@@ -61,7 +61,7 @@ pub(super) struct Total {
 }
 
 impl Campaign {
-    /// Runs the seeds; tells how it goes, and of each failure at once.
+    /// Runs the seeds, and prints progress and failures as they occur.
     pub(super) fn run(&self, one: &Scenario<'_>) -> Total {
         // A failed assertion of the code is reported like every other failure.
         std::panic::set_hook(Box::new(|_| {}));
@@ -93,7 +93,7 @@ impl Campaign {
         total
     }
 
-    /// Of the first seed what was asked for is kept, of the others nothing.
+    /// Runs one seed. Only the first is recorded.
     fn try_seed(&self, nth: u64, one: &Scenario<'_>) -> Outcome {
         let kept = if nth == 0 { self.options } else { RunOptions::default() };
         one(self.seeds.first + nth, &RunOptions { shrink_runs: 0, ..kept })
@@ -141,7 +141,7 @@ impl Campaign {
         total.failures += 1;
     }
 
-    /// Runs a seed that failed once more, with everything kept, makes it smaller, and writes its files.
+    /// Reruns a failed seed with full recording, shrinks it, and writes its files.
     fn look_closer(&self, report: Box<Report>, one: &Scenario<'_>) -> Box<Report> {
         let Report { scenario, seed, failure, .. } = &*report;
         say(&format!(
@@ -178,7 +178,7 @@ impl Total {
         }
     }
 
-    /// Adds what other seeds came to.
+    /// Adds the results of other seeds.
     pub(super) fn merge(&mut self, other: Self) {
         if self.failures == 0 && (other.failures > 0 || self.trace.is_empty()) {
             (self.trace, self.failed) = (other.trace, other.failed);
@@ -208,7 +208,7 @@ impl Total {
         }
     }
 
-    /// How many events one core makes of a second.
+    /// Events per second of CPU time.
     pub(super) fn events_per_cpu_second(&self) -> f64 {
         self.events as f64 / self.cpu_seconds.max(0.01)
     }
@@ -237,7 +237,7 @@ mod tests {
 
     use super::*;
 
-    /// A storm that every seed from 3 on fails; it keeps what a real one keeps.
+    /// A scenario that fails from seed 3 on, and records like a real one.
     fn fails_from_3_on(seed: u64, options: &RunOptions) -> Outcome {
         let run = raft::run(seed, options)?;
         let failure = Failure {
@@ -261,8 +261,8 @@ mod tests {
         if seed < 3 { Ok(run) } else { Err(failed) }
     }
 
-    /// RAFT-25: of many seeds the first that fails leaves a trace, a page that plays it and its clients' history, though none
-    /// was asked for; the report names them.
+    /// RAFT-25: the first failing seed saves a trace, a player and a history without being asked to. The report names
+    /// the files.
     #[test]
     fn the_first_failure_leaves_its_files() {
         let folder = std::env::temp_dir().join(format!("quorate-sim-{}", std::process::id()));

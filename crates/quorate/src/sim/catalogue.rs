@@ -1,4 +1,4 @@
-//! `quorate sim lab`, `quorate sim kv-lab` and `quorate sim lesson`: catalogues of small tests, many seeds a row.
+//! `quorate sim lab`, `quorate sim kv-lab` and `quorate sim lesson`: catalogues of small tests, many seeds per test.
 
 use clap::Args;
 use quorate_scenarios::{RunOptions, Test};

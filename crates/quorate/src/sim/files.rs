@@ -1,4 +1,4 @@
-//! What a simulated run leaves behind for who looks into it: its trace, a page that plays it, what its clients saw.
+//! The output files of a simulated run: its trace, an HTML player and the clients' history.
 
 use std::fs;
 use std::io::Write;
@@ -16,8 +16,7 @@ pub(super) const FOLDER: &str = "target/sim";
 /// Where to write a run
 #[derive(Args)]
 pub(crate) struct TraceFiles {
-    /// Write everything that happened to this file, as JSON lines (docs/trace.md): of the first seed that fails, or of the first
-    /// seed
+    /// Write the trace to this file, as JSON lines (docs/trace.md); uses the first failing seed, or else the first seed
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
 

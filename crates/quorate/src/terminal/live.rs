@@ -1,7 +1,7 @@
-//! Views that are drawn again and again. On a terminal they have a screen of their own, and keys; what was there before is there again
-//! afterwards, however it ends. Anywhere else each round is printed below the last, for files and pipes.
+//! Live views. On a terminal they use the alternate screen, and restore it on exit. For files and pipes, each update is
+//! printed below the last.
 //!
-//! A thread asks, so that keys work while nobody answers.
+//! A separate thread polls the nodes, so that keys work even if no node answers.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(crate) struct Pace {
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = seconds)]
     interval: f64,
 
-    /// Number of updates, after which the command ends
+    /// Exit after this many updates
     #[arg(long, value_name = "N")]
     rounds: Option<u64>,
 }
@@ -36,30 +36,30 @@ fn seconds(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "a number of seconds from 0.1 to 86400".to_string())
 }
 
-/// Something that is drawn again and again.
+/// A view that is redrawn periodically.
 pub(crate) trait View {
-    /// What is learned in each round.
+    /// The data fetched in each round.
     type News: Send + 'static;
 
-    /// What its keys do, besides q, which ends it.
+    /// The help line for its keys, other than q.
     const KEYS: &str;
 
-    /// Takes in what was learned.
+    /// Stores new data.
     fn take(&mut self, news: Self::News);
 
-    /// As it is to be seen, in about so many lines.
+    /// Renders the view in about `lines` lines.
     fn text(&self, colours: bool, lines: usize) -> String;
 
-    /// Somebody pressed a key.
+    /// Handles a key press.
     fn press(&mut self, _key: char) {}
 }
 
-/// How often the keyboard and the thread that asks are looked at.
+/// How often to poll the keyboard and the fetching thread.
 const LOOK: Duration = Duration::from_millis(50);
-/// Lines where there is no terminal to be filled.
+/// The view's height if stdout is not a terminal.
 const LINES: usize = 60;
 
-/// Shows a view until somebody ends it. `ask` is called in a thread of its own, once a round.
+/// Shows a view until the user quits. `ask` runs once per round on a separate thread.
 pub(crate) fn watch<V: View>(
     view: V,
     pace: Pace,
@@ -71,7 +71,7 @@ pub(crate) fn watch<V: View>(
         false => below_each_other(view, &news),
     };
     match shown {
-        // Whoever read it went away.
+        // The reader closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         shown => shown.map_err(|error| {
             let help = "without a terminal, pipe the output: `... | cat` prints each update";
@@ -132,7 +132,7 @@ fn on_a_screen<V: View>(mut view: V, news: &Receiver<V::News>) -> io::Result<()>
     Ok(())
 }
 
-/// q, Escape, and Ctrl-C, which a terminal that hands over its keys does not turn into a signal.
+/// Whether the key is q, Escape or Ctrl-C. In raw mode, Ctrl-C sends no signal.
 fn ends(key: KeyEvent) -> bool {
     let control = key.modifiers.contains(KeyModifiers::CONTROL);
     key.kind == KeyEventKind::Press
@@ -143,7 +143,7 @@ fn ends(key: KeyEvent) -> bool {
         }
 }
 
-/// The terminal while a view has it; given back when dropped.
+/// The terminal in raw mode. Dropping this restores it.
 struct Screen {
     stop: Arc<AtomicBool>,
 }
@@ -155,7 +155,7 @@ impl Screen {
             signal_hook::flag::register(signal, stop.clone())?;
         }
         terminal::enable_raw_mode()?;
-        // From here on there is something to be put right.
+        // From here on, an error must restore the terminal.
         let screen = Self { stop };
         let (alone, unwrapped) = (terminal::EnterAlternateScreen, terminal::DisableLineWrap);
         execute!(io::stdout(), alone, unwrapped, cursor::Hide)?;
@@ -166,7 +166,7 @@ impl Screen {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Overwrites what is there, so that nothing flickers; what is too wide is cut off by the terminal.
+    /// Overwrites the screen without clearing it, to avoid flicker. The terminal truncates long lines.
     fn draw<V: View>(&self, view: &V) -> io::Result<()> {
         let (_, height) = terminal::size()?;
         let room = usize::from(height).saturating_sub(2);

@@ -1,5 +1,4 @@
-//! What people see in a terminal: colours where they are wanted, tables (`table`), and views that are drawn again and again
-//! (`live`). Absent: what the views show.
+//! Terminal output: colours, tables (`table`) and live views (`live`).
 
 mod live;
 mod table;
@@ -9,26 +8,26 @@ use std::io::IsTerminal;
 pub(crate) use live::{Pace, View, watch};
 pub(crate) use table::{Cell, Table, left, right};
 
-/// What a colour says.
+/// The meaning of a colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Tone {
-    /// Nothing.
+    /// Normal text.
     #[default]
     Plain,
     /// A heading.
     Strong,
-    /// Less than what is around it.
+    /// Less important text.
     Faint,
-    /// It is as it should be.
+    /// Healthy.
     Good,
-    /// Somebody may want to look.
+    /// A warning.
     Odd,
-    /// Somebody must look.
+    /// An error.
     Bad,
 }
 
 impl Tone {
-    /// The text in this tone, as terminals understand it; the text itself where colours are not wanted.
+    /// Wraps the text in this tone's escape codes, if `colours` is set.
     pub(crate) fn paint(self, text: &str, colours: bool) -> String {
         let code = match self {
             _ if !colours => return text.to_string(),
@@ -48,7 +47,7 @@ pub(crate) fn colours() -> bool {
     shows_colours(&std::io::stdout())
 }
 
-/// Whether colours are wanted there: it is a terminal, which can, and `NO_COLOR` is not set (no-color.org).
+/// Whether the stream is a colour terminal and `NO_COLOR` is not set (no-color.org).
 pub(crate) fn shows_colours(stream: &impl IsTerminal) -> bool {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     stream.is_terminal()
@@ -56,7 +55,7 @@ pub(crate) fn shows_colours(stream: &impl IsTerminal) -> bool {
         && set("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Bytes as people read them: three digits and a unit.
+/// Formats bytes with three digits and a unit.
 pub(crate) fn bytes(count: u64) -> String {
     let units = ["B", "K", "M", "G", "T", "P"];
     let at = (count.max(1).ilog2() / 10) as usize;
@@ -65,7 +64,7 @@ pub(crate) fn bytes(count: u64) -> String {
     format!("{value:.decimals$} {}", units[at.min(units.len() - 1)])
 }
 
-/// A duration as people read it: its largest unit, and the next one while that says something.
+/// Formats a duration with its one or two largest units.
 pub(crate) fn duration(ms: u64) -> String {
     let s = ms / 1_000;
     match s {

@@ -1,4 +1,4 @@
-//! Tables: columns as wide as what is in them, numbers to the right.
+//! Text tables with fitted columns and right-aligned numbers.
 
 use super::Tone;
 
@@ -19,7 +19,7 @@ pub(crate) const fn right(heading: &'static str) -> Column {
     Column { heading, numbers: true }
 }
 
-/// What stands in one place of a table.
+/// A cell of a table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cell {
     text: String,
@@ -38,7 +38,7 @@ impl<T: ToString> From<T> for Cell {
     }
 }
 
-/// Rows under headings. A row with fewer cells than there are columns ends in a remark, which takes the room that it needs.
+/// A table. A short row ends in a remark, which spans the remaining columns.
 pub(crate) struct Table<const N: usize> {
     columns: [Column; N],
     rows: Vec<Vec<Cell>>,
@@ -53,13 +53,13 @@ impl<const N: usize> Table<N> {
         self.rows.push(cells.into());
     }
 
-    /// A row of which there is not more to say than that.
+    /// Adds a short row that ends in a remark.
     pub(crate) fn remark(&mut self, cells: Vec<Cell>) {
         assert!(cells.len() < N, "{} cells are a row of {N} columns", cells.len());
         self.rows.push(cells);
     }
 
-    /// The table as lines, without an end of the last one.
+    /// Renders the table, without a final newline.
     pub(crate) fn text(&self, colours: bool) -> String {
         let headings: Vec<Cell> =
             self.columns.iter().map(|column| Cell::new(column.heading, Tone::Strong)).collect();
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(example().text(false), expected);
     }
 
-    /// Colours take no room: without them it is the same table.
+    /// Colours do not change the layout.
     #[test]
     fn colours_move_nothing() {
         let painted = example().text(true);

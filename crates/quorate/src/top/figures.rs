@@ -1,22 +1,22 @@
-//! What happened between two looks at a node and its clients, out of counts that only grow.
+//! Computes rates from two samples of a node's and its clients' counters.
 
 use std::collections::BTreeMap;
 
 use quorate_server::{Figures, NodeStatus, seconds_between};
 use serde::{Deserialize, Serialize};
 
-/// What was seen of a node at one time.
+/// One sample of a node.
 #[derive(Default)]
 pub(super) struct Look {
     /// `n1`
     pub(super) node: String,
     /// `None` if it does not answer.
     pub(super) status: Option<NodeStatus>,
-    /// It is there, and does not let us look.
+    /// The node is listening, but denies access.
     pub(super) closed: bool,
     /// Its clients by address.
     pub(super) clients: BTreeMap<String, ClientCounts>,
-    /// How many it has; it does not tell of all if they are very many.
+    /// The number of clients, which may exceed those listed.
     pub(super) clients_total: usize,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Clients {
     pub(super) clients_total: usize,
 }
 
-/// One of them.
+/// One client's counters.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ClientCounts {
@@ -44,7 +44,7 @@ pub(super) struct ClientCounts {
     pub(super) mean_ms: Option<f64>,
 }
 
-/// What a node did.
+/// A node's rates.
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub(super) struct NodeFigures {
     pub(super) node: String,
@@ -52,40 +52,40 @@ pub(super) struct NodeFigures {
     pub(super) did: Figures,
 }
 
-/// What a client did.
+/// A client's rates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct ClientFigures {
     pub(super) address: String,
     pub(super) node: String,
     /// `zookeeper` or `etcd`.
     pub(super) service: String,
-    /// ZooKeeper's clients have one.
+    /// The session of a ZooKeeper client.
     pub(super) session: Option<String>,
-    /// Who an etcd client has proven to be.
+    /// The authenticated user of an etcd client.
     pub(super) user: Option<String>,
     pub(super) requests_per_s: f64,
     pub(super) outstanding: u64,
-    /// Since it connected; only of ZooKeeper's clients.
+    /// The mean latency since it connected, for ZooKeeper clients only.
     pub(super) mean_ms: Option<f64>,
-    /// Of an etcd client, the streams on which it watches.
+    /// Its watches; for an etcd client, its watch streams.
     pub(super) watches: u64,
-    /// What it asked last: in the four letters of the word `cons`, or the name of etcd's method.
+    /// Its last operation: the abbreviation that `cons` uses, or the name of etcd's method.
     pub(super) last: String,
 }
 
-/// What a node did between two looks; nothing but how it is now if there is only one.
+/// A node's rates between two samples. One sample gives only the current values.
 pub(super) fn of_node(now: &Look, before: Option<&Look>) -> Option<NodeFigures> {
     let before = before.and_then(|before| before.status.as_ref());
     let did = Figures::between(now.status.as_ref()?, before);
     Some(NodeFigures { node: now.node.clone(), did })
 }
 
-/// What a node's clients did between two looks.
+/// The rates of a node's clients between two samples.
 pub(super) fn of_clients(now: &Look, before: Option<&Look>) -> Vec<ClientFigures> {
     let Some(status) = &now.status else { return Vec::new() };
     let seconds = before.and_then(|before| seconds_between(status, before.status.as_ref()?));
     let figures = |(address, client): (&String, &ClientCounts)| {
-        // Who came since then has done all that it did since then.
+        // A new client's counters started at zero.
         let earlier = before.and_then(|before| before.clients.get(address));
         let asked = client.received.saturating_sub(earlier.map_or(0, |earlier| earlier.received));
         ClientFigures {

@@ -1,4 +1,4 @@
-//! The figures as a person sees them: the nodes, and below them their busiest clients.
+//! Draws the nodes, and below them their busiest clients.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::status::tables::without_status;
 use crate::terminal::{Cell, Table, Tone, View, bytes, left, right};
 
-/// What clients are sorted by, the most first.
+/// The sort key for clients, in descending order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Order {
     Requests,
@@ -36,7 +36,7 @@ impl Order {
     }
 }
 
-/// The last two looks at the cluster.
+/// The last two samples of the cluster.
 pub(super) struct Figures {
     now: Result<Vec<Look>, Failure>,
     before: Vec<Look>,
@@ -79,7 +79,7 @@ impl Figures {
         Self { now: Ok(Vec::new()), before: Vec::new(), order: Order::Requests, json }
     }
 
-    /// Why nothing was seen.
+    /// Why the last sample failed.
     pub(super) fn failure(&self) -> Option<&Failure> {
         self.now.as_ref().err()
     }
@@ -107,7 +107,7 @@ impl Figures {
     fn as_tables(&self, looks: &[Look], colours: bool, lines: usize) -> String {
         let nodes = self.nodes(looks).text(colours);
         let clients = self.clients(looks);
-        // A heading, the table's own, and the empty line before them.
+        // Leave room for an empty line, a heading and the table's header.
         let room = lines.saturating_sub(nodes.lines().count() + 3);
         let total: usize = looks.iter().map(|look| look.clients_total).sum();
         let shown = clients.len().min(room);
@@ -204,7 +204,7 @@ fn rate(per_s: f64) -> Cell {
     Cell::new(format!("{per_s:.0}"), tone)
 }
 
-/// Microseconds as milliseconds, which people compare.
+/// Formats microseconds as milliseconds.
 fn time(us: Option<u64>) -> Cell {
     match us {
         None => Cell::new("-", Tone::Faint),

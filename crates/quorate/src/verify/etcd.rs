@@ -15,12 +15,12 @@ use super::record::{By, End, Recorder};
 use super::workload::{REST_MAX_US, Workload, unreachable};
 use crate::failure::{Failure, say};
 
-/// Keys of the transactions; few, so that they meet.
+/// Keys for transactions. There are few, so that transactions conflict.
 const ACCOUNTS: u64 = 4;
-/// A client to which nothing happens rests longer: no server takes its calls.
+/// The pause after a refused request.
 const REFUSED_REST: Duration = Duration::from_millis(50);
 
-/// One client at work.
+/// One client.
 struct Worker {
     id: ClientId,
     client: KvClient,
@@ -30,11 +30,11 @@ struct Worker {
     random: Random,
     /// The next value, unique in the run.
     values: Arc<AtomicI64>,
-    /// What it saw last of each key.
+    /// The last value seen for each key.
     seen: Vec<Option<i64>>,
 }
 
-/// Works until the time is over. Gives the prefix of all keys.
+/// Runs the workload, and returns the prefix of its keys.
 pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<Arc<str>, Failure> {
     let place: Arc<str> = workload.place("").into();
     let mut setup = client(workload, 0);
@@ -58,12 +58,12 @@ pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<Arc
     Ok(place)
 }
 
-/// A client that begins with the server of this number.
+/// A client that starts at the server with this index.
 fn client(workload: &Workload, first: usize) -> KvClient {
     KvClient::new(&workload.servers.addresses, first).through(workload.servers.tls.as_ref())
 }
 
-/// Everybody is well again: the last values must be readable.
+/// Reads the final values, after all faults have ended.
 pub(super) async fn look_at_the_end(
     workload: &Workload,
     place: &str,
@@ -85,7 +85,7 @@ pub(super) async fn look_at_the_end(
     let accounts: Vec<_> = (0..ACCOUNTS).map(|number| worker.account(number)).collect();
     worker.transact(&accounts, &[]).await;
     if let Err(error) = worker.client.delete_all(place).await {
-        say(&format!("{place} is left behind: {error}"));
+        say(&format!("cannot delete {place}: {error}"));
     }
     Ok(())
 }
@@ -108,13 +108,13 @@ impl Worker {
         }
     }
 
-    /// Whether the call was refused; all others too.
+    /// Like the other operations, returns whether the call was refused.
     async fn read(&mut self, key: u64, serializable: bool) -> bool {
         let open = self.recorder.invoke(self.id, &name(key), Input::Read, serializable);
         let answer = self.client.get(&self.key(key), serializable).await;
         let end = match &answer {
             Ok(found) => End::Returned(Output::Value(told(found.result))),
-            // A read without an answer tells nothing.
+            // An unanswered read carries no information.
             Err(_) => End::Refused,
         };
         self.recorder.end(&open, &end, self.by(&answer));
@@ -153,7 +153,7 @@ impl Worker {
         false
     }
 
-    /// Two keys are read, and one or both of them written, at once.
+    /// Reads two keys and writes one or both, in one transaction.
     async fn move_something(&mut self) -> bool {
         let from = self.random.below(ACCOUNTS);
         let to = (from + 1 + self.random.below(ACCOUNTS - 1)) % ACCOUNTS;
@@ -196,7 +196,7 @@ impl Worker {
     }
 }
 
-/// What an operation of the history ended with.
+/// Converts a call's result for the history.
 pub(crate) fn ended<T, O>(
     answer: &Result<Answer<T>, Unanswered>,
     output: impl FnOnce(&T) -> O,

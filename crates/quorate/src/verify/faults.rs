@@ -1,5 +1,5 @@
-//! Faults for a local cluster: `kill -9` and a new start, a pause and its end. One node at a time, so that a majority is well;
-//! and whatever happens, all nodes run when this is over.
+//! Injects faults into a local cluster: kill and restart, pause and resume. Only one node is affected at a time, and
+//! all nodes run again at the end.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,13 +14,13 @@ use super::record::Recorder;
 use crate::cluster::{ClusterFile, NodeEntry, ask_status, is_alive};
 use crate::failure::{Failure, Kind, say};
 
-/// A local cluster whose nodes may be hurt.
+/// The fault injector for a local cluster.
 pub(crate) struct Faults {
     directory: PathBuf,
     random: Random,
 }
 
-/// Faults on their way.
+/// The running injector.
 pub(crate) struct Running {
     thread: JoinHandle<Result<u64, Failure>>,
     stop: mpsc::Sender<()>,
@@ -32,21 +32,21 @@ const REST_MS: (u64, u64) = (300, 1500);
 const HURT_MS: (u64, u64) = (200, 2500);
 
 impl Faults {
-    /// Checks that there is a cluster here, and that all of it runs.
+    /// Checks that the cluster exists and that all its nodes run.
     pub(crate) fn prepare(directory: &Path, seed: u64) -> Result<Self, Failure> {
         let cluster = ClusterFile::read(directory)?;
         if let Some(dead) = cluster.nodes.iter().find(|node| !is_alive(node.pid)) {
             return Err(Failure::new(
                 Kind::Unreachable,
-                "hurt the local cluster",
-                format!("node {} does not run", dead.id),
+                "inject faults into the local cluster",
+                format!("node {} is not running", dead.id),
                 "start it first: quorate up, or quorate node start",
             ));
         }
         Ok(Self { directory: directory.to_owned(), random: Random::new(seed).derive("faults") })
     }
 
-    /// Begins, in a thread of its own.
+    /// Starts injecting faults on a separate thread.
     pub(crate) fn begin(self, recorder: Recorder, duration: Duration) -> Running {
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || self.run(&recorder, &stopped, duration));
@@ -101,11 +101,11 @@ impl Faults {
         recorder.note(&format!("pause n{}", node.id));
         rest(stopped, hurt);
         send(node, Signal::CONT)?;
-        recorder.note(&format!("n{} goes on", node.id));
+        recorder.note(&format!("n{} resumes", node.id));
         Ok(())
     }
 
-    /// By `quorate node start`, as a person would.
+    /// Restarts a node with `quorate node start`.
     fn start(&self, node: &NodeEntry) -> Result<(), Failure> {
         let what = format!("start node {} again", node.id);
         let failed = |cause: &dyn std::fmt::Display| {
@@ -137,7 +137,7 @@ impl Faults {
 }
 
 impl Running {
-    /// Ends the fault that is going on; says how many there were.
+    /// Ends the current fault, and returns the number of faults.
     pub(crate) fn finish(self) -> Result<u64, Failure> {
         let _ = self.stop.send(());
         let made = self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;

@@ -1,6 +1,6 @@
-//! etcd's key/value API by gRPC: as much of it as a client needs to be judged.
+//! A small gRPC client for etcd's key/value API, for checked workloads.
 //!
-//! One call at a time; whoever wants more at once takes more clients. A failure says whether the call may have taken effect.
+//! It makes one call at a time. An error says whether the call may have taken effect.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget
 use quorate_etcd::messages::etcdserverpb::{request_op, response_op};
 use tokio::time::timeout;
 
-/// How long a call may take, where nobody says.
+/// The default call timeout.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// Why there is no result.
@@ -35,7 +35,7 @@ impl fmt::Display for Unanswered {
     }
 }
 
-/// A result, and the revision at which it stands.
+/// A result and its revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Answer<T> {
     pub(crate) result: T,
@@ -59,24 +59,24 @@ pub(crate) struct KvClient {
 }
 
 impl KvClient {
-    /// A client that begins with the server of this number.
+    /// A client that starts at the server with this index.
     pub(crate) fn new(servers: &[String], first: usize) -> Self {
         let servers: Vec<Channel> = servers.iter().map(|server| Channel::new(server)).collect();
         Self { at: first % servers.len().max(1), servers, patience: CALL_MAX }
     }
 
-    /// The same, through TLS if that is given.
+    /// Uses TLS, if given.
     pub(crate) fn through(self, tls: Option<&Tls>) -> Self {
         let through = |server: Channel| server.through(tls.cloned());
         Self { servers: self.servers.into_iter().map(through).collect(), ..self }
     }
 
-    /// The same; its calls may take no longer than this.
+    /// Sets the call timeout.
     pub(crate) fn within(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 
-    /// The server that it stays with.
+    /// The current server.
     pub(crate) fn server(&self) -> &str {
         self.servers[self.at].address()
     }
@@ -86,14 +86,14 @@ impl KvClient {
         Ok(Answer::new(answer.header, ()))
     }
 
-    /// What is there. A serializable read is answered by the server alone and may be old.
+    /// Reads a key. A serializable read is local to the server and may be stale.
     pub(crate) async fn get(&mut self, key: &str, serializable: bool) -> Answered<Option<i64>> {
         let request = pb::RangeRequest { serializable, ..range(key) };
         let answer: pb::RangeResponse = self.call("Range", &request).await?;
         Ok(Answer::new(answer.header, value_in(&answer)))
     }
 
-    /// The second value instead of the first, if that is there.
+    /// Compare-and-swap. Returns whether it succeeded.
     pub(crate) async fn swap(&mut self, key: &str, from: Option<i64>, to: i64) -> Answered<bool> {
         let (target, expected) = match from {
             Some(from) => (CompareTarget::Value, TargetUnion::Value(from.to_string().into())),
@@ -115,7 +115,7 @@ impl KvClient {
         Ok(Answer::new(answer.header, answer.succeeded))
     }
 
-    /// Reads, and then writes, at once. Gives what the reads saw.
+    /// Reads and then writes, in one transaction. Returns the values read.
     pub(crate) async fn transact(
         &mut self,
         reads: &[String],
@@ -134,12 +134,12 @@ impl KvClient {
         Ok(Answer::new(answer.header, seen.collect()))
     }
 
-    /// Deletes everything that begins like this.
+    /// Deletes all keys with this prefix.
     pub(crate) async fn delete_all(&mut self, prefix: &str) -> Answered<()> {
         self.delete(prefix, quorate_etcd::prefix_end(prefix.as_bytes())).await
     }
 
-    /// Deletes everything from the first key on, up to the second one and without it.
+    /// Deletes the keys in `from..to`.
     pub(crate) async fn delete_range(&mut self, from: &str, to: &str) -> Answered<()> {
         self.delete(from, to.as_bytes().to_vec()).await
     }
@@ -151,7 +151,7 @@ impl KvClient {
         Ok(Answer::new(answer.header, ()))
     }
 
-    /// Forgets what was before a revision.
+    /// Discards the history before a revision.
     pub(crate) async fn compact(&mut self, revision: u64) -> Answered<()> {
         let revision = i64::try_from(revision).unwrap_or(i64::MAX);
         let request = pb::CompactionRequest { revision, ..Default::default() };
@@ -159,7 +159,7 @@ impl KvClient {
         Ok(Answer::new(answer.header, ()))
     }
 
-    /// Asks the first server that takes the call; another one only if nothing was sent.
+    /// Makes a call. Tries another server only if nothing was sent.
     async fn call<A: Message + Default>(
         &mut self,
         method: &str,
@@ -196,7 +196,7 @@ fn understood<A: Message + Default>(message: &[u8]) -> Result<A, Unanswered> {
     A::decode(message).map_err(|error| Unanswered::Unknown(error.to_string()))
 }
 
-/// gRPC's codes that say that a request was wrong or not allowed, and so did nothing. All others may come after the proposal.
+/// The gRPC codes of invalid or forbidden requests, which had no effect. Any other code may follow a proposal.
 const REFUSALS: [Code; 7] = [
     Code::InvalidArgument,
     Code::NotFound,
@@ -207,7 +207,7 @@ const REFUSALS: [Code; 7] = [
     Code::Unauthenticated,
 ];
 
-/// What a failure says of what happened.
+/// Classifies an error as refused or unknown.
 fn failed(error: &CallError) -> Unanswered {
     match error {
         CallError::Refused(status) if REFUSALS.contains(&status.code) => {
@@ -253,7 +253,7 @@ mod tests {
         assert_eq!(value_in(&pb::RangeResponse::default()), None, "no key, no value");
     }
 
-    /// What may have been proposed is unknown; what was wrong from the start, or never left, did nothing.
+    /// A request that may have been proposed is unknown. An invalid or unsent one is refused.
     #[test]
     fn refusals_and_unknown_outcomes_are_told_apart() {
         let told = |code| failed(&CallError::Refused(Status::new(code, "why".to_owned())));

@@ -1,4 +1,4 @@
-//! The verdict on what the clients saw.
+//! Checks the recorded histories and prints the verdict.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ pub(super) fn judge(verify: &Verify, recorded: &Recorded, took: Duration) -> Res
     })
 }
 
-/// Everything that is checked, and the verdict on the registers.
+/// Runs all checks. Returns the verdict on the registers, and the findings.
 fn findings(api: Api, recorded: &Recorded, limits: &Limits<'_>) -> (Verdict, Vec<Finding>) {
     let registers = check(&Kv::default(), &recorded.strict, limits);
     let strict = |what: &str| finding(what, &Kv::default(), &recorded.strict, &registers);
@@ -63,7 +63,7 @@ fn findings(api: Api, recorded: &Recorded, limits: &Limits<'_>) -> (Verdict, Vec
             vec![
                 strict("reads, puts and compare-and-swap are linearizable"),
                 promised(
-                    "an answer shows the state of the revision that it tells".to_owned(),
+                    "an answer shows the state of the revision that it reports".to_owned(),
                     kept(&recorded.strict, Promise::SessionOrder),
                 ),
                 promised("transactions are strictly serializable".to_owned(), strictly),
@@ -193,7 +193,7 @@ mod tests {
         recorder.end(&open, &End::Returned(Output::Done), None);
     }
 
-    /// An old value is allowed to a plain read, not to one after `sync`.
+    /// A plain read may be stale, but a read after `sync` must not be.
     #[test]
     fn synced_reads_may_not_be_old() {
         for (plain, expected) in [(true, 0), (false, 1)] {
@@ -228,7 +228,7 @@ mod tests {
         );
     }
 
-    /// An answer that shows another state than that of its revision; and a transaction that saw half of another one.
+    /// Detects a reply that does not match its revision, and a transaction that saw half of another.
     #[test]
     fn what_etcd_promises_beyond_single_keys() {
         let recorder = Recorder::new();

@@ -1,4 +1,4 @@
-//! `quorate verify`: a workload against a running cluster, faults if wanted, and a verdict on what the clients saw.
+//! `quorate verify`: runs a workload against a cluster, optionally with faults, and checks the history.
 
 pub(crate) mod etcd;
 mod faults;
@@ -18,7 +18,7 @@ use crate::servers::Servers;
 use faults::Faults;
 use workload::Workload;
 
-/// Check the consistency of a running cluster with clients that write and read; exits with 0 (consistent), 1 (not) or 2 (undecided)
+/// Test a running cluster's consistency with a workload; `check` takes a history file instead
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate verify --seconds 20                     the cluster of `quorate up`, undisturbed
@@ -82,7 +82,7 @@ pub(crate) struct Verify {
     json: bool,
 }
 
-/// What a cluster speaks.
+/// The cluster's protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Api {
     /// ZooKeeper's protocol
@@ -93,9 +93,9 @@ enum Api {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum WhoseFaults {
-    /// Nobody's
+    /// No faults
     None,
-    /// Those of the local cluster in --dir: kill -9 and start again, pause and go on
+    /// Kill, restart, pause and resume the nodes of the local cluster in --dir
     Local,
 }
 

@@ -1,4 +1,4 @@
-//! What the clients saw: one history for the strict promise, one for the weaker ones, one of the sequential znodes, one of transactions.
+//! The recorded histories: for linearizability, for the weaker promises, for sequential znodes and for transactions.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -41,7 +41,7 @@ impl Model for Sequence {
 pub(crate) struct Recorded {
     /// Writes, conditional writes, and reads that must be up to date.
     pub(crate) strict: HistoryOf<Kv>,
-    /// The same, and reads that may be old.
+    /// The same, plus reads that may be stale.
     pub(crate) all: HistoryOf<Kv>,
     /// Transactions on several keys.
     pub(crate) transactions: HistoryOf<Txn>,
@@ -49,7 +49,7 @@ pub(crate) struct Recorded {
     pub(crate) sequence: History<(), u64>,
     /// Acknowledged sequential znodes that were not there in the end.
     pub(crate) lost: Vec<u64>,
-    /// Faults that were made.
+    /// The number of injected faults.
     pub(crate) faults: u64,
 }
 
@@ -91,14 +91,14 @@ fn count<I, O>(history: &History<I, O>, ended: Ended) -> usize {
     history.operations().iter().filter(|operation| is(&operation.outcome)).count()
 }
 
-/// The recorder, shared by the clients. Times are taken while it is held, so that their order is that of the events.
+/// The clients' shared recorder. It reads the clock under its lock, so timestamps follow the order of events.
 #[derive(Clone)]
 pub(crate) struct Recorder {
     recorded: Arc<Mutex<Recorded>>,
     start: Instant,
 }
 
-/// An operation whose end is to be told.
+/// A handle to a pending operation.
 pub(crate) struct Open {
     all: OpId,
     strict: Option<OpId>,
@@ -111,7 +111,7 @@ pub(crate) enum End<O> {
     Unknown,
 }
 
-/// Who answered, and where in its order of changes the answer stands, if that is known.
+/// The server that answered, and the reply's revision or zxid if known.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct By<'a> {
     pub(crate) server: Option<&'a str>,
@@ -170,7 +170,7 @@ impl Recorder {
         tell(&mut recorded.sequence, op, now, end, server.into());
     }
 
-    /// A fault, to be seen in the pictures.
+    /// Records a fault, for the diagrams.
     pub(crate) fn note(&self, text: &str) {
         let (now, mut recorded) = self.hold();
         recorded.strict.note(now, text);
@@ -182,7 +182,7 @@ impl Recorder {
         change(&mut self.hold().1);
     }
 
-    /// What was recorded; the recorder is empty then.
+    /// Takes the recorded histories.
     pub(crate) fn take(&self) -> Recorded {
         std::mem::take(&mut *self.hold().1)
     }
@@ -193,7 +193,7 @@ impl Recorder {
     }
 }
 
-/// Writes down how an operation ended, and who said so.
+/// Records an operation's result and the server that gave it.
 pub(crate) fn tell<I, O: Clone>(
     history: &mut History<I, O>,
     op: OpId,
@@ -220,7 +220,7 @@ mod tests {
 
     use super::*;
 
-    /// A number that is not above one that was known before it was asked for is refused.
+    /// A sequence number must exceed all those returned before its request began.
     #[test]
     fn sequences_count_up_in_real_time() {
         for (numbers, fine) in [([3, 7], true), ([7, 3], false), ([3, 3], false)] {

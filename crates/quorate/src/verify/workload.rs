@@ -1,4 +1,4 @@
-//! What is done to a cluster, whatever it speaks: clients at work, faults meanwhile, and a look at the end.
+//! The protocol-independent part of a run: clients, faults and final reads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::{Api, etcd, zookeeper};
 use crate::failure::{Failure, Kind};
 use crate::servers::{self, Endpoints};
 
-/// Clients rest a random time below this between operations: a cluster under full load is another test.
+/// Clients pause a random time up to this between operations. This is not a load test.
 pub(super) const REST_MAX_US: u64 = 4000;
 
-/// What to do.
+/// The parameters of a run.
 pub(super) struct Workload {
     pub(super) api: Api,
     pub(super) servers: Endpoints,
@@ -57,18 +57,18 @@ impl Workload {
         }
     }
 
-    /// The dice of one client.
+    /// The random generator of one client.
     pub(super) fn dice(&self, client: u64) -> Random {
         Random::new(self.seed).derive(&format!("client {client}"))
     }
 
-    /// Where everything is written to: a place of this run alone.
+    /// A prefix that is unique to this run.
     pub(super) fn place(&self, before: &str) -> String {
         format!("{before}quorate-verify-{}", std::process::id())
     }
 }
 
-/// What it is that cannot be done, and what helps if the servers are down.
+/// The action and the advice in error messages.
 const WHAT: &str = "verify the cluster";
 const IF_DOWN: &str = "are the servers running? choose them with --servers";
 
@@ -76,7 +76,7 @@ pub(super) fn unreachable(cause: &impl std::fmt::Display) -> Failure {
     Failure::new(Kind::Unreachable, WHAT, cause, IF_DOWN)
 }
 
-/// No session was had.
+/// The failure to open a session.
 pub(super) fn unreached(error: &ConnectError) -> Failure {
     servers::unreached(WHAT, error, IF_DOWN)
 }

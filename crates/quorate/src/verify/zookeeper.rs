@@ -1,5 +1,5 @@
-//! The workload on ZooKeeper's protocol: clients that write unique values, read them plainly and after `sync`, write on condition, and create sequential
-//! znodes, each with a session of its own.
+//! The ZooKeeper workload. Each client has its own session. It writes unique values, reads with and without `sync`,
+//! writes conditionally, and creates sequential znodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -15,13 +15,13 @@ use super::workload::{REST_MAX_US, Workload, unreachable, unreached};
 use crate::failure::{Failure, say};
 use crate::servers::Endpoints;
 
-/// A client's request is refused if no server takes it for so long.
+/// A request counts as refused if no server accepts it within this time.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often cleaning up begins again if the connection breaks meanwhile.
+/// How often cleanup is retried after a lost connection.
 const CLEANING_REPEATS: usize = 3;
 
-/// One client at work.
+/// One client.
 struct Worker {
     id: ClientId,
     client: Client,
@@ -31,11 +31,11 @@ struct Worker {
     random: Random,
     /// The next value, unique in the run.
     values: Arc<AtomicI64>,
-    /// What it saw last of each key: value and version.
+    /// The last value and version seen for each key.
     seen: Vec<Option<(i64, i32)>>,
 }
 
-/// Works until the time is over. Gives the znode below which everything is.
+/// Runs the workload, and returns its root znode.
 pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<Arc<str>, Failure> {
     let setup = connect(workload, 0).await?;
     let root: Arc<str> = workload.place("/").into();
@@ -63,7 +63,7 @@ pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<Arc
     Ok(root)
 }
 
-/// Everybody is well again: what was acknowledged must be there, and the last values must be readable.
+/// After all faults have ended, looks for lost znodes and reads the final values.
 pub(super) async fn look_at_the_end(
     workload: &Workload,
     root: &str,
@@ -90,13 +90,13 @@ pub(super) async fn look_at_the_end(
         }
     }
     if let Err(error) = cleaned {
-        say(&format!("{root} is left behind: {error}"));
+        say(&format!("cannot delete {root}: {error}"));
     }
     let _ = client.close().await;
     Ok(())
 }
 
-/// A session; each client begins with another server.
+/// Opens a session. Each client starts at a different server.
 async fn connect(workload: &Workload, first: usize) -> Result<Client, Failure> {
     let Endpoints { mut addresses, tls } = workload.servers.clone();
     let count = addresses.len().max(1);
@@ -126,7 +126,7 @@ impl Worker {
         let _ = self.client.close().await;
     }
 
-    /// A read of whatever the server has.
+    /// Reads without `sync`.
     async fn read_plainly(&mut self, key: u64) {
         let open = self.recorder.invoke(self.id, &name(key), Input::Read, true);
         let answer = self.client.get_data(&path(&self.root, key)).await;
@@ -146,8 +146,7 @@ impl Worker {
         }
     }
 
-    /// A write on condition that nobody wrote since the last look. As no value is written twice, "the same version" is "the same
-    /// value".
+    /// Writes if the version is unchanged since the last read. Values are unique, so this equals a compare-and-swap.
     async fn swap(&mut self, key: u64) {
         let Some((from, version)) = self.seen[key as usize] else {
             return self.read_plainly(key).await;
@@ -167,7 +166,7 @@ impl Worker {
         self.seen[key as usize] = answer.ok().map(|stat: Stat| (value, stat.version));
     }
 
-    /// Both on their way at once: the read must see the write, or something newer (FIFO).
+    /// Pipelines a write and a read. The read must see that write or a newer one (FIFO).
     async fn write_then_read(&mut self, key: u64) {
         let path = path(&self.root, key);
         let (value, write) = self.begin_write(key);
@@ -206,7 +205,7 @@ impl Worker {
     }
 }
 
-/// `sync` and a read on its heels: all that was done before is seen. Gives what was seen.
+/// Pipelines `sync` and a read, which must see all earlier writes. Returns what it read.
 async fn read_strictly(
     client: &Client,
     id: ClientId,
@@ -228,7 +227,7 @@ async fn read_strictly(
     Some((number_in(&data)?, stat.version))
 }
 
-/// The value that a read saw; one without an answer tells nothing.
+/// The value that a read returned. An unanswered read carries no information.
 fn seen_in(answer: &Result<(bytes::Bytes, Stat), Refused>) -> End<Output> {
     match answer {
         Ok((data, _)) => {
@@ -277,7 +276,7 @@ async fn clean_up(client: &Client, root: &str, names: &[String], keys: u64) -> R
     gone(client.delete(root, -1).await)
 }
 
-/// What an earlier attempt deleted is gone, too.
+/// Treats a missing znode as deleted, since an earlier attempt may have succeeded.
 fn gone(deleted: Result<(), Refused>) -> Result<(), Refused> {
     match deleted {
         Err(error) if error.is(ErrorCode::NoNode) => Ok(()),

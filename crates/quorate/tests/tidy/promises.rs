@@ -8,10 +8,10 @@ use super::{Source, Workspace};
 /// Where promises are cited.
 const PLACES: [&str; 7] = [".ci", "bench", "crates", "docs", "interop", "mutants", "packaging"];
 
-/// What looks like a promise's id and is another name: `SHA-256`, `UTF-8`, an issue of ZooKeeper's.
+/// Prefixes that look like promise ids but are not: `SHA-256`, `UTF-8`, and ZooKeeper's issues.
 const OTHER_NAMES: [&str; 3] = ["SHA", "UTF", "ZOOKEEPER"];
 
-/// How far to look behind a comment for the test that it belongs to.
+/// How many lines after a comment to search for its test.
 const LINES_TO_TEST: usize = 24;
 
 /// A complaint for each id that is cited and not on the page, and for each promise on the page that no test cites.
@@ -40,14 +40,14 @@ fn defined() -> BTreeSet<String> {
     rows.flat_map(ids).collect()
 }
 
-/// Every id that stands anywhere, with one of the files.
+/// Every cited id, with one file that cites it.
 fn cited() -> BTreeMap<String, PathBuf> {
     let root = Workspace::root();
     let mut files = Vec::new();
     PLACES.iter().for_each(|place| all_files(&root.join(place), &mut files));
     let mut cited = BTreeMap::new();
     for path in files {
-        // Pictures are no text.
+        // Skip binary files.
         let Ok(text) = std::fs::read_to_string(&path) else { continue };
         let path = path.strip_prefix(root).unwrap_or(&path);
         cited.extend(ids(&text).map(|id| (id, path.to_owned())));

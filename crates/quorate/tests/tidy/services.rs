@@ -1,10 +1,10 @@
-//! Who names a service in `server`: its own folder, and the list in `services/mod.rs`.
+//! Checks that in `server`, only a service's own folder and `services/mod.rs` name it.
 
 use std::path::{Path, PathBuf};
 
 use super::{Source, Workspace};
 
-/// Where services meet, below the crate's `src`, and why.
+/// The files below `src` that may name services, and why.
 const MEETINGS: [(&str, &str); 3] = [
     ("services/mod.rs", "has the list"),
     ("lib.rs", "says what the binary may use of each"),
@@ -14,13 +14,13 @@ const MEETINGS: [(&str, &str); 3] = [
     ),
 ];
 
-/// What else code calls a service, besides what follows from the name of its folder.
+/// Other names for a service in code, besides its folder's name.
 const OTHER_NAMES: [(&str, &[&str]); 2] = [
     ("zookeeper", &["quorate_zk", "COORDINATION", "zookeeper", "ZooKeeper"]),
     ("etcd", &["KEY_VALUE", "etcd", "Etcd", "kv"]),
 ];
 
-/// A complaint for each line that names a service and has no business with it. Tests may.
+/// A complaint for each line that names a service without permission. Tests are exempt.
 pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
     let root = workspace.crates["server"].path("src");
     let services: Vec<String> = folders(&root.join("services"));

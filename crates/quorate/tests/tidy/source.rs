@@ -29,8 +29,7 @@ impl Source {
         self.text.lines().count()
     }
 
-    /// How many lines each function has, signature and braces included; those of the tests in the file do not count. It
-    /// rests on how rustfmt indents.
+    /// The length of each function in lines, excluding tests. Relies on rustfmt's indentation.
     pub(crate) fn functions(&self) -> Vec<usize> {
         let code = self.text.split("\nmod tests {").next().unwrap_or_default();
         let lines: Vec<&str> = code.lines().collect();
@@ -38,7 +37,7 @@ impl Source {
         starts.filter_map(|(at, line)| lines_of_function(line, &lines[at..])).collect()
     }
 
-    /// Where a word stands in code, as `file:line`.
+    /// The occurrences of a word in code, as `file:line`.
     pub(crate) fn lines_with_word<'a>(
         &'a self,
         word: &'a str,
@@ -85,7 +84,7 @@ fn code_of(line: &str) -> &str {
     line.split("//").next().unwrap_or_default()
 }
 
-/// Whether the word stands there on its own: `Instant` is not in `Instantly` or `InstantX`.
+/// Matches whole words only: `Instant` does not match `Instantly` or `InstantX`.
 fn has_word(code: &str, word: &str) -> bool {
     code.match_indices(word).any(|(at, _)| {
         let before = code[..at].chars().next_back();

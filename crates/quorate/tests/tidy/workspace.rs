@@ -1,4 +1,4 @@
-//! The workspace as `cargo metadata` tells it.
+//! The workspace, from `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,9 +13,9 @@ pub(crate) struct Workspace {
 
 pub(crate) struct Krate {
     folder: PathBuf,
-    /// Crates of ours it uses outside tests.
+    /// Its workspace dependencies, excluding those for tests.
     pub(crate) uses: BTreeSet<String>,
-    /// Crates of others it uses outside tests.
+    /// Its external dependencies, excluding those for tests.
     pub(crate) external: BTreeSet<String>,
 }
 
@@ -50,7 +50,7 @@ impl Workspace {
         self.crates.iter().filter(|(name, _)| !super::WORLDS.contains(&name.as_str()))
     }
 
-    /// Lines of the root's `[workspace.dependencies]` that name somebody else's crate, with their numbers.
+    /// The external crates' lines in `[workspace.dependencies]`, with line numbers.
     pub(crate) fn dependency_lines() -> Vec<(usize, String)> {
         let text = std::fs::read_to_string(Self::root().join("Cargo.toml"))
             .expect("the root has a Cargo.toml");

@@ -1,5 +1,5 @@
-//! Data directories and backups that released builds wrote: this build reads everything that is in them, and goes on. `interop/formats.py` made
-//! them and says what they are; docs/storage.md lists the formats.
+//! Tests that this build can use the data directories and backups of released builds. `interop/formats.py` made and
+//! describes them; docs/storage.md lists the formats.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ impl Format {
         (place, node)
     }
 
-    /// A cluster that begins with a backup, by this verb.
+    /// Starts a cluster from a backup, restored with this command.
     fn restored(&self, name: &str, verb: &[&str]) -> Cluster {
         let place = Directory::new();
         let node = place.path.join("n1").display().to_string();
@@ -70,7 +70,7 @@ fn run<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
 }
 
-/// A node goes on with its data: sessions and their ephemerals, keys, users, and who its members are. What it writes is there after another start.
+/// A node keeps its sessions, ephemerals, keys, users and members. Its new writes survive a restart.
 #[test]
 fn a_node_goes_on_with_the_data_of_each_format() {
     for format in formats() {
@@ -106,7 +106,7 @@ fn a_node_goes_on_with_the_data_of_each_format() {
     }
 }
 
-/// An observer that joined later has everything too: it goes on alone once the others are given up.
+/// An observer that joined later has all data, and can be recovered alone.
 #[test]
 fn an_observer_of_each_format_can_be_recovered() {
     for format in formats() {
@@ -133,7 +133,7 @@ fn an_observer_of_each_format_can_be_recovered() {
     }
 }
 
-/// Backups begin new clusters: with everything, with znodes alone, as the first builds wrote them, and with the keys in etcd's format.
+/// All kinds of backup restore: complete ones, early ones with only znodes, and keys in etcd's format.
 #[test]
 fn a_cluster_begins_with_the_backups_of_each_format() {
     for format in formats() {
@@ -156,7 +156,7 @@ async fn connect(cluster: &Cluster) -> Client {
     client
 }
 
-/// Every kind of znode, with its numbers and lists; so many services are registered by ephemerals.
+/// Checks every kind of znode, with its Stat and ACL. `services` is the expected number of ephemerals.
 async fn znodes(cluster: &Cluster, services: usize) {
     let client = connect(cluster).await;
     for (path, data, version) in [
@@ -187,7 +187,7 @@ async fn znodes(cluster: &Cluster, services: usize) {
     client.close().await.unwrap();
 }
 
-/// Keys with their past, a lease and its key, users and what they may do.
+/// Checks keys and their history, a lease and its key, and users and their permissions.
 async fn keys(cluster: &Cluster) {
     let server = cluster.nodes()[0]["etcd"].as_str().unwrap().to_owned();
     let options =

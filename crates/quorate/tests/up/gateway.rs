@@ -1,4 +1,4 @@
-//! etcd's gateway as clients without gRPC use it, byte by byte over HTTP/1.1. The right values are those of etcd 3.7.
+//! Tests etcd's JSON gateway over raw HTTP/1.1. The expected values are those of etcd 3.7.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -16,7 +16,7 @@ const MASK: [u8; 4] = [0; 4];
 /// A connection to the first node's port for etcd's clients.
 struct Client(TcpStream);
 
-/// A response: its code, its header's lines, and what of its body has come.
+/// A response's status, headers and body so far.
 #[derive(Debug)]
 struct Answer {
     code: u16,
@@ -44,7 +44,7 @@ impl Client {
         self.answer(method != "HEAD")
     }
 
-    /// The next response. Of one that is a stream, the first piece.
+    /// Reads the next response; for a stream, only its first chunk.
     fn answer(&mut self, has_body: bool) -> Answer {
         let head = self.until("\r\n\r\n");
         let code = head.split(' ').nth(1).unwrap().parse().unwrap();
@@ -63,7 +63,7 @@ impl Client {
         Answer { code, head, body }
     }
 
-    /// The next piece of a stream; nothing at its end.
+    /// Reads a stream's next chunk, which is empty at the end.
     fn piece(&mut self) -> String {
         let length = self.until("\r\n");
         let length = usize::from_str_radix(length.trim(), 16).unwrap();
@@ -86,7 +86,7 @@ impl Client {
         String::from_utf8(bytes).unwrap()
     }
 
-    /// Begins a WebSocket; gives the head of the response.
+    /// Opens a WebSocket, and returns the response's head.
     fn upgrade(&mut self, path: &str, more: &str) -> String {
         self.say(&format!(
             "GET {path} HTTP/1.1\r\nHost: q\r\nOrigin: http://q\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n\
@@ -134,7 +134,7 @@ fn put(cluster: &Cluster, key: &str) {
     assert_eq!(Client::new(cluster).ask("POST", "/v3/kv/put", &body).code, 200);
 }
 
-/// KV-8: what health checks and proxies ask, and how they write paths.
+/// KV-8: the methods and paths that health checks and proxies use.
 #[test]
 fn methods_and_paths_are_those_of_health_checks() {
     let cluster = Cluster::start(1);
@@ -160,7 +160,7 @@ fn methods_and_paths_are_those_of_health_checks() {
     assert_eq!(escaped.code, 200, "{escaped:?}");
 }
 
-/// KV-8: a client may end its side once it has asked (`nc -N`), and keep a connection for later for as long as it likes.
+/// KV-8: a client can half-close after its request (`nc -N`), or keep an idle connection open indefinitely.
 #[test]
 fn connections_are_closed_by_clients() {
     let cluster = Cluster::start(1);
@@ -191,7 +191,7 @@ fn connections_are_closed_by_clients() {
     assert_eq!(silent.ask("GET", "/version", "").code, 200);
 }
 
-/// KV-8: a message counts when it comes, though the request goes on.
+/// KV-8: a message is handled on arrival, before its request ends.
 #[test]
 fn streams_begin_before_their_request_ends() {
     let cluster = Cluster::start(1);
@@ -259,7 +259,7 @@ fn a_refused_stream_is_no_success() {
     }
 }
 
-/// KV-8: a watch as a WebSocket, on which the client goes on talking; and streams that the server ends.
+/// KV-8: WebSockets carry bidirectional watches, and streams that the server ends.
 #[test]
 fn streams_are_websockets_too() {
     let cluster = Cluster::start(1);
@@ -288,7 +288,7 @@ fn streams_are_websockets_too() {
     assert_eq!(wrong.message().unwrap()["code"], 3);
     assert_eq!(wrong.message(), None);
 
-    // A web page of another site is not let in, whatever name it has for us.
+    // A cross-site page is refused under any host name.
     let mut page = Client::new(&cluster);
     let head = page.upgrade("/v3/watch", "User-Agent: Mozilla/5.0\r\n");
     assert!(head.starts_with("HTTP/1.1 403 "), "{head}");

@@ -1,5 +1,5 @@
-//! Clients that half-close their connection after asking, as `nc -N`, `socat` and ZooKeeper's own `zkServer.sh status` do:
-//! ZooKeeper's port and the administrators' answer them.
+//! The ZooKeeper and admin ports answer clients that half-close after a request, as `nc -N`, `socat` and
+//! `zkServer.sh status` do.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::cluster::Cluster;
 
-/// Asks, says that this was all, and reads to the end.
+/// Sends a request, half-closes, and reads to the end.
 fn ask(address: &str, question: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();

@@ -1,5 +1,5 @@
-//! `quorate import` on files that a ZooKeeper of 3.8 and an etcd of 3.4 left behind when they were killed. In `tests/import` the ZooKeeper has a `dataLogDir`
-//! of its own, with 25 znodes `/w00` to `/w24`; nearly all that the etcd acknowledged is in its log alone.
+//! Tests `quorate import` on the files of a killed ZooKeeper 3.8 and etcd 3.4, in `tests/import`. ZooKeeper has a
+//! separate `dataLogDir`, with the znodes `/w00` to `/w24`. Nearly all of etcd's writes are only in its log.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ fn told(ran: &Ran) -> Value {
     serde_json::from_str(&ran.stdout).unwrap()
 }
 
-/// ZK-19: what is in a separate `dataLogDir` is not left out in silence.
+/// ZK-19: a separate `dataLogDir` is not skipped silently.
 #[test]
 fn a_log_that_is_elsewhere_is_missed_and_found() {
     let (data, logs) = (files("zookeeper/data"), files("zookeeper/logs"));
@@ -43,7 +43,7 @@ fn a_log_that_is_elsewhere_is_missed_and_found() {
     assert_eq!(told(&import(&["zookeeper", "--zoo-cfg", &configuration, "--json"])), all);
 }
 
-/// ZK-19: a damaged snapshot is passed over, however it is compressed, and the logs lead on from the one before it.
+/// ZK-19: a damaged snapshot is skipped in any compression, and the logs are replayed from the previous one.
 #[test]
 fn a_damaged_compressed_snapshot_is_passed_over() {
     let content = std::fs::read(files("zookeeper/data/version-2/snapshot.15")).unwrap();
@@ -77,7 +77,7 @@ fn a_damaged_compressed_snapshot_is_passed_over() {
     }
 }
 
-/// KV-8: the database of an etcd that was killed lacks what its log has: users, leases, keys by those who were allowed to write them.
+/// KV-8: users, leases and authorized writes that are only in a killed etcd's log are imported.
 #[test]
 fn what_only_etcds_log_has_comes_over() {
     let member = files("etcd");

@@ -1,4 +1,4 @@
-//! The key/value service as its clients meet it: the Rust library and plain HTTP against real processes.
+//! Tests the key/value service on real processes, with the Rust library and plain HTTP.
 
 use std::future::Future;
 use std::io::{Read, Write};
@@ -49,7 +49,7 @@ fn values(kvs: &[mvccpb::KeyValue]) -> Vec<&[u8]> {
     kvs.iter().map(|kv| &kv.value[..]).collect()
 }
 
-/// KV-2, KV-8: what one server acknowledged, every other one reads at once, and tells its watchers.
+/// KV-2, KV-8: an acknowledged write is visible at once on every server, and reaches its watchers.
 #[test]
 fn a_write_is_read_and_watched_at_every_server() {
     let cluster = Cluster::start(3);
@@ -76,8 +76,8 @@ fn a_write_is_read_and_watched_at_every_server() {
     });
 }
 
-/// KV-3, KV-4, KV-6: a client's writes take effect once each although nodes are killed under it and come back: the key's
-/// version counts them.
+/// KV-3, KV-4, KV-6: each write takes effect once while nodes are killed and restarted. The key's version counts the
+/// writes.
 #[test]
 fn each_write_takes_effect_once_while_nodes_are_killed() {
     let cluster = Cluster::start(3);
@@ -102,7 +102,7 @@ fn each_write_takes_effect_once_while_nodes_are_killed() {
     });
 }
 
-/// KV-5, KV-9: a server whose others are gone acknowledges nothing, and says that the outcome is not known.
+/// KV-5, KV-9: a server without a majority acknowledges nothing, and reports an unknown outcome.
 #[test]
 fn a_minority_acknowledges_nothing() {
     let cluster = Cluster::start(3);
@@ -120,7 +120,7 @@ fn a_minority_acknowledges_nothing() {
     });
 }
 
-/// KV-8, KV-9: an alarm stops puts; the command line tells of it, and takes it back.
+/// KV-8, KV-9: an alarm blocks puts. The command line lists and disarms it.
 #[test]
 fn an_alarm_is_listed_and_disarmed() {
     let cluster = Cluster::start(1);
@@ -144,7 +144,7 @@ fn an_alarm_is_listed_and_disarmed() {
     run(async { client(std::slice::from_ref(&server)).put(put("k", "v")).await.unwrap() });
 }
 
-/// KV-1, KV-7: a range of many megabytes arrives whole, in order, of one revision, while keys are written.
+/// KV-1, KV-7: a range of many megabytes is complete, ordered and from one revision, despite concurrent writes.
 #[test]
 fn a_large_range_is_of_one_revision() {
     let cluster = Cluster::start(1);
@@ -174,7 +174,7 @@ fn a_large_range_is_of_one_revision() {
         let newest = read.kvs.iter().map(|kv| kv.mod_revision).max();
         assert_eq!(newest, Some(revision), "what was written at {revision} is missing");
 
-        // From the last key to the first it comes in pieces as well; in the order of the values as a whole.
+        // Descending key order is also sent in pieces. Value order is sent in one piece.
         let sorted = async |sort_order: SortOrder, sort_target: SortTarget| {
             let (sort_order, sort_target) = (sort_order.into(), sort_target.into());
             kv.range(pb::RangeRequest { sort_order, sort_target, ..all.clone() }).await.unwrap().kvs
@@ -187,7 +187,7 @@ fn a_large_range_is_of_one_revision() {
     });
 }
 
-/// KV-1, KV-8: the same as messages that a client can use one by one; the last one has what there is to say of all.
+/// KV-1, KV-8: a large range can be streamed in separate messages. The last one has the totals.
 #[test]
 fn a_large_range_comes_in_messages_for_those_who_ask() {
     let cluster = Cluster::start(1);
@@ -216,7 +216,7 @@ fn a_large_range_comes_in_messages_for_those_who_ask() {
     });
 }
 
-/// KV-8: a node that stops in order tells its clients first, so that they ask another one, and not by an error.
+/// KV-8: in a graceful shutdown, a node tells its clients to use another node, without failing their calls.
 #[test]
 fn a_node_that_stops_says_goodbye() {
     let cluster = Cluster::start(3);
@@ -254,7 +254,7 @@ fn a_node_that_stops_says_goodbye() {
     assert!(matches!(said, Some(Event::GoAway { code: ErrorCode::NO_ERROR })), "{said:?}");
 }
 
-/// KV-8: who watches a service that the server does not have is told so, and hears on, as gRPC's health protocol has it.
+/// KV-8: a health watch on an unknown service reports that and stays open, as gRPC's health protocol requires.
 #[test]
 fn the_health_of_an_unknown_service_can_be_watched() {
     let cluster = Cluster::start(1);
@@ -273,7 +273,7 @@ fn the_health_of_an_unknown_service_can_be_watched() {
     });
 }
 
-/// What a server answers by plain HTTP.
+/// Sends a plain HTTP request, and returns the response.
 fn ask(endpoint: &str, head: &str, body: &str) -> String {
     let mut socket = TcpStream::connect(endpoint).unwrap();
     let length = body.len();
@@ -285,7 +285,7 @@ fn ask(endpoint: &str, head: &str, body: &str) -> String {
     answer
 }
 
-/// KV-8: etcd's own dashboard shows what goes between members, and its alerts know by the failures who is down.
+/// KV-8: peer traffic and send failures are counted, since etcd's dashboard and alerts use them.
 #[test]
 fn traffic_between_members_is_counted() {
     let cluster = Cluster::start(3);

@@ -1,4 +1,4 @@
-//! Who waits for a server or holds something for a while, against real processes: servers that stand still, locks, leases.
+//! Tests paused servers, locks and leases on real processes.
 
 use std::future::Future;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use crate::cluster::{Cluster, ended, signal, until};
 
-/// Longer than anything here takes: what hangs is found, and not waited for.
+/// A generous timeout that catches hangs.
 const PATIENCE: Duration = Duration::from_secs(120);
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 
@@ -46,14 +46,14 @@ async fn lock(kv: Kv, name: &'static str, lease: i64) -> Result<v3lockpb::LockRe
     kv.once(LOCK, &v3lockpb::LockRequest { name: name.into(), lease }).await
 }
 
-/// Who stands in a queue.
+/// The keys in a lock's queue.
 async fn queue(kv: &Kv, name: &str) -> Vec<quorate_client::kv::mvccpb::KeyValue> {
     let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
     kv.range(pb::RangeRequest { key, range_end, ..Default::default() }).await.unwrap().kvs
 }
 
-/// KV-3: a server that stands still takes connections and says nothing. Whoever begins with it goes on at the next one, also with what may
-/// take long; and who waits for its word hears that there will be none.
+/// KV-3: a paused server accepts connections but never answers. New calls move to the next server, even blocking ones,
+/// and pending calls fail.
 #[test]
 fn a_server_that_stands_still_is_left_for_the_next_one() {
     let cluster = Cluster::start(3);
@@ -87,7 +87,7 @@ fn a_server_that_stands_still_is_left_for_the_next_one() {
     });
 }
 
-/// KV-8: who does not wait any more leaves the queue of a lock; but a call that ends late takes nothing from the same client's next one.
+/// KV-8: a cancelled call leaves the lock's queue. A late cancellation does not affect the same client's next call.
 #[test]
 fn a_place_in_the_queue_is_the_last_calls() {
     let cluster = Cluster::start(3);
@@ -108,7 +108,7 @@ fn a_place_in_the_queue_is_the_last_calls() {
         let second = tokio::spawn(lock(clients[1].clone(), "l", other));
         until_async(async || queue(kv, "l").await.iter().any(|place| place.version == 2)).await;
         first.abort();
-        // The end of the first call is known to its server before this is answered.
+        // The server sees the first call's cancellation before it answers this.
         let also_waiting = lease(kv).await;
         let third = tokio::spawn(lock(kv.clone(), "l", also_waiting));
         until_async(async || queue(kv, "l").await.len() == 3).await;
@@ -119,8 +119,8 @@ fn a_place_in_the_queue_is_the_last_calls() {
     });
 }
 
-/// KV-1: a process may hang while it waits for a lock or an election. Its connection and its call stay open, but it renews no lease:
-/// that expires, and with it the process's place in the queue and everything else that it has announced.
+/// KV-1: a process that hangs while it waits keeps its call open, but stops renewing its lease. The lease expires, and
+/// removes its place in the queue and its other keys.
 #[test]
 fn a_lease_expires_while_its_client_waits_for_its_turn() {
     let cluster = Cluster::start(1);
@@ -151,7 +151,7 @@ fn a_lease_expires_while_its_client_waits_for_its_turn() {
     });
 }
 
-/// Who has lost the lease has lost the lock, and somebody else may have it: the command ends.
+/// Losing the lease loses the lock, so the command is stopped.
 #[test]
 fn a_command_does_not_outlive_its_lock() {
     let cluster = Cluster::start(1);
@@ -167,12 +167,12 @@ fn a_command_does_not_outlive_its_lock() {
         let leases = kv(&["lease", "ls"]).stdout;
         assert_eq!(kv(&["lease", "revoke", leases.trim()]).code, 0);
         let ran = holding.join().unwrap();
-        assert!(ran.code == 2 && ran.stderr.contains("it is lost"), "{ran:?}");
+        assert!(ran.code == 2 && ran.stderr.contains("the lock is lost"), "{ran:?}");
         assert!(ended(pid), "the command runs on");
     });
 }
 
-/// `--user` is said to every server that is asked.
+/// `--user` applies to every server.
 #[test]
 fn status_is_told_to_those_who_say_who_they_are() {
     let cluster = Cluster::start(1);

@@ -1,4 +1,4 @@
-//! What an operator has around a cluster: its doctor and its log.
+//! Tests the operator's tools: doctor, logs, leadership transfer and backups.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::cluster::{Cluster, Directory, kill, until};
 
-/// The doctor of a running cluster finds its own ports taken by itself and its own clocks agreeing.
+/// `doctor` recognizes a running cluster's own ports, and finds that its clocks agree.
 #[test]
 fn a_running_cluster_passes_its_doctor() {
     let cluster = Cluster::start(3);
@@ -22,17 +22,17 @@ fn a_running_cluster_passes_its_doctor() {
     assert_eq!(found("ports", "answers"), 6, "{told:#}");
     assert_eq!(found("clocks", "agrees"), 6, "{told:#}");
     assert_eq!(found("disk", "fdatasync of"), 3, "{told:#}");
-    // A slow or small disk of the machine that runs this is no fault of the doctor's.
+    // Ignore findings about the test machine's disk.
     let own =
         findings.iter().filter(|f| !["disk", "limits"].contains(&f["topic"].as_str().unwrap()));
     assert!(own.clone().all(|finding| finding["level"] != "bad"), "{told:#}");
-    // As `quorate format --cluster` takes it, and the directories have it.
+    // The cluster id has the form that `quorate format --cluster` takes.
     let status = cluster.status();
     let id = status[0]["cluster"].as_str().unwrap();
     assert_eq!(found("configuration", &format!("of cluster {id}")), 3, "{id}: {told:#}");
 }
 
-/// Each line of the log is one JSON object where that is asked for.
+/// With `--log-format json`, each log line is a JSON object.
 #[test]
 fn a_log_for_programs_is_json() {
     let directory = Directory::new();
@@ -47,7 +47,7 @@ fn a_log_for_programs_is_json() {
     assert!(event["message"].as_str().unwrap().contains("forceSync=no"), "{event}");
 }
 
-/// Before a node is stopped, another one takes over all that it leads, of every service.
+/// One node can take over the leadership of every group.
 #[test]
 fn a_node_is_asked_to_lead_every_group() {
     let cluster = Cluster::start(3);
@@ -66,7 +66,7 @@ fn a_node_is_asked_to_lead_every_group() {
     }
 }
 
-/// ZK-19, KV-8: a backup has the state of both services, is for its owner's eyes, and a new cluster begins with all of it.
+/// ZK-19, KV-8: a backup contains both services, is readable only by its owner, and restores completely.
 #[test]
 fn a_backup_has_znodes_and_keys() {
     let cluster = Cluster::start(1);
@@ -92,7 +92,7 @@ fn a_backup_has_znodes_and_keys() {
     assert_eq!(restored["founded"]["znodes"], told["znodes"], "{restored}");
 }
 
-/// ZK-19: without a majority nobody knows what a backup would lack: there is none, soon, and the reason is said.
+/// ZK-19: without a majority, a backup might be stale. It fails quickly and gives the reason.
 #[test]
 fn a_backup_that_may_lack_writes_is_refused() {
     let cluster = Cluster::start(3);

@@ -1,4 +1,4 @@
-//! What users rest on is kept: keys of the configuration; routes, fields and metrics of the administrators' port; what commands print as JSON.
+//! Tests that released names still exist: configuration keys, admin routes, fields, metrics and the commands' JSON.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -51,7 +51,7 @@ fn add_routes(found: &mut BTreeSet<String>, path: &Path) {
             .split(".route(")
             .skip(1)
             .filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next());
-        // What is below `/dashboard/` is between the binary and its own pages.
+        // Routes below `/dashboard/` are internal.
         found.extend(routes.filter(|route| !route.starts_with("/dashboard/")).map(str::to_owned));
     }
 }
@@ -66,7 +66,7 @@ client_certificate = "none"
 otlp = "http://127.0.0.1:1"
 "#;
 
-/// Of a node that has everything to tell of: certificates, traces, clients.
+/// Uses a node with certificates, traces and clients, so that all optional fields appear.
 #[test]
 fn fields_and_metrics_are_kept() {
     let certs = Directory::new();

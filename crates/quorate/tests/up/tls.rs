@@ -24,8 +24,8 @@ key = "n1.key"
 ca = "ca.pem"
 "#;
 
-/// ZK-18: three members find each other through mutual TLS, and a client with a certificate is served; a client without one, or
-/// with a member's, is not, and a client that trusts the members' authority does not take the server for one.
+/// ZK-18: three members connect with mutual TLS, and serve a client with a certificate. A client without one, or with a
+/// member's, is refused. A client that trusts only the members' CA rejects the server.
 #[test]
 fn nodes_serve_with_the_certificates_of_certs() {
     let certs = Directory::new();

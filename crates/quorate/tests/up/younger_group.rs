@@ -1,12 +1,12 @@
-//! A cluster gets builds that know Raft groups which did not exist when it began.
+//! Tests an upgrade that adds Raft groups to an existing cluster.
 
 use std::fmt::Write;
 
 use super::cluster::until;
 use super::served::Served;
 
-/// The configuration of a node, which names the members that were there when it began, as files do that nobody edits again. `groups` stand for
-/// those that a newer build has.
+/// A node's configuration, which still lists the members from when it was added. `groups` simulates the groups of a
+/// newer build.
 fn config(served: &Served, node: u16, groups: u64) -> String {
     let data = served.data_dir(node);
     let mut text = format!("node = {node}\ndata_dir = \"{data}\"\nidle_groups = {groups}\n");
@@ -22,14 +22,14 @@ fn config(served: &Served, node: u16, groups: u64) -> String {
     text
 }
 
-/// How many of the new groups have a leader, as far as a node knows; nothing if it does not answer.
+/// How many new groups have a leader, according to a node; `None` if it does not answer.
 fn led(served: &Served, node: u16) -> Option<u64> {
     let status = served.status(node);
     status["uptime_ms"].as_u64().map(|_| status["idle_groups_with_leader"].as_u64().unwrap_or(0))
 }
 
-/// RAFT-22: all members that the cluster began with were replaced. Then the others get the new groups one after the other. The groups begin once
-/// all three have them, with those three as members; and they are still there when all have started again.
+/// RAFT-22: all founding members are replaced, and the new members are upgraded one by one. The new groups start once
+/// all three have them, and survive a restart.
 #[test]
 fn new_groups_begin_when_all_members_know_them() {
     let mut served = Served::new(6);

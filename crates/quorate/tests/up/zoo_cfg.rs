@@ -1,4 +1,4 @@
-//! `quorate serve --zoo-cfg`: a server that is started with the file that its ZooKeeper had.
+//! Tests `quorate serve --zoo-cfg` with ZooKeeper's own configuration files.
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -15,7 +15,7 @@ impl Drop for Node {
     }
 }
 
-/// ZK-18: with `secureClientPort` alone, nobody comes in without TLS; nor anywhere else than ZooKeeper let them in.
+/// ZK-18: with only `secureClientPort`, there is no plaintext port, nor any other that ZooKeeper would not open.
 #[test]
 fn only_the_configured_ports_are_open() {
     let (place, offset) = (Directory::new(), free_offset(1));
@@ -47,7 +47,7 @@ fn only_the_configured_ports_are_open() {
     assert!(!config.stdout.contains(&plain.to_string()), "{config:?}");
 }
 
-/// What ZooKeeper kept out is not let in: the node does not start, and says what to do.
+/// If a security setting cannot be honoured, the node refuses to start and says what to do.
 #[test]
 fn a_demand_that_cannot_be_met_stops_the_start() {
     let place = Directory::new();

@@ -1,9 +1,9 @@
-//! Who may ask the administrators' port what. Without `[admin_access]` whoever reaches the port may; with it a token or a
-//! certificate says who asks, and its role what they may.
+//! Access control for the admin port. Without `[admin_access]`, anyone who can reach the port has access. With it, a
+//! token or a certificate identifies the user, and a role limits what they can do.
 //!
-//! A token is drawn by `quorate token`, long enough that nobody guesses it, and the node keeps its SHA-256 alone: whoever reads the file can
-//! ask nothing with it. Browsers send it as a password (Basic), programs as a bearer's. It is never in an address or a log.
-//! Absent: passwords that people choose, which would need a slow hash and a limit of attempts.
+//! `quorate token` generates unguessable tokens. The node stores only their SHA-256, so reading the file grants no
+//! access. Browsers send a token as the Basic password, and programs as a bearer token. It never appears in a URL or a
+//! log. User-chosen passwords are not supported: they would need a slow hash and rate limiting.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,13 +24,13 @@ use super::entrance::Peer;
 use super::json_type;
 use crate::config::ConfigError;
 
-/// What somebody may do at the administrators' port. Each role may do what those before it may.
+/// A role on the admin port. Each role includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// See how the cluster is, and what everybody may read.
+    /// Can read the status and world-readable data.
     Viewer,
-    /// Also change who leads, take backups, and edit where that is on.
+    /// Can also transfer leadership, take backups, and edit if that is enabled.
     Admin,
 }
 
@@ -41,7 +41,7 @@ impl FromStr for Role {
         match text {
             "viewer" => Ok(Self::Viewer),
             "admin" => Ok(Self::Admin),
-            _ => Err(format!("`{text}` is no role: there are `viewer` and `admin`")),
+            _ => Err(format!("`{text}` is not a role: use `viewer` or `admin`")),
         }
     }
 }
@@ -52,7 +52,7 @@ impl std::fmt::Display for Role {
     }
 }
 
-/// Who may ask (`[admin_access]`).
+/// The table `[admin_access]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminAccess {
@@ -63,12 +63,12 @@ pub struct AdminAccess {
     pub admins: Vec<String>,
     /// Subjects of the certificates whose owners are viewers.
     pub viewers: Vec<String>,
-    /// Whether whoever shows nothing is a viewer.
+    /// Whether anonymous users are viewers.
     pub anyone_may_look: bool,
 }
 
 impl AdminAccess {
-    /// Whether what it names is there and reads.
+    /// Validates the settings and the token file.
     pub(crate) fn check(&self, certificates: bool) -> Result<(), ConfigError> {
         let named = self.admins.len() + self.viewers.len();
         if named > 0 && !certificates {
@@ -76,14 +76,14 @@ impl AdminAccess {
             return Err(ConfigError::Invalid(what.to_owned()));
         }
         if self.tokens.is_none() && self.admins.is_empty() {
-            let what = "`admin_access` lets no admin in: it needs `tokens` or `admins`";
+            let what = "`admin_access` defines no admin: it needs `tokens` or `admins`";
             return Err(ConfigError::Invalid(what.to_owned()));
         }
         self.tokens.as_deref().map_or(Ok(()), |path| read(path).map(drop))
     }
 }
 
-/// A line of the file: who owns a token, and what they may.
+/// A line of the token file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Token {
     role: Role,
@@ -91,7 +91,7 @@ struct Token {
     digest: [u8; 32],
 }
 
-/// The line that has a node take a token.
+/// Formats a token's line for the token file.
 pub fn token_line(role: Role, name: &str, token: &str) -> String {
     format!("{role} {name} {}", hex(&sha256(token.as_bytes())))
 }
@@ -110,7 +110,7 @@ fn read(path: &Path) -> Result<Vec<Token>, ConfigError> {
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         .map(|(at, line)| {
             token(line).map_err(|cause| {
-                // The line itself is not told: somebody may have put the token there.
+                // Do not print the line: it may contain a token by mistake.
                 let what = format!(
                     "{}, line {at}: {cause}; `quorate token` writes such lines",
                     path.display()
@@ -124,17 +124,17 @@ fn read(path: &Path) -> Result<Vec<Token>, ConfigError> {
 fn token(line: &str) -> Result<Token, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [role, name, digest] = words[..] else {
-        return Err("a line has a role, a name and the SHA-256 of a token".to_owned());
+        return Err("a line must have a role, a name and the SHA-256 of a token".to_owned());
     };
     let pair =
         |at: usize| digest.get(at..at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
     let bytes: Option<Vec<u8>> = (0..digest.len()).step_by(2).map(pair).collect();
     let digest = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
-    let digest = digest.ok_or("the last word is no SHA-256 in hexadecimal")?;
+    let digest = digest.ok_or("the last word is not a SHA-256 in hexadecimal")?;
     Ok(Token { role: role.parse()?, name: name.to_owned(), digest })
 }
 
-/// The file as it is by now: who takes a line out shuts somebody out without a restart.
+/// The token file, reloaded on change. Removing a line revokes the token without a restart.
 #[derive(Debug)]
 struct Tokens {
     path: PathBuf,
@@ -149,7 +149,7 @@ impl Tokens {
         Ok(Self { path: path.to_path_buf(), read: Mutex::new((stamp, tokens.into())) })
     }
 
-    /// What does not read changes nothing, as with certificates.
+    /// The current tokens. If the file is invalid, the previous ones stay in use.
     fn current(&self) -> Arc<[Token]> {
         let mut known = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let now = stamp(&self.path);
@@ -171,7 +171,7 @@ impl Tokens {
         known.1.clone()
     }
 
-    /// Whose token it is. Takes as long whichever it is, and if it is none.
+    /// Looks up a token's owner in constant time.
     fn owner(&self, token: &str) -> Option<Caller> {
         let shown = sha256(token.as_bytes());
         let differs =
@@ -190,14 +190,14 @@ fn stamp(path: &Path) -> Option<Stamp> {
     Some((file.modified().ok()?, file.len()))
 }
 
-/// Who asks, as they have proven.
+/// An authenticated user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Caller {
     pub(crate) role: Role,
     pub(crate) name: String,
 }
 
-/// Who has shown nothing.
+/// The name of an anonymous user.
 const ANYBODY: &str = "anybody";
 
 /// The port's rules.
@@ -213,17 +213,17 @@ impl Access {
         Ok(Arc::new(Self { rules: rules.cloned(), tokens }))
     }
 
-    /// Whether anybody is asked who they are.
+    /// Whether authentication is enabled.
     pub(crate) fn is_guarded(&self) -> bool {
         self.rules.is_some()
     }
 
-    /// Who asks; `None` is somebody who may ask nothing.
+    /// Authenticates a request. `None` means no access.
     fn caller(&self, headers: &HeaderMap, peer: Option<&Peer>) -> Option<Caller> {
         let anybody = |role| Caller { role, name: ANYBODY.to_owned() };
         let Some(rules) = &self.rules else { return Some(anybody(Role::Admin)) };
         if let Some(token) = shown_token(headers) {
-            // A wrong token is not somebody without one: they are told that it is wrong.
+            // A wrong token is an error, not anonymous access.
             return self.tokens.as_ref()?.owner(&token);
         }
         let subject = peer.and_then(|peer| peer.subject.as_deref());
@@ -239,7 +239,7 @@ impl Access {
     }
 }
 
-/// The token that came with a request: a bearer's, or the password of whatever user.
+/// The request's token: a bearer token, or the Basic password with any user name.
 fn shown_token(headers: &HeaderMap) -> Option<String> {
     let (scheme, value) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -250,7 +250,7 @@ fn shown_token(headers: &HeaderMap) -> Option<String> {
     Some(pair.split_once(':').map(|(_, password)| password.to_owned()).unwrap_or_default())
 }
 
-/// What a request needs. Probes cannot prove anything, and learn nothing but whether the node serves.
+/// The role that a request needs. Probes need none: they cannot authenticate, and learn only whether the node serves.
 fn needed(method: &Method, path: &str) -> Option<Role> {
     let changes = !(method == Method::GET || method == Method::HEAD);
     let resets = matches!(
@@ -268,7 +268,7 @@ fn needed(method: &Method, path: &str) -> Option<Role> {
     }
 }
 
-/// Lets through who may ask this, and notes for the handlers who it is.
+/// Middleware that authorizes a request, and passes the user on to the handler.
 pub(super) async fn let_in(
     State(access): State<Arc<Access>>,
     mut request: Request,
@@ -288,13 +288,13 @@ pub(super) async fn let_in(
             refuse(&text, name == ANYBODY)
         }
         None => {
-            let text = "who asks? send a token (`quorate token` makes them) as a bearer's, or as the password of any user name";
+            let text = "authentication required: send a token from `quorate token` as a bearer token, or as the password with any user name";
             refuse(text, true)
         }
     }
 }
 
-/// A browser that is challenged asks its user, and sends the answer from then on. Who has said who they are is not asked again.
+/// A challenge makes a browser prompt for credentials. Authenticated users are not challenged again.
 fn refuse(text: &str, challenge: bool) -> Response {
     let body = serde_json::json!({ "error": text }).to_string();
     if !challenge {
@@ -326,7 +326,7 @@ mod tests {
         path
     }
 
-    /// Each way to say who one is, and what one may then.
+    /// Each kind of credential gives the expected role.
     #[test]
     fn a_token_or_a_certificate_says_who_asks() {
         let path = file(&[
@@ -364,7 +364,7 @@ mod tests {
         fs::remove_file(path).unwrap();
     }
 
-    /// A token is taken back by taking out its line; a file that does not read takes nothing back.
+    /// Removing a line revokes its token. An invalid file revokes nothing.
     #[test]
     fn tokens_are_read_again_when_their_file_changes() {
         let (alice, bob) = ("a".repeat(40), "b".repeat(40));

@@ -1,4 +1,4 @@
-//! Where administrators come in: plain, or through TLS with certificates that are read again when they change.
+//! Accepts connections on the admin port, in plaintext or with TLS. Certificates are reloaded when they change.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,18 +23,18 @@ use crate::tls::renewal::Renewed;
 use crate::tls::subject;
 use crate::tls::unsecured::Unsecured;
 
-/// Somebody may take so long for their TLS handshake.
+/// The TLS handshake timeout.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
-/// Handshakes at a time: beyond, who comes waits.
+/// The most concurrent handshakes. Further connections wait.
 const HANDSHAKES_MAX: usize = 64;
-/// After an error of `accept`, most likely for want of descriptors.
+/// The pause after `accept` fails, usually for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Who is at the other end.
+/// The client of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    /// The subject of their certificate, if they showed one.
+    /// The subject of its certificate, if it sent one.
     pub(crate) subject: Option<Arc<str>>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Peer {
 trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
-/// Answers all who come, for ever. A slow handshake keeps nobody else waiting.
+/// Serves connections forever. A slow handshake does not block others.
 pub(super) async fn serve(
     listener: TcpListener,
     tls: Option<Renewed<ServerConfig>>,
@@ -88,7 +88,7 @@ async fn welcome(
     Ok((Box::new(stream), Peer { address, subject }))
 }
 
-/// Answers the requests of one connection; also those of a client that half-closed it after the last one, as scripts around `nc` do.
+/// Serves one connection. The client may half-close after its last request, as scripts with `nc` do.
 async fn answer(stream: Box<dyn Wire>, peer: Peer, router: Router) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<Incoming>| {

@@ -1,4 +1,4 @@
-//! Metrics as Prometheus reads them: those of the node, of Raft and of the log, and what each service adds (`Running::add_metrics`).
+//! Prometheus metrics of the node, Raft and the log. Services add theirs in `Running::add_metrics`.
 
 use std::fmt::{self, Display, Write};
 
@@ -7,7 +7,7 @@ use crate::services::Services;
 use crate::tls::renewal::CertificateStatus;
 use crate::traces::SpanCounts;
 
-/// One text of all metrics.
+/// Renders all metrics.
 pub(super) async fn text(status: &NodeStatus, services: &Services) -> String {
     let mut metrics = Metrics::default();
     services.add_metrics(status, &mut metrics).await;
@@ -15,10 +15,14 @@ pub(super) async fn text(status: &NodeStatus, services: &Services) -> String {
     metrics.text
 }
 
-/// The node's own.
+/// Adds the metrics that belong to no service.
 fn add(metrics: &mut Metrics, status: &NodeStatus) {
     let serves = u8::from(status.serves_all());
-    metrics.gauge("quorate_serving", "1 once the node takes the clients of every service", serves);
+    metrics.gauge(
+        "quorate_serving",
+        "1 once the node accepts the clients of every service",
+        serves,
+    );
     metrics.gauge("process_resident_memory_bytes", "resident memory", status.resident_bytes);
     metrics.counter("quorate_log_fdatasyncs_total", "fdatasyncs of the log", status.fdatasyncs);
     metrics.counter("quorate_log_entries_total", "entries written to the log", status.log_entries);
@@ -26,7 +30,7 @@ fn add(metrics: &mut Metrics, status: &NodeStatus) {
     let full = status.room != RoomName::Enough;
     metrics.gauge(
         "quorate_disk_full",
-        "1 while writes are refused for want of room",
+        "1 while writes are refused because the disk is full",
         u8::from(full),
     );
     if let Some(free) = status.disk_free_bytes {
@@ -37,8 +41,8 @@ fn add(metrics: &mut Metrics, status: &NodeStatus) {
     let packets = status.member_packets_sent;
     metrics.counter("quorate_member_packets_sent_total", "packets written to members", packets);
     if let Some(SpanCounts { sent, dropped }) = status.spans {
-        metrics.counter("quorate_trace_spans_total", "spans that a collector took", sent);
-        let help = "spans for which there was no room or no collector";
+        metrics.counter("quorate_trace_spans_total", "spans that a collector accepted", sent);
+        let help = "spans dropped because the queue was full or the collector was down";
         metrics.counter("quorate_trace_spans_dropped_total", help, dropped);
     }
     clients(metrics, status);
@@ -55,10 +59,10 @@ fn clients(metrics: &mut Metrics, status: &NodeStatus) {
     }
 }
 
-/// Bounds of histograms: 64 us, and each twice the one before up to 17 s. The buckets that were counted end at each of them.
+/// Histogram bounds: powers of two from 64 us to 17 s. Each is also a bound of the internal buckets.
 const BOUNDS_US: std::ops::Range<u32> = 6..25;
 
-/// How long clients of each service waited, and how long the log's disk takes.
+/// Adds the histograms of request latency and sync latency.
 fn durations(metrics: &mut Metrics, status: &NodeStatus) {
     let name = "quorate_answer_seconds";
     metrics.head(name, "how long clients waited for their answers", "histogram");
@@ -79,12 +83,12 @@ fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
     let gauges: [(&str, &str, Value); 2] = [
         (
             "quorate_certificate_expiry_seconds",
-            "until when the certificate in use holds, in seconds since 1970",
+            "expiry of the certificate in use, in Unix seconds",
             |certificate| certificate.until_unix_s,
         ),
         (
             "quorate_certificate_refused",
-            "1 while its files hold something that cannot be used",
+            "1 while its changed files cannot be loaded",
             |certificate| u64::from(certificate.refused.is_some()),
         ),
     ];
@@ -119,7 +123,7 @@ fn groups(metrics: &mut Metrics, groups: &[GroupStatus]) {
     }
 }
 
-/// The text that Prometheus reads, being written.
+/// A writer for Prometheus's text format.
 #[derive(Default)]
 pub(crate) struct Metrics {
     text: String,
@@ -132,13 +136,13 @@ impl fmt::Display for Metrics {
 }
 
 impl Metrics {
-    /// One number that goes up and down.
+    /// Writes a gauge.
     pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.head(name, help, "gauge");
         self.plain(name, value);
     }
 
-    /// What was counted so far, as a histogram of seconds. `label` tells it from others of its name.
+    /// Writes a histogram in seconds. `label` distinguishes it from others of the same name.
     fn buckets(&mut self, name: &str, label: &str, counts: &[(u64, u64)], sum_us: u64) {
         let up_to = |bound: u64| -> u64 {
             counts.iter().filter(|(end, _)| *end <= bound).map(|(_, count)| count).sum()
@@ -153,23 +157,23 @@ impl Metrics {
         let _ = writeln!(self.text, "{name}_count{{{label}}} {count}");
     }
 
-    /// One number that only grows.
+    /// Writes a counter.
     pub(crate) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.head(name, help, "counter");
         self.plain(name, value);
     }
 
-    /// What a metric is, before its numbers.
+    /// Writes a metric's HELP and TYPE lines.
     pub(crate) fn head(&mut self, name: &str, help: &str, kind: &str) {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// One of a metric's numbers, with the label that tells it from the others.
+    /// Writes a sample with one label.
     pub(crate) fn labelled(&mut self, name: &str, (label, of): (&str, &str), value: impl Display) {
         let _ = writeln!(self.text, "{name}{{{label}=\"{of}\"}} {value}");
     }
 
-    /// One of a metric's numbers, without a label.
+    /// Writes a sample without labels.
     pub(crate) fn plain(&mut self, name: &str, value: impl Display) {
         let _ = writeln!(self.text, "{name} {value}");
     }
@@ -185,7 +189,7 @@ mod tests {
         metrics.text
     }
 
-    /// KV-8: whoever waits for a node waits for every service.
+    /// KV-8: a node counts as serving only when every service does.
     #[test]
     fn a_node_serves_once_all_of_its_services_do() {
         let mut status = NodeStatus::default();
@@ -195,7 +199,7 @@ mod tests {
         assert!(text(&status).contains("\nquorate_serving 1\n"));
     }
 
-    /// A histogram as Prometheus reads it: each bucket counts all that are below its bound too.
+    /// Histogram buckets are cumulative.
     #[test]
     fn waits_are_a_histogram() {
         let mut status = NodeStatus::default();
@@ -271,7 +275,7 @@ mod tests {
         }
     }
 
-    /// The alert rules and the dashboard in `packaging/monitoring` ask for nothing that a node does not export.
+    /// The alert rules and the dashboard in `packaging/monitoring` use only metrics that exist.
     #[test]
     fn rules_and_dashboard_name_metrics_that_exist() {
         let rules = include_str!("../../../../packaging/monitoring/quorate-alerts.yml");

@@ -4,15 +4,15 @@
 //! | --- | --- |
 //! | `/` | the dashboard, for people (`dashboard`) |
 //! | `/status` | JSON: [`NodeStatus`] |
-//! | `/cluster` | JSON: [`ClusterStatus`], what this node hears from every member |
-//! | `POST /lead/ID` | has node ID lead every group; whichever node is asked, their leaders do it |
+//! | `/cluster` | JSON: [`ClusterStatus`], the status of every member |
+//! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text (`metrics`) |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
 //! | others | what a service adds (`Service::admin_routes`) |
 //!
-//! Handlers run beside the loop and ask it through a channel; a node that is stopping answers 503. Nothing changes
-//! what is replicated but edits on the dashboard, where they are on. Through which channel they are asked says `entrance`, and who may ask what `access`.
+//! Handlers query the event loop through a channel. A node that is stopping answers 503. Only dashboard edits change
+//! replicated data. `entrance` accepts the connections, and `access` authorizes the requests.
 
 mod access;
 mod asking;
@@ -54,13 +54,13 @@ pub use access::{AdminAccess, Role, token_line};
 pub(crate) use entrance::Peer;
 use up_to_date::Behind;
 
-/// What is published of a member for administrators stands under this name.
+/// The key under which a member publishes its admin address.
 pub(crate) const PUBLISHED: &str = "admin";
 
-/// Questions that may wait for the loop.
+/// The length of the query queue.
 const QUESTIONS_MAX: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A change gives up by itself before that.
+/// Longer than an edit's own timeout.
 const EDIT_PATIENCE: Duration = Duration::from_secs(12);
 
 /// What a handler asks the loop.
@@ -76,7 +76,7 @@ enum Question {
     Edit(serde_json::Value, Author, oneshot::Sender<Made>),
 }
 
-/// Those who answer administrators: the handlers' way to the loop.
+/// The handlers' connection to the event loop.
 #[derive(Clone)]
 pub(crate) struct Administrators {
     questions: mpsc::Sender<Question>,
@@ -85,7 +85,7 @@ pub(crate) struct Administrators {
     certificates: Certificates,
 }
 
-/// No answer: the node is stopping, or it is too busy to say how it is.
+/// The event loop did not answer: the node is stopping or too busy.
 pub(crate) struct Silent;
 
 impl IntoResponse for Silent {
@@ -96,7 +96,7 @@ impl IntoResponse for Silent {
 }
 
 impl Administrators {
-    /// Answers out of what the loop and the services say.
+    /// Starts the task that answers the handlers' queries.
     pub(crate) fn start(
         teller: Teller,
         services: Services,
@@ -108,15 +108,14 @@ impl Administrators {
         Self { questions: sender, log, certificates }
     }
 
-    /// Answers until the node ends.
+    /// Serves the admin port until the node stops.
     pub(crate) async fn serve(self, listener: TcpListener, doors: AdminDoors) {
         let is_local = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
         let tls = doors.tls.clone();
         entrance::serve(listener, tls, router(self, doors, is_local)).await;
     }
 
-    /// The same for a port that gives metrics and nothing else, under any name: scrapers know a node by whatever
-    /// name they were given.
+    /// Serves the metrics port. It accepts any Host header, since scrapers may use any name.
     pub(crate) async fn serve_metrics(
         self,
         listener: TcpListener,
@@ -131,12 +130,12 @@ impl Administrators {
         Ok(NodeStatus { certificates: self.certificates.status(), ..status })
     }
 
-    /// How the cluster is.
+    /// The status of all members.
     pub(crate) async fn cluster(&self) -> Result<ClusterStatus, Silent> {
         self.ask(Question::Cluster).await
     }
 
-    /// What a group has to show; `None` if it shows no such thing.
+    /// Queries a group's state; `None` if the item does not exist.
     pub(crate) async fn look(
         &self,
         group: GroupId,
@@ -150,12 +149,12 @@ impl Administrators {
         }
     }
 
-    /// What every member says for pages.
+    /// Collects dashboard data from every member.
     pub(crate) async fn gather(&self, wanted: Wanted) -> Result<Gathered, Silent> {
         self.ask(|answer| Question::Gather(wanted, answer)).await
     }
 
-    /// Has something changed for somebody.
+    /// Applies a dashboard edit.
     pub(crate) async fn edit(&self, edit: serde_json::Value, author: Author) -> Made {
         let ask = |made| Question::Edit(edit, author, made);
         let made = self.ask_patiently(EDIT_PATIENCE, ask).await;
@@ -231,24 +230,24 @@ async fn pass_on(mut questions: mpsc::Receiver<Question>, teller: Teller, servic
     }
 }
 
-/// To whom this port is open, and for what.
+/// The settings of the admin port.
 pub(crate) struct AdminDoors {
-    /// Host names under which it may be asked, besides addresses and `localhost`.
+    /// Accepted host names, besides IP addresses and `localhost`.
     pub(crate) names: Vec<String>,
-    /// It shows what the services hold.
+    /// Whether the dashboard shows the services' data.
     pub(crate) data: bool,
     /// This node.
     pub(crate) node: u64,
-    /// Who may change what they hold on the dashboard.
+    /// Who can edit that data.
     pub(crate) edits: DashboardEdits,
-    /// What it is spoken to through.
+    /// The TLS configuration, if any.
     pub(crate) tls: Option<Renewed<ServerConfig>>,
-    /// Who may ask what.
+    /// Access control.
     pub(crate) access: Arc<Access>,
 }
 
 fn router(administrators: Administrators, doors: AdminDoors, is_local: bool) -> Router {
-    // A backup holds everything, whatever the access control lists say.
+    // A backup bypasses all access control lists.
     let may_back_up = is_local || doors.access.is_guarded();
     let dashboard = dashboard::router(administrators.clone(), &doors, may_back_up);
     let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
@@ -310,8 +309,7 @@ pub(crate) fn json_type() -> [(header::HeaderName, &'static str); 1] {
     [(header::CONTENT_TYPE, "application/json")]
 }
 
-/// A page of another site cannot ask in a visitor's name: its Host is a name that is not ours, or its Origin
-/// is another host.
+/// Middleware against cross-site requests: refuses an unknown Host or a foreign Origin.
 async fn refuse_other_sites(
     State(names): State<Vec<String>>,
     request: Request,
@@ -326,14 +324,13 @@ async fn refuse_other_sites(
     }
 }
 
-/// Why a request is refused that a web page of somewhere else made, as browsers tell: for ports that people reach under
-/// any name. Who is no browser names no Origin.
+/// Why a browser's cross-site request is refused, for ports that accept any host name. Other clients send no Origin.
 pub(crate) fn other_site(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     headers.get(header::ORIGIN).and_then(|_| stranger(headers, names))
 }
 
-/// Why a request is refused that asks under a name that is not ours, as browsers do for an attacker whose name server points
-/// here, or that a page of another site made. Ours are addresses, `localhost` and these.
+/// Why a request is refused as cross-site or as DNS rebinding. IP addresses, `localhost` and `names` are accepted as
+/// Host.
 pub fn stranger(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let text_of = |name| headers.get(name).map_or("", |value| value.to_str().unwrap_or_default());
@@ -341,7 +338,7 @@ pub fn stranger(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     if !host.is_empty() && !is_ours(host_name(host), names) {
         return Some("the Host header is neither an address, nor localhost, nor in `admin_names`");
     }
-    // Browsers tell so of images and frames too, which name no Origin (Fetch Metadata); links may be followed.
+    // Images and frames send no Origin, but Fetch Metadata reveals them. Following a link is allowed.
     let elsewhere = matches!(text_of("sec-fetch-site"), "cross-site" | "same-site");
     if elsewhere && text_of("sec-fetch-mode") != "navigate" {
         return Some("the request was made by a page of another site");
@@ -380,7 +377,7 @@ mod tests {
         headers
     }
 
-    /// A name that an attacker's name server points here is told from our own.
+    /// DNS rebinding is refused.
     #[test]
     fn only_addresses_localhost_and_our_own_names_are_answered() {
         let names = ["zk1.example".to_string()];
@@ -401,7 +398,7 @@ mod tests {
         }
     }
 
-    /// An image or a frame of another site names no Origin, but browsers say where it is; a link may be followed.
+    /// Another site cannot embed the port in an image or a frame, but can link to it.
     #[test]
     fn what_another_sites_page_embeds_is_refused() {
         for (site, mode, answered) in [

@@ -1,7 +1,7 @@
-//! Whether this node has everything that was acknowledged: a copy of its state that is to last must not lack any of it.
+//! Ensures that this node has every acknowledged write before it makes a backup.
 //!
-//! A node that is starting, or is cut off, answers questions out of an old state. So each service passes a read barrier first,
-//! as a linearizable read does, and a node that cannot says why.
+//! A starting or partitioned node has stale state. So each service first passes a read barrier, as a linearizable read
+//! does.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use axum::response::{IntoResponse, Response};
 use super::{Administrators, Question, Silent, json_type};
 use crate::services::Services;
 
-/// How long the node may take: it may have to wait for an election, and for what it missed.
+/// The time limit, which allows for an election and for catching up.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Why there is no copy.
+/// The node could not confirm that it is up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Behind;
 

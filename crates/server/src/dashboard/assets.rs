@@ -1,4 +1,4 @@
-//! The files that the pages are made of, in the binary.
+//! The dashboard's static files, embedded in the binary.
 
 use std::sync::OnceLock;
 
@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 
 use crate::services;
 
-/// A file, and what browsers call its kind.
+/// A file and its content type.
 pub(super) struct Asset {
     name: &'static str,
     kind: &'static str,
@@ -16,13 +16,13 @@ pub(super) struct Asset {
 
 /// A page of a service.
 pub(crate) struct Page {
-    /// Its name in the address, behind the `#`. The script is `/dashboard/NAME.js`.
+    /// Its name in the URL's fragment. The script is `/dashboard/NAME.js`.
     pub(crate) name: &'static str,
-    /// What the link to it says.
+    /// The text of its link.
     pub(crate) title: &'static str,
-    /// What it begins with.
+    /// Its initial HTML.
     pub(crate) html: &'static str,
-    /// A module that exports `openPage`, which is called each time the reader turns to the page.
+    /// A module that exports `openPage`, which runs each time the user opens the page.
     pub(crate) script: &'static str,
 }
 
@@ -37,7 +37,7 @@ impl Page {
         format!("<section id=\"page-{name}\" aria-label=\"{title}\" hidden>\n{html}</section>\n")
     }
 
-    /// The name of its script, if this is it.
+    /// Whether `name` is this page's script.
     fn is_script(&self, name: &str) -> bool {
         name.strip_suffix(".js") == Some(self.name)
     }
@@ -47,7 +47,7 @@ fn pages() -> impl Iterator<Item = &'static Page> {
     services::ALL.iter().filter_map(|service| service.page())
 }
 
-/// The page that holds all others: those of the services stand where its comments say.
+/// The main page, with the services' links and sections inserted at its marker comments.
 fn index() -> &'static str {
     static INDEX: OnceLock<String> = OnceLock::new();
     INDEX.get_or_init(|| {
@@ -98,7 +98,7 @@ const ASSETS: &[Asset] = &[
     asset!("player.js", "text/javascript"),
 ];
 
-/// Only the scripts, styles and data of this port; no frames, no forms, nothing written into the page.
+/// The Content Security Policy: only this port's scripts, styles and data, and no frames, forms or inline code.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -107,7 +107,7 @@ pub(super) fn find(name: &str) -> Option<&'static Asset> {
     ASSETS.iter().find(|asset| asset.name == name)
 }
 
-/// A file of the dashboard's pages, for a browser, with the policy under which it runs; 404 if there is none of this name.
+/// Serves a static file with its security headers, or 404.
 pub fn give(name: &str) -> Response {
     if let Some(page) = pages().find(|page| page.is_script(name)) {
         return (headers("text/javascript; charset=utf-8"), page.script).into_response();
@@ -119,7 +119,7 @@ pub fn give(name: &str) -> Response {
     }
 }
 
-/// A page is asked for anew after an upgrade: it is small, and the node is near.
+/// Browsers must refetch files after an upgrade. That is cheap, since they are small.
 fn headers(kind: &'static str) -> [(HeaderName, &'static str); 5] {
     [
         (header::CONTENT_TYPE, kind),
@@ -141,7 +141,7 @@ mod tests {
         files.chain(scripts).chain([("/".to_string(), index())])
     }
 
-    /// The policy forbids what these would need; so they would fail in front of a visitor.
+    /// The policy forbids inline code and foreign URLs, so they would fail in the browser.
     #[test]
     fn pages_hold_no_script_style_or_address_of_another_place() {
         for (name, text) in texts() {
@@ -160,7 +160,7 @@ mod tests {
         }
     }
 
-    /// What a page or script names is there.
+    /// Every file that a page or script references exists.
     #[test]
     fn every_file_that_is_named_is_in_the_binary() {
         for (of, text) in texts() {

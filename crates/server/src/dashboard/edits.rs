@@ -1,9 +1,9 @@
-//! Changes that somebody makes on the dashboard, where `dashboard_edits` lets them. Each says which version its author has seen and
-//! is refused when that is not the newest any more, so that nobody undoes what they have not read.
+//! Edits from the dashboard, if `dashboard_edits` allows them. Each carries the version that its author saw, and is
+//! refused if that has changed.
 //!
-//! What can be changed, and how, its service knows (`Running::edit`). A change goes the way of every other client's, so access control
-//! lists, quotas and the log hold for it. It is made as somebody who has proven nothing: an admin of this port is none of the
-//! services' users. Absent: whole branches, access control lists, leases.
+//! Each service implements its edits (`Running::edit`). They take the normal client path, with access control lists,
+//! quotas and the log. They run as an anonymous client, since an admin is not a user of the service. Subtrees, access
+//! control lists and leases cannot be edited.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,29 +12,29 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Who may change what the services hold on the dashboard (`dashboard_edits`).
+/// Who can edit data on the dashboard (`dashboard_edits`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DashboardEdits {
     /// Nobody.
     #[default]
     Off,
-    /// Admins, as `admin_access` knows them.
+    /// The admins in `admin_access`.
     Admins,
-    /// Whoever reaches the port, which must be on loopback: for development.
+    /// Anyone who can reach the port, which must be on loopback. For development.
     Everybody,
 }
 
 /// Who makes a change.
 #[derive(Clone, Debug)]
 pub(crate) struct Author {
-    /// As the administrators' port knows them.
+    /// Their name on the admin port.
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
 }
 
 impl Author {
-    /// Writes into the log what they are about to do, and to what; never the data.
+    /// Logs the action and its target, but never the data.
     pub(crate) fn note(&self, act: &str, on: &str) {
         let Self { name, address } = self;
         tracing::info!(by = name, from = %address, act, on, "changed on the dashboard");
@@ -44,9 +44,9 @@ impl Author {
 /// Why a change was not made, or may not have been.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum NotMade {
-    /// It makes no sense.
+    /// The request is invalid.
     Malformed(String),
-    /// It is not what its author saw any more. Nothing was changed.
+    /// The item has changed since its author read it. Nothing was written.
     Moved,
     /// Nothing was changed.
     Refused(String),
@@ -54,23 +54,23 @@ pub(crate) enum NotMade {
     Unknown,
 }
 
-/// What came of a change, and the revision that it made, where there are revisions.
+/// The result of an edit, with the new revision if the service has revisions.
 pub(crate) type Made = Result<Option<i64>, NotMade>;
 
 /// The longest that a change may take.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Reads a change in the terms of its service.
+/// Parses an edit into the service's own type.
 pub(crate) fn read<E: DeserializeOwned>(edit: &Value) -> Result<E, NotMade> {
     E::deserialize(edit).map_err(|error| NotMade::Malformed(error.to_string()))
 }
 
-/// Waits for a change, but not for ever.
+/// Waits for an edit, with a timeout.
 pub(crate) async fn in_time(made: impl Future<Output = Made>) -> Made {
     tokio::time::timeout(PATIENCE, made).await.unwrap_or(Err(NotMade::Unknown))
 }
 
-/// Data in an edit, which is base64.
+/// Decodes an edit's data from base64.
 pub(crate) fn base64<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Vec<u8>, D::Error> {
     use base64::Engine as _;
     let text = String::deserialize(input)?;

@@ -1,6 +1,6 @@
-//! The stream behind the open pages: one task asks the members how they are, about every second while somebody looks and
-//! never else. A page is told everything first (`board`), then what has changed, which is the same for all. One that reads slowly
-//! and has missed something is told everything again; none of them waits for another.
+//! The event stream for open pages. While any page is open, one task polls the members about once a second. A page gets
+//! the full state first (`board`), and then shared patches. A slow page that misses a patch gets the full state again,
+//! and never delays the others.
 
 use std::io;
 use std::pin::Pin;
@@ -21,14 +21,14 @@ use super::teller::Wanted;
 use crate::admin::Administrators;
 use crate::clock::unix_ms;
 
-/// Between one look at the cluster and the next.
+/// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(800);
 /// Pages open at once.
 const PAGES_MAX: usize = 64;
-/// Browsers connect again after so many milliseconds.
+/// Sets the browser's reconnect delay, in milliseconds.
 const HELLO: &str = "retry: 1000\n\n";
 
-/// What has changed since the one before, as it is sent.
+/// An encoded patch.
 #[derive(Clone, Default)]
 struct Step {
     /// Counted from 1.
@@ -36,7 +36,7 @@ struct Step {
     event: Bytes,
 }
 
-/// Where the open pages get their news.
+/// Fans updates out to the open pages.
 pub(super) struct Hub {
     latest: watch::Sender<Step>,
     board: Mutex<Board>,
@@ -44,7 +44,7 @@ pub(super) struct Hub {
 }
 
 impl Hub {
-    /// A hub, and its task, which ends with the node.
+    /// Starts the hub's task, which runs until the node stops.
     pub(super) fn start(administrators: Administrators, by: u64) -> Arc<Self> {
         let (latest, opened) = (watch::Sender::default(), Notify::new());
         let hub = Arc::new(Self { latest, board: Mutex::new(Board::new(by)), opened });
@@ -77,7 +77,7 @@ impl Hub {
         if self.latest.receiver_count() >= PAGES_MAX {
             return None;
         }
-        // What was told last may be old: the first thing that a page is sent is what comes next.
+        // The last update may be stale, so a new page waits for the next one.
         let latest = self.latest.subscribe();
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(self.clone().pass_on(latest, sender));
@@ -85,7 +85,7 @@ impl Hub {
         Some(Stream(pieces))
     }
 
-    /// Passes on what is newest whenever the page has taken what it was sent, until it goes away.
+    /// Sends the latest update whenever the page is ready for one, until the page closes.
     async fn pass_on(
         self: Arc<Self>,
         mut latest: watch::Receiver<Step>,
@@ -100,7 +100,7 @@ impl Hub {
             let step = latest.borrow_and_update().clone();
             let follows = known.is_some_and(|known| known + 1 == step.number);
             known = Some(step.number);
-            // The board is as this step left it: they change in one turn of this thread.
+            // The board matches this step, because both change without an await between them.
             piece =
                 if follows { step.event } else { self.with_board(|board| event(&board.whole())) };
         }
@@ -111,7 +111,7 @@ fn event(news: &Value) -> Bytes {
     format!("data: {news}\n\n").into()
 }
 
-/// Milliseconds that only grow; at first those since 1970, so that what was before the start is no negative time.
+/// A monotonic clock in milliseconds. It starts at the Unix time, so that times before startup are positive.
 struct Clock {
     start: Instant,
     start_ms: u64,
@@ -127,7 +127,7 @@ impl Clock {
     }
 }
 
-/// What one page is sent.
+/// The response body for one page.
 pub(super) struct Stream(mpsc::Receiver<Bytes>);
 
 impl HttpBody for Stream {

@@ -1,20 +1,20 @@
-//! Pages for people, on the admin port: the cluster as people draw it, live figures, znodes, clients, and the player of
-//! simulated runs. Plain HTML, CSS and JavaScript out of the binary; nothing comes from anywhere else.
+//! The web dashboard on the admin port: the cluster, live figures, data, clients, and the player for simulated runs. It
+//! is plain HTML, CSS and JavaScript, all embedded in the binary.
 //!
 //! | path | what it gives |
 //! | --- | --- |
 //! | `/`, `/dashboard` | the dashboard |
 //! | `/dashboard/player` | the player of traces (`docs/trace.md`), for files of the visitor's own machine |
-//! | `/dashboard/FILE` | what these pages are made of (`assets`); the page of `quorate up --playground` is there too |
-//! | `/dashboard/stream` | server-sent events: how the members are, and their curves, as the pages want it (`hub`, `board`) |
+//! | `/dashboard/FILE` | static files (`assets`), including those of `quorate up --playground` |
+//! | `/dashboard/stream` | server-sent events: the members' status and time series (`hub`, `board`) |
 //! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of each (`look`) |
 //! | others | what a service has to show (`Service::dashboard_routes`) |
-//! | `/dashboard/me` | JSON: who asks, and whether they may change something |
-//! | `/dashboard/sign-in` | has the browser ask for an admin's token, and leads back |
-//! | `POST /dashboard/edits` | changes what a service holds (`edits`), where `dashboard_edits` lets who asks |
+//! | `/dashboard/me` | JSON: the user, and whether they can edit |
+//! | `/dashboard/sign-in` | makes the browser prompt for an admin's token, then redirects back |
+//! | `POST /dashboard/edits` | edits a service's data (`edits`), if `dashboard_edits` allows it |
 //!
-//! Who may ask the admin port is none of the services' users; so it shows only what everybody may read. What comes from clients reaches the page as JSON and is put in as text, and the pages' policy
-//! lets nothing run but the scripts of this folder.
+//! A user of the admin port is not a user of the services, so only world-readable data is shown. Client data arrives as
+//! JSON and is inserted as text. The Content Security Policy allows only the embedded scripts.
 
 mod assets;
 mod board;
@@ -48,17 +48,17 @@ pub use player::player_page;
 pub(crate) use reigns::Reigns;
 pub(crate) use teller::{Gathered, Seen, Teller, Wanted};
 
-/// What the dashboard's handlers have.
+/// The handlers' shared state.
 #[derive(Clone)]
 pub(crate) struct Dashboard {
     administrators: Administrators,
     hub: Arc<Hub>,
-    /// It shows what the services hold.
+    /// Whether the services' data is shown.
     data: bool,
     edits: DashboardEdits,
-    /// Admins may take a backup, and so have everything.
+    /// Whether admins can take a backup, and so read everything.
     backups: bool,
-    /// Whoever is no admin may show that they are one.
+    /// Whether users can sign in.
     guarded: bool,
 }
 
@@ -108,7 +108,7 @@ async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response
     Ok((json_type(), told.to_string()).into_response())
 }
 
-/// Who asks, and what the page is to offer them.
+/// Returns the user and their rights.
 async fn give_rights(
     State(dashboard): State<Dashboard>,
     Extension(caller): Extension<Caller>,
@@ -122,7 +122,7 @@ async fn give_rights(
     (json_type(), rights.to_string()).into_response()
 }
 
-/// Scripts of other sites cannot send this header without asking first, and are never told yes.
+/// A cross-site script needs a CORS preflight to send this header, and none is granted.
 const EDIT_HEADER: &str = "x-quorate-edit";
 
 async fn make_edit(
@@ -136,18 +136,18 @@ async fn make_edit(
         (status, json_type(), json!({ "error": error }).to_string()).into_response()
     };
     if !dashboard.may_edit() {
-        let why = "nothing is changed here: `dashboard_edits` is off";
+        let why = "editing is disabled: `dashboard_edits` is off";
         return refuse(StatusCode::FORBIDDEN, why);
     }
     if !headers.contains_key(EDIT_HEADER) {
-        return refuse(StatusCode::FORBIDDEN, "a change comes with the header x-quorate-edit");
+        return refuse(StatusCode::FORBIDDEN, "an edit needs the header x-quorate-edit");
     }
     let edit: Value = match serde_json::from_slice(&body) {
         Ok(edit) => edit,
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
     };
     let author = Author { name: caller.name, address: peer.address };
-    // Whatever came of it is an answer: browsers take other codes for faults of the page.
+    // Every outcome is a 200, because browsers log other codes as page errors.
     let told = match dashboard.administrators.edit(edit, author).await {
         Err(NotMade::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
         Ok(revision) => json!({ "done": true, "revision": revision }),
@@ -157,14 +157,14 @@ async fn make_edit(
         }
         Err(NotMade::Refused(why)) => json!({ "error": why }),
         Err(NotMade::Unknown) => {
-            json!({ "error": "nobody knows whether it was done: look before you try again" })
+            json!({ "error": "the outcome is unknown: check before you try again" })
         }
     };
     (json_type(), told.to_string()).into_response()
 }
 
 impl Dashboard {
-    /// Whether somebody may see everything, whatever a service's own users need: they could take a backup.
+    /// Whether the user can see all data, because they could also take a backup.
     pub(crate) fn has_all(&self, caller: &Caller) -> bool {
         self.backups && caller.role == Role::Admin
     }
@@ -174,7 +174,7 @@ impl Dashboard {
         self.data && self.edits != DashboardEdits::Off
     }
 
-    /// Shows something that a group holds, if that is shown here. `thing` is what is missing if there is none.
+    /// Responds with a group's data, if `dashboard_data` is on. `thing` names the item in a not-found error.
     pub(crate) async fn show_data(
         &self,
         (group, thing): (GroupId, &str),
@@ -192,7 +192,7 @@ impl Dashboard {
         })
     }
 
-    /// Every member says who watches it there; null is one that says nothing.
+    /// Lists the watchers on every member, with null for a member that does not answer.
     pub(crate) async fn show_watches(&self, watched: Watched) -> Result<Response, Silent> {
         if !self.data {
             return Ok(not_shown());
@@ -212,7 +212,7 @@ impl Dashboard {
 }
 
 fn not_shown() -> Response {
-    let text = "{\"error\":\"what the services hold is not shown here: `dashboard_data` is off\"}";
+    let text = "{\"error\":\"the services' data is hidden: `dashboard_data` is off\"}";
     (StatusCode::FORBIDDEN, json_type(), text).into_response()
 }
 

@@ -1,14 +1,14 @@
-//! The player of simulated runs as one file that needs nothing else: it can be mailed, and opened without a server.
+//! Builds the player for a simulated run as one self-contained HTML file.
 
 use super::assets;
 
-/// Before the trace, and behind it.
+/// The tags around the embedded trace.
 const DATA: (&str, &str) = ("<script id=\"trace\" type=\"application/jsonl\">", "</script>");
-/// The player's modules, each behind those that it uses.
+/// The player's modules, in dependency order.
 const SCRIPTS: [&str; 6] =
     ["dom.js", "members.js", "logs.js", "trace.js", "diagram.js", "player.js"];
 const STYLES: [&str; 2] = ["style.css", "player.css"];
-/// Its own scripts and styles are in the page; nothing may come from anywhere.
+/// Allows only the inline scripts and styles.
 const POLICY: &str = "<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; script-src 'unsafe-inline'; \
                       style-src 'unsafe-inline'; img-src data:\">";
 
@@ -19,7 +19,7 @@ pub fn player_page(title: &str, trace: &str) -> String {
     let styles: String = STYLES.map(text).concat();
     let scripts: String = SCRIPTS.map(|name| inline(text(name))).concat();
     let (open, close) = DATA;
-    // Nothing in a trace may end the element that it stands in.
+    // The trace must not be able to close its script element.
     let trace = trace.replace('<', "\\u003c");
     let title = title.replace('&', "&amp;").replace('<', "&lt;");
     let data =
@@ -33,7 +33,7 @@ fn text(name: &str) -> &'static str {
     assets::find(name).map_or("", |asset| asset.text)
 }
 
-/// A module as part of one script: what it takes from others stands before it, so that nothing is imported.
+/// Prepares a module for concatenation. Its dependencies precede it, so it needs no imports.
 fn inline(module: &str) -> String {
     let lines = module.lines().filter(|line| !line.starts_with("import "));
     lines.map(|line| format!("{}\n", line.strip_prefix("export ").unwrap_or(line))).collect()
@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(page.matches("</script>").count(), 2);
     }
 
-    /// Modules become one script: two of them cannot both have a name.
+    /// The modules become one script, so their top-level names must be unique.
     #[test]
     fn the_modules_of_the_player_share_no_name() {
         let mut seen = std::collections::BTreeMap::new();

@@ -1,8 +1,7 @@
-//! What this node tells pages, those at its own port and those at other members': how it is, what it did in the last minutes,
-//! how far the others are from it, who is connected to it, and who watches what through it.
+//! This node's data for the dashboards of all members: its status, time series, round-trip times, clients and watches.
 //!
-//! Every two seconds it notes its figures, whether somebody looks or not: so a page that is opened, or comes back, has its curves at
-//! once. That is one look at the node and some KiB. Everything else is done only when it is asked for.
+//! It takes a sample every two seconds even if no page is open, so that a new page has its plots at once. That costs
+//! one status query and a few KiB. Everything else is computed on demand.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -21,15 +20,15 @@ use crate::inbox::Incoming;
 use crate::services;
 use crate::tls::renewal::Certificates;
 
-/// From one point of the curves to the next.
+/// The sampling interval.
 const EVERY: Duration = Duration::from_secs(2);
 /// Points that are kept: five minutes.
 pub(super) const POINTS_MAX: usize = 150;
 const FIGURES: usize = 15;
-/// The way to the others is measured at most so often.
+/// The shortest interval between round-trip measurements.
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
-/// What the pages use of a status: more would be told every second.
+/// The status fields that pages use. Only these are streamed.
 const USED: [&str; 13] = [
     "id",
     "version",
@@ -45,25 +44,25 @@ const USED: [&str; 13] = [
     "certificates",
     "groups",
 ];
-/// The same of what a service says.
+/// The fields that pages use from each service's status.
 const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
 
-/// What somebody knows already of a node's points.
+/// The newest point of a node that the caller already has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Seen {
-    /// Which life of the process they are of.
+    /// The run of the process that it came from.
     pub(crate) life: u64,
-    /// The time of the newest, in milliseconds of that life.
+    /// Its time, in milliseconds since that run started.
     pub(crate) through_ms: u64,
 }
 
-/// What is wanted of all members.
+/// A query to all members.
 pub(crate) enum Wanted {
-    /// How they are, and the points that are not known yet, by member.
+    /// Their status, and the points newer than those given.
     News(BTreeMap<u64, Seen>),
     /// Their clients.
     Clients,
-    /// Who watches this through them.
+    /// Their clients that watch this item.
     Watches(Watched),
 }
 
@@ -77,21 +76,21 @@ impl Wanted {
     }
 }
 
-/// What the members said.
+/// The members' answers.
 #[derive(Default)]
 pub(crate) struct Gathered {
     pub(crate) members: BTreeMap<u64, MemberListed>,
-    /// `None` is one that does not answer.
+    /// `None` for a member that does not answer.
     pub(crate) answers: BTreeMap<u64, Option<Value>>,
 }
 
-/// The figures at one time of the process's life; NaN is nothing measured.
+/// One sample. NaN marks a figure without a measurement.
 struct Point {
     at_ms: u64,
     values: [f32; FIGURES],
 }
 
-/// Tells what pages want to know.
+/// Answers dashboard queries.
 #[derive(Clone)]
 pub(crate) struct Teller(Rc<Known>);
 
@@ -100,13 +99,13 @@ struct Known {
     certificates: Certificates,
     life: u64,
     points: RefCell<VecDeque<Point>>,
-    /// How long a word and its answer take, in microseconds, by member.
+    /// The round-trip time to each member, in microseconds.
     trips_us: RefCell<BTreeMap<u64, u64>>,
     measured: Cell<Option<Instant>>,
 }
 
 impl Teller {
-    /// One that notes the node's figures until the node ends. `life` tells this life of the process from every other one.
+    /// Starts sampling. `life` distinguishes this run of the process from all others.
     pub(crate) fn start(others: Others, certificates: Certificates, life: u64) -> Self {
         let teller = Self(Rc::new(Known {
             others,
@@ -120,7 +119,7 @@ impl Teller {
         teller
     }
 
-    /// The node that tells.
+    /// The handle for calls to the other members.
     pub(crate) fn others(&self) -> &Others {
         &self.0.others
     }
@@ -145,10 +144,10 @@ impl Teller {
         points.push_back(Point { at_ms, values: values(figures) });
     }
 
-    /// How this node is, for pages; `None` if it is stopping.
+    /// This node's dashboard data; `None` if it is stopping.
     pub(crate) async fn news(&self, seen: Seen) -> Option<Value> {
         let status = status(&self.0.others.inbox).await?;
-        // Pages show the way from a leader to its followers.
+        // Pages show round-trip times only from a leader to its followers.
         if status.groups.iter().any(|group| group.role == "leader") {
             self.measure();
         } else {
@@ -176,7 +175,7 @@ impl Teller {
         Some(clients)
     }
 
-    /// Who watches this through this node.
+    /// This node's clients that watch an item.
     pub(crate) async fn watches(&self, watched: Watched) -> Option<Value> {
         self.look(watched.group, Look::Watches(watched.what)).await
     }
@@ -203,16 +202,16 @@ impl Teller {
         let answer = self.0.others.ask(member, Ask::Ping, STATUS_PATIENCE).await;
         let took = began.elapsed().as_micros() as u64;
         let mut trips = self.0.trips_us.borrow_mut();
-        // Whoever does not know the question has answered all the same.
+        // An older member's error reply also measures the round trip.
         if matches!(answer, Ok(Ok(_) | Err(Failure::Failed(_)))) {
-            // One of them may have waited for something: the number is to be read.
+            // Smooth out outliers, so that the number is readable.
             trips.entry(member.0).and_modify(|us| *us = (3 * *us + took) / 4).or_insert(took);
         } else {
             trips.remove(&member.0);
         }
     }
 
-    /// Asks every member, all at once; this node too.
+    /// Queries all members in parallel, including this node.
     pub(crate) async fn gather(&self, wanted: Wanted) -> Gathered {
         let Others { own, members, .. } = &self.0.others;
         let members = members.roster().members;
@@ -235,7 +234,7 @@ impl Teller {
         Gathered { members: listed, answers }
     }
 
-    /// While members are upgraded some do not know the question: they still say how they are.
+    /// Falls back to a status request for an older member that does not know the query.
     async fn ask_older(&self, member: NodeId, wanted: &Wanted) -> Option<Value> {
         let Wanted::News(_) = wanted else { return None };
         let answer = self.0.others.ask(member, Ask::Status, STATUS_PATIENCE).await.ok()?;
@@ -244,12 +243,12 @@ impl Teller {
     }
 }
 
-/// What pages use of it.
+/// Reduces a status to the fields that pages use.
 fn used(status: &NodeStatus) -> Value {
     let is_used = |key: &str| USED_OF_SERVICES.contains(&key);
     let mut value = serde_json::to_value(status).unwrap_or_default();
     if let Some(status) = value.as_object_mut() {
-        // What a service says is an object of its own, or stands among the node's keys.
+        // A service's status is either a nested object or flattened into the node's.
         status.retain(|key, part| {
             USED.contains(&&**key) || is_used(key) || part["serving"].is_boolean()
         });

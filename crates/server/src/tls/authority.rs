@@ -1,5 +1,5 @@
-//! Client certificates that etcd and ZooKeeper accept and rustls does not: those of version 1 ([`version1`]), and that of an authority
-//! itself, which is shown by those who made one certificate for everything (`openssl req -x509`). Whoever has its key could sign any other.
+//! Accepts client certificates that etcd and ZooKeeper accept but rustls does not: version 1 ([`version1`]), and the
+//! CA's own certificate (`openssl req -x509`). The second is safe because its holder could sign any certificate.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::version1;
 #[derive(Debug)]
 pub(super) struct Lenient {
     pub(super) authorities: Vec<CertificateDer<'static>>,
-    /// Certificates that they took back.
+    /// The CAs' revocation lists.
     pub(super) taken_back: Vec<CertificateRevocationListDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) otherwise: Arc<dyn ClientCertVerifier>,

@@ -1,9 +1,7 @@
-//! Certificates and keys change while a node runs: what is read from their files is read again when they change, or when the process is told
-//! to (SIGHUP). New connections go by the new ones; those that are open stay as they are.
+//! Reloads certificates and keys when their files change, or on SIGHUP. Only new connections are affected.
 //!
-//! A change is taken once the files have stopped changing: a certificate and its key are two files, and between the
-//! two writes they do not fit. What does not read, or does not fit, changes nothing: the node goes on with what it has, and says so in its
-//! log, its status and its metrics.
+//! A reload waits until the files stop changing, because a certificate and its key do not match between the two writes.
+//! If the files are invalid, the node keeps the old ones and reports that in its log, status and metrics.
 
 use std::fmt::Display;
 use std::fs;
@@ -18,10 +16,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::inspect::CertificateUse;
 use super::{ClientTls, MemberTls, TlsError};
 
-/// How often the files are looked at.
+/// The polling interval.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// Something that was read from files, as it is by now.
+/// A value that is reloaded from files.
 #[derive(Debug)]
 pub(crate) struct Renewed<T>(Arc<RwLock<Arc<T>>>);
 
@@ -36,7 +34,7 @@ impl<T> Renewed<T> {
         Self(Arc::new(RwLock::new(value)))
     }
 
-    /// As it is by now.
+    /// The current value.
     pub(crate) fn current(&self) -> Arc<T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -46,17 +44,17 @@ impl<T> Renewed<T> {
     }
 }
 
-/// How a certificate of a node is.
+/// The status of one certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CertificateStatus {
     /// The table that names it: `member_tls`, `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
     pub table: String,
-    /// Until when the one in use holds, in seconds since 1970.
+    /// The expiry of the certificate in use, in Unix seconds.
     pub until_unix_s: u64,
-    /// How often a new one was taken.
+    /// The number of reloads.
     pub renewed: u64,
-    /// Why the files as they are now are not used.
+    /// Why the current files were rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
@@ -67,21 +65,21 @@ pub(crate) struct Certificates {
     statuses: Arc<Mutex<Vec<CertificateStatus>>>,
 }
 
-/// One table's files, and what is made of them.
+/// One table's files, and how to reload them.
 struct Source {
     table: &'static str,
-    /// The certificate among them, and where its status is; there may be only keys.
+    /// Its certificate and the index of its status; `None` if it has only keys.
     certificate: Option<(CertificateUse, usize)>,
     files: Vec<PathBuf>,
     renew: Box<dyn Fn() -> Result<(), String>>,
-    /// The files as they were taken or refused, and as they were at the last look.
+    /// The files' stamps at the last reload attempt.
     taken: Stamps,
     seen: Stamps,
 }
 
 type Stamps = Vec<Option<(SystemTime, u64)>>;
 
-/// Files are told apart by when they changed, and their size.
+/// Each file's modification time and size.
 fn stamps(files: &[PathBuf]) -> Stamps {
     let stamp = |file: &PathBuf| {
         let found = fs::metadata(file).ok()?;
@@ -90,7 +88,7 @@ fn stamps(files: &[PathBuf]) -> Stamps {
     files.iter().map(stamp).collect()
 }
 
-/// Looks after the certificates of a node.
+/// Watches a node's certificate files.
 #[derive(Default)]
 pub(crate) struct Renewal {
     sources: Vec<Source>,
@@ -98,7 +96,7 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    /// What clients are accepted with, as it is by now. `adapt` sets what the port needs besides.
+    /// A reloading server configuration for clients. `adapt` applies the port's own settings.
     pub(crate) fn acceptor(
         &mut self,
         table: &'static str,
@@ -127,7 +125,7 @@ impl Renewal {
         Ok(server)
     }
 
-    /// What members are accepted and dialled with, as it is by now.
+    /// Reloading configurations for accepting and dialling members.
     pub(crate) fn members(
         &mut self,
         tls: &MemberTls,
@@ -152,7 +150,7 @@ impl Renewal {
         Ok((server, client))
     }
 
-    /// What is made of files with keys alone, as it is by now.
+    /// A reloading value built from key files alone.
     pub(crate) fn keys<T: 'static, E: Display>(
         &mut self,
         table: &'static str,
@@ -193,12 +191,12 @@ impl Renewal {
         self.sources.push(Source { table, certificate, files, renew, seen, taken });
     }
 
-    /// How they are, for whoever asks.
+    /// A handle to the certificates' status.
     pub(crate) fn certificates(&self) -> Certificates {
         self.certificates.clone()
     }
 
-    /// Looks at the files now and then, for ever; at once when the process is told to.
+    /// Polls the files forever, and reloads at once on SIGHUP.
     pub(crate) async fn watch(mut self) {
         let Ok(mut told) = signal(SignalKind::hangup()) else { return };
         loop {
@@ -212,7 +210,7 @@ impl Renewal {
         }
     }
 
-    /// Takes what has changed and is not changing any more.
+    /// Reloads the files that have changed and then settled.
     fn look(&mut self) {
         for source in &mut self.sources {
             let now = stamps(&source.files);
@@ -257,13 +255,13 @@ impl Certificates {
         self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How each of them is.
+    /// The status of each certificate.
     pub(crate) fn status(&self) -> Vec<CertificateStatus> {
         self.lock().clone()
     }
 }
 
-/// Until when a certificate holds, in seconds since 1970; 0 if it does not read.
+/// A certificate's expiry in Unix seconds, or 0 if it is unreadable.
 fn until(used: &CertificateUse) -> u64 {
     let until = used.validity().map(|validity| validity.until);
     until
@@ -283,13 +281,12 @@ mod tests {
     fn copy(from: &Path, to: &Path) {
         let was = fs::metadata(to).and_then(|file| file.modified()).ok();
         fs::copy(from, to).unwrap();
-        // File systems may tell time in steps longer than a test takes.
+        // File timestamps may be coarser than the test's duration.
         let later = was.unwrap_or(SystemTime::now()) + Duration::from_secs(1);
         fs::File::options().write(true).open(to).unwrap().set_modified(later).unwrap();
     }
 
-    /// A certificate and its key are two files: between the two writes, and when what comes is damaged, the node
-    /// goes on with what it has.
+    /// The node keeps its old certificate between the writes of certificate and key, and if the new files are damaged.
     #[test]
     fn new_files_are_taken_when_they_fit_and_have_settled() {
         let authority = Authority::new();
@@ -316,7 +313,7 @@ mod tests {
         renewal.look();
         told((0, false)); // it may still be changing
         renewal.look();
-        told((0, true)); // the key is another one's
+        told((0, true)); // the key does not match
         assert!(Arc::ptr_eq(&first, &server.current()));
         copy(&new.key, &old.key);
         renewal.look();

@@ -1,22 +1,23 @@
-//! Who a certificate is for, as etcd and ZooKeeper read it: users and access control lists were written with those names.
+//! Extracts names from certificates exactly as etcd and ZooKeeper do, since existing users and access control lists
+//! depend on them.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// The common name in a certificate's subject: the last one, if there are several, as Go has it. Directories write such subjects:
-/// `DC=org, DC=example, CN=Users, CN=alice`. `None` if there is none, or the certificate does not read.
+/// The subject's common name, or `None` if it has none or is unreadable. As in Go, the last one wins in a subject such
+/// as `DC=org, DC=example, CN=Users, CN=alice`.
 pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let last = certificate.subject().iter_common_name().filter_map(|name| text(name.attr_value()));
     last.last().filter(|name| !name.is_empty())
 }
 
-/// Whatever kind of string it is.
+/// Decodes any ASN.1 string type.
 fn text(value: &Any<'_>) -> Option<String> {
     match value.tag() {
-        // Taken for Latin-1, as by everybody.
+        // Treated as Latin-1, as is customary.
         Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let (units, _) = value.data.as_chunks::<2>();
@@ -27,8 +28,8 @@ fn text(value: &Any<'_>) -> Option<String> {
     }
 }
 
-/// A certificate's subject as Java writes it (`X500Principal.getName`, after RFC 2253: the most specific part first), which is what
-/// ZooKeeper's ACL scheme `x509` compares. `None` if it does not read.
+/// The subject in Java's format (`X500Principal.getName`, RFC 2253: most specific part first), which ZooKeeper's ACL
+/// scheme `x509` compares. `None` if it is unreadable.
 pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     in_java(certificate.subject())
@@ -44,11 +45,11 @@ fn in_java(name: &X509Name<'_>) -> Option<String> {
     Some(parts.join(","))
 }
 
-/// An attribute that has a name there, as text; any other by its number, with its value in hexadecimal.
+/// Formats an attribute by its RFC 2253 name, or else by its OID with a hexadecimal value.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (number, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
     match short_name(&number).filter(|_| is_text(value.tag())) {
-        // Java takes the bytes for UTF-8, whatever kind of string they are.
+        // Java decodes every string type as UTF-8.
         Some(name) => Some(format!("{name}={}", escape(&String::from_utf8_lossy(value.data)))),
         None => {
             let bytes = value.to_der_vec().ok()?;
@@ -115,7 +116,7 @@ mod tests {
         digits.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
     }
 
-    /// ZK-18: subjects in DER, and what `getSubjectX500Principal().getName()` of Java 17 makes of them. ZooKeeper keeps that in lists.
+    /// ZK-18: subjects match `getSubjectX500Principal().getName()` of Java 17, which ZooKeeper stores in ACLs.
     #[test]
     fn subjects_are_written_as_java_writes_them() {
         for (der, expected) in [

@@ -1,5 +1,5 @@
-//! What the log says of clients whose TLS handshake came to nothing. A probe that speaks plain HTTP, or somebody with another
-//! authority's certificate, tries again and again: each reason is said once a minute of each address.
+//! Logs failed TLS handshakes. Plain HTTP probes and untrusted clients keep retrying, so each reason is logged once a
+//! minute per address.
 
 use std::io::{self, ErrorKind};
 use std::mem::{Discriminant, discriminant};
@@ -9,13 +9,13 @@ use std::time::Instant;
 
 use crate::complaints::Complaints;
 
-/// Reasons differ by what they are, not by the times and names in their texts.
+/// The kind of error, without the times and names in its text.
 type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
 
-/// Those of one port.
+/// The failed handshakes of one port.
 #[derive(Debug)]
 pub(crate) struct Unsecured {
-    /// `a client`
+    /// The kind of peer, such as `a client`.
     who: &'static str,
     complaints: Mutex<Complaints<Reason>>,
 }
@@ -25,12 +25,12 @@ impl Unsecured {
         Self { who, complaints: Mutex::default() }
     }
 
-    /// Says it, unless it was said lately.
+    /// Logs a failure, unless it was logged recently.
     pub(crate) fn tell(&self, peer: SocketAddr, reason: &io::Error) {
         match self.hear(Instant::now(), peer, reason) {
-            Some(0) => tracing::info!(%peer, %reason, "no TLS with {}", self.who),
+            Some(0) => tracing::info!(%peer, %reason, "TLS handshake failed with {}", self.who),
             Some(more) => {
-                tracing::info!(%peer, %reason, more, "no TLS with {}, as before", self.who);
+                tracing::info!(%peer, %reason, more, "TLS handshake failed with {}, as before", self.who);
             }
             None => {}
         }
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// A thousand probes are two lines, whatever port they come from.
+    /// A thousand probes cause two log lines, regardless of their source ports.
     #[test]
     fn each_reason_is_told_once_a_minute() {
         let (unsecured, began) = (Unsecured::new("a client"), Instant::now());

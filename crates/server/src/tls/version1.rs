@@ -1,8 +1,8 @@
 //! Client certificates of X.509 version 1, as `openssl x509 -req` makes them without an extension file. etcd and ZooKeeper accept them;
 //! the TLS library reads only version 3.
 //!
-//! Version 1 has no extensions. So such a certificate cannot say that it is an authority, or what it is for: it is accepted only for a
-//! client, only if one of the configured authorities signed it itself, and never as a link between two certificates.
+//! Version 1 has no extensions, so it cannot mark a CA or a key usage. Such a certificate is accepted only for a
+//! client, and only if a configured CA signed it directly. It is never accepted as an intermediate.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use x509_parser::prelude::{
     X509Version,
 };
 
-/// Why one is refused that could be accepted in version 3.
+/// The error for a certificate that version 3 might have made acceptable.
 #[derive(Debug, ThisError)]
 #[error(
-    "the client's certificate is of X.509 version 1, and no authority in `ca` signed it itself; make it with extensions (version 3)"
+    "the client's certificate is of X.509 version 1, and no authority in `ca` signed it directly; make it with extensions (version 3)"
 )]
 struct NotBelowAuthority;
 
@@ -39,7 +39,7 @@ pub(super) fn has_key(certificate: &CertificateDer<'_>, key: &SubjectPublicKeyIn
     parsed.is_ok_and(|(_, parsed)| parsed.public_key().raw == &**key)
 }
 
-/// Whether one of these authorities signed a certificate, its time is not over, and it was not taken back.
+/// Checks that one of these CAs signed the certificate, and that it is valid and not revoked.
 pub(super) fn verify(
     certificate: &CertificateDer<'_>,
     authorities: &[CertificateDer<'_>],
@@ -54,7 +54,7 @@ pub(super) fn verify(
             .is_ok_and(|(_, authority)| is_signed_by(certificate, &parsed, &authority, algorithms))
     };
     if !authorities.iter().any(is_signed) {
-        // Said in words; as an invalid certificate it would be named like a type.
+        // `Error::Other` prints the message. An invalid-certificate error would print only a type name.
         return Err(Error::Other(OtherError(Arc::new(NotBelowAuthority))));
     }
     let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
@@ -77,7 +77,7 @@ fn is_signed_by(
     authority: &X509Certificate<'_>,
     algorithms: WebPkiSupportedAlgorithms,
 ) -> bool {
-    // What the authority says of names cannot be held against a certificate that has none but its subject.
+    // Name constraints cannot be checked for a certificate that has only a subject.
     let limits_names = !matches!(authority.name_constraints(), Ok(None));
     if certificate.issuer().as_raw() != authority.subject().as_raw()
         || certificate.signature_algorithm != certificate.signature
@@ -94,7 +94,7 @@ fn is_signed_by(
     })
 }
 
-/// What is inside the first value of a text in DER.
+/// The content of the first DER value.
 fn content(der: &[u8]) -> Option<&[u8]> {
     Any::from_der(der).ok().map(|(_, any)| any.data)
 }
@@ -111,7 +111,7 @@ fn has_signed(
         && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()
 }
 
-/// A list speaks of the certificates that its authority signed itself.
+/// A revocation list covers only certificates that its CA signed directly.
 fn is_taken_back(
     certificate: &X509Certificate<'_>,
     list: &CertificateRevocationListDer<'_>,
@@ -171,7 +171,7 @@ pub(super) mod tests {
     };
     use super::*;
 
-    /// A client and a server say to each other what they have to, until both are content.
+    /// Runs a handshake in memory.
     fn shake_hands(mut client: Connection, mut server: Connection) -> Result<(), Error> {
         while client.wants_write() || server.wants_write() {
             carry(&mut client, &mut server)?;
@@ -216,8 +216,8 @@ pub(super) mod tests {
         ClientTls { certificate, key, ca: Some(ca), crl: None, client_certificate }
     }
 
-    /// ZK-18, KV-8: a client with a certificate of version 1 is let in by every version of TLS; one of another authority is not, and the
-    /// log says why.
+    /// ZK-18, KV-8: a version 1 client certificate works with every TLS version. One from another CA is refused with a
+    /// reason.
     #[test]
     fn a_client_may_have_a_certificate_of_version_1() {
         let (authority, other) = (Authority::new(), Authority::new());
@@ -231,7 +231,7 @@ pub(super) mod tests {
         }
     }
 
-    /// The key must be the certificate's own, also where the library does not read that.
+    /// The key must match the certificate, even though rustls cannot parse it.
     #[test]
     fn a_key_belongs_to_its_certificate_of_version_1() {
         let authority = Authority::new();
@@ -241,7 +241,7 @@ pub(super) mod tests {
         assert!(own.dialler().is_ok());
     }
 
-    /// ZK-18: it is refused before and after its time, once it was taken back, and as a link between others.
+    /// ZK-18: it is refused outside its validity period, after revocation, and as an intermediate.
     #[test]
     fn a_certificate_of_version_1_is_no_exception_otherwise() {
         let authority = Authority::new();

@@ -1,7 +1,7 @@
-//! How spans leave the node: a bounded queue, and a thread that sends what is in it to a collector, by OTLP over HTTP, about every
-//! second. A write never waits for it: what finds the queue full, or the collector away, is dropped and counted.
+//! Exports spans through a bounded queue and a thread, which posts them as OTLP over HTTP about once a second. Writes
+//! never wait: if the queue is full or the collector is down, spans are dropped and counted.
 //!
-//! Absent: TLS and credentials, which are the business of a collector on this machine.
+//! There is no TLS or authentication. A local collector can add them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -25,13 +25,13 @@ use super::{Stamp, otlp};
 
 /// Spans that wait to be sent.
 const QUEUE_MAX: usize = 32_768;
-/// Spans of one request.
+/// The most spans per request.
 const BATCH_MAX: usize = 4_096;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a collector may take for a request.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A part of a write's way.
+/// One stage of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(super) trace: u128,
@@ -44,12 +44,12 @@ pub(crate) struct Span {
     pub(super) entry: EntryId,
 }
 
-/// What became of a node's spans since its start.
+/// Counters of a node's spans since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpanCounts {
-    /// A collector took them.
+    /// Accepted by the collector.
     pub sent: u64,
-    /// There was no room for them, or no collector.
+    /// Dropped because the queue was full or the collector was down.
     pub dropped: u64,
 }
 
@@ -59,7 +59,7 @@ struct Counters {
     dropped: AtomicU64,
 }
 
-/// The way to the collector.
+/// The handle for exporting spans.
 #[derive(Clone)]
 pub(crate) struct Exporter {
     queue: SyncSender<Span>,
@@ -83,7 +83,7 @@ impl Exporter {
         Ok(Self { queue, counters })
     }
 
-    /// One whose spans come out here.
+    /// An exporter whose spans go to the returned receiver.
     #[cfg(test)]
     pub(super) fn for_test(room: usize) -> (Self, Receiver<Span>) {
         let (queue, spans) = sync_channel(room);
@@ -102,7 +102,7 @@ impl Exporter {
     }
 }
 
-/// Sends what comes in batches. Says when the collector goes away and when it is back, and not at each batch between.
+/// Sends spans in batches. Logs only when the collector goes down or comes back.
 fn pass_on(
     spans: &Receiver<Span>,
     counters: &Counters,
@@ -129,7 +129,7 @@ fn pass_on(
     }
 }
 
-/// The spans of about a second; false once there will be no more.
+/// Collects spans for about a second. Returns false once the queue is closed.
 fn gather(spans: &Receiver<Span>, batch: &mut Vec<Span>) -> bool {
     let Ok(first) = spans.recv() else { return false };
     batch.push(first);
@@ -171,7 +171,7 @@ fn encode(node: NodeId, spans: &[Span]) -> Vec<u8> {
     ExportTraceServiceRequest { resource_spans }.encode_to_vec()
 }
 
-/// Where a collector takes traces, out of its address as OpenTelemetry's own variables have it; or what is wrong with it.
+/// Builds the traces URL from an endpoint in the form of OpenTelemetry's variables.
 pub(crate) fn collector(address: &str) -> Result<Uri, String> {
     let base = address.trim_end_matches('/');
     let uri: Uri = format!("{base}/v1/traces").parse().map_err(|error| format!("{error}"))?;
@@ -181,7 +181,7 @@ pub(crate) fn collector(address: &str) -> Result<Uri, String> {
     }
 }
 
-/// One request on a connection of its own: there is about one a second.
+/// Posts a batch on a new connection, which is cheap at one request per second.
 async fn post(collector: &Uri, body: Vec<u8>) -> Result<(), String> {
     let in_words = |error: &dyn std::fmt::Display| format!("{collector}: {error}");
     let authority = collector.authority().map_or("", |authority| authority.as_str());
@@ -202,7 +202,7 @@ async fn post(collector: &Uri, body: Vec<u8>) -> Result<(), String> {
     if status.is_success() { Ok(()) } else { Err(in_words(&status)) }
 }
 
-/// What `wanted` comes to, while `driver` does the work for it.
+/// Awaits `wanted` while also polling `driver`.
 async fn beside<T>(driver: impl Future, wanted: impl Future<Output = T>) -> T {
     let (driver, wanted) = (std::pin::pin!(driver), std::pin::pin!(wanted));
     let mut wanted = wanted;
@@ -230,7 +230,7 @@ mod tests {
         }
     }
 
-    /// A write does not wait for a collector: what has no room is counted and gone.
+    /// A write does not wait for the collector: excess spans are dropped and counted.
     #[test]
     fn a_full_queue_drops_and_counts() {
         let (exporter, spans) = Exporter::for_test(2);

@@ -1,6 +1,5 @@
-//! The way of writes through the members, as OpenTelemetry traces. Off unless the configuration has a table `tracing`; then a
-//! write of which every member sees its part is one trace, without a byte more on the wire: its number comes from
-//! what its entry in the log begins with, and so does the choice of which writes are traced.
+//! OpenTelemetry traces of writes, enabled by the table `tracing`. All members contribute spans to one trace without
+//! extra bytes on the wire. They derive the trace id and the sampling decision from the start of the log entry.
 //!
 //! ```text
 //!  the server with the client   write ├─propose─┤                          ├answer┤
@@ -17,7 +16,7 @@
 //! | `apply` | known to be committed | part of the state here |
 //! | `answer` | applied | the answer left |
 //!
-//! Absent: reads, which go no such way; how spans leave the node (`exporter`).
+//! Reads are not traced. `exporter` sends the spans.
 
 mod exporter;
 mod otlp;
@@ -34,7 +33,7 @@ pub(crate) use exporter::{Exporter, Span, collector};
 
 use crate::clock::since_1970;
 
-/// Writes that are followed at once; the oldest is given up for one more.
+/// The most writes to track at once. Beyond that, the oldest is dropped.
 const FOLLOWED_MAX: usize = 16_384;
 
 /// Nanoseconds since 1970.
@@ -44,39 +43,39 @@ fn stamp() -> Stamp {
     u64::try_from(since_1970().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What tells a write from all others: the server that proposed it, and its number there.
+/// Identifies a write by the proposing server and its request id.
 type WriteId = (NodeId, RequestId);
 
-/// Follows the writes of one group.
+/// Traces the writes of one group.
 pub(crate) struct Tracer {
     group: &'static str,
     node: NodeId,
-    /// The cluster's id and the group, so that no other write anywhere has the same trace.
+    /// Derived from the cluster id and the group, to make trace ids unique.
     seed: u64,
-    /// Writes whose number is not above this are traced.
+    /// The sampling threshold.
     chosen: u64,
     exporter: Exporter,
-    /// When the requests of this round came. What is proposed without any was nobody's request.
+    /// When this round's requests arrived; `None` if there were none, as for internal proposals.
     received: Option<Stamp>,
     /// Proposed here, and not in the log of this node yet.
     proposed: BTreeMap<WriteId, Start>,
-    /// In the log of this node, in its order.
+    /// Writes in this node's log, in log order.
     logged: VecDeque<Way>,
 }
 
-/// When a write came here, and when it was proposed.
+/// When a write arrived and when it was proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Start {
     received: Stamp,
     proposed: Stamp,
 }
 
-/// How far a write is on this node.
+/// A write's progress on this node.
 #[derive(Debug)]
 struct Way {
     id: WriteId,
     entry: EntryId,
-    /// Only where its client is.
+    /// Set only on the node that received the request.
     start: Option<Start>,
     mark: WriteMark,
     logged: Stamp,
@@ -106,7 +105,7 @@ impl Tracer {
         }
     }
 
-    /// What became of the spans of this node.
+    /// This node's span counters.
     pub(crate) fn counts(&self) -> SpanCounts {
         self.exporter.counts()
     }
@@ -116,25 +115,25 @@ impl Tracer {
         stamp()
     }
 
-    /// Clients' requests were taken from their sockets.
+    /// Records that client requests were received.
     pub(crate) fn received(&mut self) {
         self.received = Some(stamp());
     }
 
-    /// Proposals leave for the leader.
+    /// Records proposals forwarded to the leader.
     pub(crate) fn forwarded(&mut self, proposals: &[Bytes]) {
         for proposal in proposals {
             let Some(id) = self.traced(proposal) else { continue };
             if self.proposed.len() >= FOLLOWED_MAX {
                 self.proposed.pop_first();
             }
-            // Proposed once more after the leader changed: it is the same write.
+            // A proposal that is repeated after a leader change is the same write.
             let start = self.start();
             self.proposed.entry(id).or_insert(start);
         }
     }
 
-    /// A record was given to the disk.
+    /// Records that a write to the disk has started.
     pub(crate) fn logged(&mut self, mark: WriteMark, record: &Record) {
         let first = record.entries.first().map(|entry| entry.id.index);
         if let Some(replaced) = record.truncate_from.or(first) {
@@ -169,20 +168,20 @@ impl Tracer {
         self.logged.push_back(way);
     }
 
-    /// Something is proposed here.
+    /// The timestamps for a local proposal.
     fn start(&self) -> Start {
         let proposed = stamp();
         Start { received: self.received.unwrap_or(proposed), proposed }
     }
 
-    /// What was given to the disk up to this mark is durable.
+    /// Records that the log is durable up to this mark.
     pub(crate) fn durable(&mut self, mark: WriteMark) {
         let now = stamp();
         let written = self.logged.iter_mut().take_while(|way| way.mark <= mark);
         written.for_each(|way| way.durable = way.durable.or(Some(now)));
     }
 
-    /// What was told to the group at `began` has brought it so far.
+    /// Records the commit and applied indexes after the step that started at `began`.
     pub(crate) fn reached(&mut self, began: Stamp, commit: LogIndex, applied: LogIndex) {
         if self.logged.is_empty() {
             return;
@@ -196,7 +195,7 @@ impl Tracer {
         }
     }
 
-    /// Answers have left; what has come to its end is told.
+    /// Records that replies were sent, and exports the finished writes.
     pub(crate) fn answered(&mut self) {
         self.received = None;
         if self.logged.is_empty() {
@@ -211,14 +210,14 @@ impl Tracer {
         }
     }
 
-    /// Whose write it is, if it is one that is traced.
+    /// The id of the write in an entry, if it is sampled.
     fn traced(&self, data: &Bytes) -> Option<WriteId> {
         let proposal = Proposal::from_data(data.clone())?;
         let id = (proposal.origin(), proposal.id());
         (self.numbers(id).next_u64() <= self.chosen).then_some(id)
     }
 
-    /// The numbers that belong to a write, on whichever member they are drawn: first the one that chooses it.
+    /// A write's random sequence, which is the same on every member. Its first number decides the sampling.
     fn numbers(&self, (origin, request): WriteId) -> Random {
         Random::new(self.seed ^ origin.0.rotate_left(48) ^ request.0)
     }
@@ -255,7 +254,7 @@ impl Tracer {
     }
 }
 
-/// The span that the others are parts of.
+/// The name of the root span.
 const WRITE: &str = "write";
 
 impl Way {
@@ -283,7 +282,7 @@ mod tests {
         Entry::new(id, EntryKind::Command, proposal.into_data())
     }
 
-    /// One entry's way through a node's log, from the disk to the answer.
+    /// Takes one entry from the disk write to the reply.
     fn pass(tracer: &mut Tracer, entry: &Entry) {
         let record = Record { entries: vec![entry.clone()], ..Record::default() };
         tracer.logged(WriteMark(entry.id.index.0), &record);
@@ -292,7 +291,7 @@ mod tests {
         tracer.answered();
     }
 
-    /// A client's server forwards a write, the leader and itself log it: two nodes that never spoke of it tell one trace.
+    /// A follower forwards a write. Its spans and the leader's form one trace without coordination.
     #[test]
     fn members_tell_parts_of_one_trace() {
         let ((mut follower, at_follower), (mut leader, at_leader)) =
@@ -320,7 +319,7 @@ mod tests {
         assert!(follower.iter().all(|span| write.from <= span.from && span.to <= write.to));
     }
 
-    /// What a new leader replaced was never committed: its way ends untold.
+    /// An entry that a new leader replaced was never committed, and exports no spans.
     #[test]
     fn an_entry_that_is_replaced_is_forgotten() {
         let (mut tracer, spans) = tracer(1, 1.0);
@@ -331,7 +330,7 @@ mod tests {
         assert!(tracer.logged.is_empty());
     }
 
-    /// Members need not speak of it: the same writes are chosen on each.
+    /// Every member samples the same writes without coordination.
     #[test]
     fn a_share_of_the_writes_is_the_same_everywhere() {
         let chosen = |node| {

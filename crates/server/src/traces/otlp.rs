@@ -1,4 +1,4 @@
-//! What OTLP calls a trace (opentelemetry-proto, `trace/v1`), as far as it is written here.
+//! The subset of OTLP's trace messages that Quorate writes (opentelemetry-proto, `trace/v1`).
 
 use prost::{Message, Oneof};
 
@@ -36,7 +36,7 @@ pub(super) struct Span {
     /// 8 bytes.
     #[prost(bytes = "vec", tag = "2")]
     pub(super) span_id: Vec<u8>,
-    /// Empty for the span that the others are parts of.
+    /// Empty for the root span.
     #[prost(bytes = "vec", tag = "4")]
     pub(super) parent_span_id: Vec<u8>,
     #[prost(string, tag = "5")]
@@ -53,7 +53,7 @@ pub(super) struct Span {
 
 /// `SpanKind`
 pub(super) const INTERNAL: i32 = 1;
-/// `SpanKind`: a request of somebody else.
+/// `SpanKind`: handles a remote request.
 pub(super) const SERVER: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]

@@ -1,9 +1,9 @@
-// Who is connected to which node, and the sessions of the cluster; asked anew while the page is open.
+// The clients page: each node's connections and the cluster's sessions, polled while the page is open.
 
 import { byId, fillTable, make, say, span, whole } from "./dom.js";
 
 const EVERY_MS = 2000;
-/** Long lists are asked for less often: so much later for each client that is listed. */
+/** Each listed client adds this much to the polling interval. */
 const EACH_MS = 10;
 let timer = null;
 let open = 0;
@@ -17,7 +17,7 @@ export function closeClients() {
   clearTimeout(timer);
 }
 
-/** `turn` tells this opening of the page from later ones. */
+/** `turn` identifies this opening of the page, so that stale polls stop. */
 async function refresh(turn) {
   let listed = 0;
   try {
@@ -25,7 +25,7 @@ async function refresh(turn) {
     if (turn !== open) return;
     if (answer.ok) listed = show(await answer.json());
   } catch {
-    say(byId("clients-note"), "The node does not answer; asking again.");
+    say(byId("clients-note"), "The node does not answer; retrying.");
   }
   if (turn === open) timer = setTimeout(() => refresh(turn), EVERY_MS + EACH_MS * listed);
 }
@@ -40,7 +40,7 @@ const CLIENTS = [
   ["Requests", (c) => whole(c.received), "right"],
   ["Watches", (c) => (c.service === "etcd" && c.watches ? `${whole(c.watches)} ${c.watches === 1 ? "stream" : "streams"}` : whole(c.watches)), "right"],
   ["Last request", (c) => (!c.last || c.last === "NA" ? "–" : c.last)],
-  ["Waited on average", (c) => (c.mean_ms === undefined ? "–" : `${c.mean_ms.toFixed(1)}\u2009ms`), "right"],
+  ["Mean latency", (c) => (c.mean_ms === undefined ? "–" : `${c.mean_ms.toFixed(1)}\u2009ms`), "right"],
 ];
 
 const SESSIONS = [
@@ -56,10 +56,10 @@ function show({ nodes, sessions, sessions_total: alive }) {
   const clients = told.flatMap(({ node, clients = [] }) => clients.map((client) => ({ ...client, node })));
   const total = told.reduce((sum, { clients_total: count = 0 }) => sum + count, 0);
   const silent = told.filter(({ clients }) => !clients).map(({ node }) => `n${node}`);
-  // Whoever waits comes first, then whoever was heard last.
+  // Sort by outstanding requests, then by most recent activity.
   clients.sort((a, b) => b.outstanding - a.outstanding || a.idle_ms - b.idle_ms);
   fillTable(byId("clients"), CLIENTS, clients, "No client is connected.");
-  fillTable(byId("sessions"), SESSIONS, sessions, "Nobody has a session.");
+  fillTable(byId("sessions"), SESSIONS, sessions, "There are no sessions.");
   say(byId("clients-note"), count(total, clients.length, "connected") + (silent.length ? `; ${silent.join(", ")} did not answer` : ""));
   say(byId("sessions-note"), count(alive, sessions.length, "alive"));
   return clients.length;

@@ -1,14 +1,14 @@
-// What differs between two texts, line by line. Pure.
+// A line diff of two texts. Pure.
 
-/** Lines around a change that are told too. */
+/** Lines of context around a change. */
 const AROUND = 2;
 
-/** Pairs of a sign and a line: "-" went, "+" came, " " stayed, "…" stands for lines that stayed and are left out. */
+/** Returns pairs of a sign and a line: "-" removed, "+" added, " " unchanged, "…" for omitted unchanged lines. */
 export function compare(before, after) {
   return shorten(steps(before, after));
 }
 
-/** The same with nothing left out, of lines or of words. */
+/** The full diff of two lists of lines or words. */
 export function steps(before, after) {
   const common = lengths(before, after);
   const lines = [];
@@ -26,7 +26,7 @@ export function steps(before, after) {
   return lines;
 }
 
-/** How many lines the rests from i and from j on have in common, in order. */
+/** The length of the longest common subsequence of the suffixes at i and j. */
 function lengths(before, after) {
   const table = Array.from({ length: before.length + 1 }, () => new Uint16Array(after.length + 1));
   for (let i = before.length - 1; i >= 0; i--) {

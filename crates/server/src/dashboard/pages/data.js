@@ -1,11 +1,11 @@
-// Bytes that somebody stored, as text, as JSON if they are, and as numbers.
+// Shows stored bytes as text, JSON or hexadecimal.
 
 import { bytes, make, say } from "./dom.js";
 
-/** The form that the reader chose last. */
+/** The format that the user chose last. */
 let form = "text";
 
-/** Bytes out of base64, and back. */
+/** Decodes base64. */
 export function unpack(base64) {
   return Uint8Array.from(atob(base64 ?? ""), (letter) => letter.charCodeAt(0));
 }
@@ -16,7 +16,7 @@ export function pack(raw) {
   return btoa(letters);
 }
 
-/** What there is in base64, `size` bytes of which may be more than are shown; null is no data. */
+/** Shows base64 data, or null. `size` is the full length, which may exceed the part given. */
 export function showData(base64, size) {
   const raw = unpack(base64);
   const forms = { text: new TextDecoder().decode(raw), hex: hexdump(raw) };
@@ -46,7 +46,7 @@ function asJson(text) {
   }
 }
 
-/** Sixteen bytes a line: offset, numbers, letters. */
+/** Formats sixteen bytes per line: offset, hexadecimal and characters. */
 export function hexdump(raw) {
   const lines = [];
   for (let at = 0; at < raw.length; at += 16) {

@@ -1,5 +1,5 @@
-// A run as a space-time diagram: a lane for each server, time from left to right, messages between them.
-// Draws what it is told to; which part of the run is seen, and what is chosen, is the player's business.
+// Draws a run as a space-time diagram: one lane per server, time from left to right, and messages between the lanes.
+// The player controls the visible range and the selection.
 
 import { cutAt, firstAfter, parts } from "./trace.js";
 
@@ -14,7 +14,7 @@ export function readColours() {
   return Object.fromEntries(COLOURS.map((name) => [name, style.getPropertyValue(`--${name}`).trim()]));
 }
 
-/** Makes a canvas as sharp as the screen and gives its pen. */
+/** Scales a canvas to the screen's pixel density, and returns its context. */
 function penOf(canvas, height) {
   const [ratio, width] = [devicePixelRatio || 1, canvas.clientWidth];
   if (canvas.width !== Math.round(width * ratio) || canvas.height !== Math.round(height * ratio)) {
@@ -57,7 +57,7 @@ export class Diagram {
     this.drawNow(height);
   }
 
-  /** Draws right of the servers' names only. */
+  /** Clips the drawing to the area right of the servers' names. */
   inside(drawing) {
     this.pen.save();
     this.pen.beginPath();
@@ -72,7 +72,7 @@ export class Diagram {
     return this.margin + ((t - from) / (to - from)) * (this.width - this.margin - 10);
   }
 
-  /** The time under a place of the canvas. */
+  /** The time at an x coordinate. */
   time(x) {
     const { from, to } = this.view;
     return from + ((x - this.margin) / (this.width - this.margin - 10)) * (to - from);
@@ -102,7 +102,7 @@ export class Diagram {
     }
   }
 
-  /** A wall between lanes whose servers cannot talk. */
+  /** Draws a wall between partitioned servers. */
   drawCuts() {
     const { trace, view } = this;
     const within = trace.cuts.filter((cut, i) => cut.t <= view.to && (trace.cuts[i + 1]?.t ?? Infinity) >= view.from);
@@ -243,7 +243,7 @@ export class Diagram {
     pen.globalAlpha = 1;
   }
 
-  /** The messages that are seen: all in the window, but the commonest kinds go first where there are too many. */
+  /** The messages to draw. If the window has too many, the most common kinds are dropped first. */
   shown() {
     const { trace, view } = this;
     const begin = firstAfter(trace.messages, view.from - trace.slowest, (message) => message.at);
@@ -346,7 +346,7 @@ export class Diagram {
     pen.fill();
   }
 
-  /** The message nearest to a place, within a few pixels. */
+  /** The message nearest to a point, within a few pixels. */
   messageAt(x, y) {
     let [best, distance] = [null, 7];
     for (const message of this.shown()) {
@@ -359,7 +359,7 @@ export class Diagram {
   }
 }
 
-/** How far a place is from a line. */
+/** The distance from a point to a line. */
 function distanceTo(x, y, x1, y1, x2, y2) {
   const [dx, dy] = [x2 - x1, y2 - y1];
   const share = Math.min(1, Math.max(0, ((x - x1) * dx + (y - y1) * dy) / (dx * dx + dy * dy || 1)));
@@ -418,7 +418,7 @@ function drawWindow(pen, trace, view, x, colours) {
   pen.fillRect(x(view.now) - 0.75, 0, 1.5, height + 2);
 }
 
-/** What can talk to what, in words: empty while all links work. */
+/** Describes the partition at a time; empty if all links work. */
 export function linksAt(trace, t) {
   const cut = cutAt(trace, t);
   if (cut.size === 0) return "";

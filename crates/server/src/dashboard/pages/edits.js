@@ -1,5 +1,5 @@
-// Changes that somebody makes. What will change is shown while it is written; a version that has moved refuses it; what was done can
-// be undone until the next thing is chosen.
+// The editor. It previews the diff while the user types, and reports a conflicting version. An edit can be undone until
+// another item is selected.
 
 import { make, say } from "./dom.js";
 import { hexdump } from "./data.js";
@@ -9,7 +9,7 @@ import { compare, steps } from "./compare.js";
 const LINES_MOST = 400;
 let known = null;
 
-/** Who looks, and whether they may change something. Asked until the node has answered. */
+/** The user and their rights. Cached once the node has answered. */
 export function rights() {
   known ??= fetch("/dashboard/me").then((answer) => (answer.ok ? answer.json() : {})).catch(() => {
     known = null;
@@ -25,18 +25,18 @@ export async function send(edit) {
     const answer = await fetch("/dashboard/edits", { method: "POST", headers, body: JSON.stringify(edit) });
     return await answer.json();
   } catch {
-    return { error: "The node did not answer, and nobody knows whether it was done: look before you try again." };
+    return { error: "The node did not answer, so the outcome is unknown: check before you try again." };
   }
 }
 
-/** The buttons of what may be done here; a way to sign in where that would help; nothing where nothing may be changed. */
+/** Shows the edit buttons, a sign-in link or nothing, depending on the user's rights. */
 export async function actions(place, buttons) {
   const { edits, sign_in: signIn } = await rights();
   if (signIn) place.replaceChildren(make("a", { class: "quiet", href: "/dashboard/sign-in", text: "Sign in to edit" }));
   if (edits) place.replaceChildren(...buttons.map(([text, click, kind]) => make("button", { type: "button", class: kind, text, click })));
 }
 
-/** Says what was done, with a way back where there is one. `undo` returns what came of it. */
+/** Shows a confirmation, with an undo button if `undo` is given. `undo` returns its result. */
 export function notice(text, undo, after) {
   const bar = make("div", { class: "notice", role: "status" }, make("span", { text }));
   const back = async () => {
@@ -48,7 +48,7 @@ export function notice(text, undo, after) {
   return bar;
 }
 
-/** A question before something goes: what it is, and two answers. */
+/** Asks for confirmation before a deletion. */
 export function confirm(text, word, act, cancel) {
   const note = make("p", { class: "error", role: "alert" });
   const go = async () => {
@@ -62,8 +62,8 @@ export function confirm(text, word, act, cancel) {
 }
 
 /**
- * A form for bytes: as text, or in hexadecimal where they are none. `name` asks for a name first and is its label. `save(bytes, name)`
- * returns what came of it; `newest()` returns the bytes that there are by now, for who was too late.
+ * A form for bytes, as text or else in hexadecimal. If `name` is given, it labels an extra field for a name.
+ * `save(bytes, name)` returns the result. `newest()` fetches the current bytes after a conflict.
  */
 export function editor({ before, name = null, save, newest, cancel }) {
   const isText = asText(before) !== null;
@@ -81,7 +81,7 @@ export function editor({ before, name = null, save, newest, cancel }) {
     const same = now !== null && toHex(now) === toHex(old);
     button.disabled = now === null || (name ? !title.value.trim() : same);
     const shown = (raw) => asText(raw) ?? hexdump(raw);
-    if (!name) changes.replaceChildren(...(now === null || same ? [make("span", { class: "soft", text: now === null ? "two digits a byte, 0 to f" : "Nothing is changed yet." })] : drawChanges(shown(old), shown(now))));
+    if (!name) changes.replaceChildren(...(now === null || same ? [make("span", { class: "soft", text: now === null ? "two digits per byte, 0 to f" : "Nothing is changed yet." })] : drawChanges(shown(old), shown(now))));
   };
   const submit = async (event) => {
     event.preventDefault();
@@ -134,11 +134,11 @@ function marked(lines, at, text) {
   return own.map(([kind, word]) => (kind === " " ? word : make("mark", { text: word })));
 }
 
-/** Null if they are no text, which would come back as other bytes. */
+/** Returns null unless the bytes survive a round trip through a text field. */
 function asText(raw) {
   try {
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(raw);
-    // A form makes all ends of lines alike, and shows no control characters.
+    // A text field normalizes line ends and hides control characters.
     return /[\x00-\x08\x0b-\x1f\x7f]/.test(text) ? null : text;
   } catch {
     return null;

@@ -1,18 +1,18 @@
-// A group's logs: strips of entries coloured by term, the newest at the right, one strip a member on one scale.
+// Draws a group's logs: one strip per member on a common scale, coloured by term, with the newest entry on the right.
 
 import { clock, draw, make, say, span, termClass, whole } from "./dom.js";
 import { leading, membersOf } from "./members.js";
 
 const [CELL, GAP, ROW, LABEL, TOP] = [23, 2, 38, 54, 46];
 
-/** The card of a group, empty. */
+/** Creates an empty card for a group. */
 export function newGroup(name) {
   return make("div", { class: "card group", id: `group-${name}` },
     make("div", { class: "group-head" }, make("h2", { text: `Log of ${name}` }), make("span", { class: "soft" })),
     make("div", { class: "log" }), legend(), make("ol", { class: "reigns", "aria-label": "Who led" }));
 }
 
-/** Shows in a card, which is in the page, how a group's logs are. */
+/** Draws a group's logs into a card, which must already be in the page. */
 export function fillGroup(card, cluster, name) {
   const members = membersOf(cluster, name);
   const leader = leading(members);
@@ -33,7 +33,7 @@ function headline(leader) {
   return parts.filter(Boolean).join(" · ");
 }
 
-/** Who led, the newest last, as the node knows that has heard most. */
+/** The recent leaders that any member knows of, newest last. */
 function reigns(members) {
   const known = members.flatMap((member) => member.group?.reigns ?? []);
   const byTerm = new Map(known.map((reign) => [`${reign[0]}/${reign[1]}`, reign]));
@@ -46,7 +46,7 @@ function reigns(members) {
 export function drawLogs(members, leader, width) {
   const room = Math.max(4, Math.floor((width - LABEL - 8) / (CELL + GAP)));
   const last = Math.max(1, ...members.map((member) => member.group?.last ?? 0));
-  // One place more: a follower's nextIndex lies behind the last entry.
+  // Leave one more cell for a follower's nextIndex, which follows the last entry.
   const first = Math.max(1, last - room + 2);
   const height = TOP + ROW * members.length + 6;
   const view = { first, last: first + room - 1, leader, x: (index) => LABEL + (index - first) * (CELL + GAP) };
@@ -61,7 +61,7 @@ function inWords(members) {
   return `Logs. ${members.map(word).join("; ")}`;
 }
 
-/** The term of the entry at an index, as a member's runs say; null before them. */
+/** The term of the entry at an index, or null if it is outside the log. */
 function termAt(group, index) {
   if (index <= group.base || index > group.last) return null;
   return group.terms.findLast(([start]) => start <= index)?.[1] ?? null;
@@ -80,7 +80,7 @@ function overview(member, view, width) {
   });
   const snapshot = group.snapshot ? [draw("path", { class: "snap", d: `M${x(group.snapshot)} 14 l4 6 h-8 Z` }, draw("title", { text: `the snapshot covers all up to ${whole(group.snapshot)}` }))] : [];
   const shown = draw("rect", { class: "window", x: x(view.first) - 2, y: 2, width: Math.max(5, x(Math.min(to, view.last)) - x(view.first) + 4), height: 13, rx: 3 });
-  const words = draw("text", { class: "faint", x: 0, y: 12, text: "all of it" });
+  const words = draw("text", { class: "faint", x: 0, y: 12, text: "full log" });
   return [words, ...bars, ...snapshot, shown];
 }
 
@@ -120,7 +120,7 @@ function cell(group, index, view) {
   return begins ? [box, draw("text", { x: x + CELL / 2, y: 20, "text-anchor": "middle", text: String(term), "aria-hidden": "true" })] : [box];
 }
 
-/** Where the commit index stands, and what the leader knows of this member. */
+/** Marks the commit index, and the leader's matchIndex and nextIndex for this member. */
 function marks({ id, group }, view) {
   const within = (index) => index >= view.first - 1 && index <= view.last;
   const end = (index) => view.x(index) + CELL + GAP / 2;

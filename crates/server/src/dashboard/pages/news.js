@@ -1,6 +1,6 @@
-// What the stream tells: everything once, and from then on what has changed. Pure.
+// Applies the stream's patches. Pure.
 
-/** A part of what was told, as a step changes it: an object names its parts that changed, a list holds what takes its place. */
+/** Applies a patch: an object names the parts that changed, and a list holds a replacement. */
 export function patched(old, step) {
   if (Array.isArray(step)) return step[0];
   const now = Array.isArray(old) ? [...old] : { ...old };

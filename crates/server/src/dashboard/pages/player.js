@@ -1,4 +1,4 @@
-// The player: opens a trace, keeps where in the run one is, and tells the diagram, the logs and the story.
+// The player: loads a trace, tracks the current time, and updates the diagram, the logs and the event list.
 
 import { byId, make, say, termClass, whole } from "./dom.js";
 import { drawLogs } from "./logs.js";
@@ -7,7 +7,7 @@ import { firstAfter, readTrace, serverAt } from "./trace.js";
 
 const KINDS = { votes: ["elections", "--line3"], entries: ["entries", "--accent"], reads: ["reads", "--line2"], signs: ["heartbeats and acknowledgements", "--soft"] };
 const CHAPTERS = { election: "elections", fault: "faults", change: "replaced entries", client: "clients", violation: "violations" };
-/** Where in the window the present stands. */
+/** The position of the current time, as a fraction of the window. */
 const PRESENT = 0.6;
 const LISTED_MOST = 300;
 const SPAN_FIRST = 500;
@@ -19,11 +19,11 @@ const player = {
 let diagram = null;
 let colours = null;
 
-/** Begins to play a trace: shows what went wrong first, or else the first election. */
+/** Opens a trace at its first violation, or else at the first election. */
 function play(text, name) {
   const trace = readTrace(text);
   if (trace.events.length === 0 || trace.nodes.length === 0) {
-    say(byId("problem"), `${name} is no trace: no line of it tells what happened to a server. docs/trace.md has the format.`);
+    say(byId("problem"), `${name} is not a trace: it contains no server events. docs/trace.md describes the format.`);
     return;
   }
   Object.assign(player, { trace, chosen: null, listed: "" });
@@ -36,7 +36,7 @@ function play(text, name) {
   go(first.t);
 }
 
-/** So wide that the way of a common message is seen as a slope. */
+/** A time range in which a typical message has a visible slope. */
 function spanFor(trace) {
   const ways = trace.messages.filter((message) => message.arrives.length).map((message) => message.arrives[0] - message.at).sort((a, b) => a - b);
   return Math.min(trace.end, Math.max(40, (ways[ways.length >> 1] ?? SPAN_FIRST / 30) * 30));
@@ -120,7 +120,7 @@ function tale() {
   return player.trace.story.filter((item) => player.chapters.has(item.kind));
 }
 
-/** The story around the present; rebuilt only when what is listed changes. */
+/** Lists the events around the current time. The list is rebuilt only when it changes. */
 function showStory() {
   const items = tale();
   const at = firstAfter(items, player.now) - 1;
@@ -150,7 +150,7 @@ function mark(button, distance) {
   else button.removeAttribute("aria-current");
 }
 
-/** To the next or previous one of a list in order of time. */
+/** Moves to the next or previous item of a list sorted by time. */
 function step(list, direction) {
   const target = direction > 0 ? list[firstAfter(list, player.now + 1e-6)] : list.findLast((one) => one.t < player.now - 1e-6);
   if (!target) return;
@@ -225,11 +225,11 @@ function tip(event) {
 }
 
 function inOneLine(message) {
-  const fate = message.arrives.length === 0 ? "lost" : `arrives after ${(message.arrives[0] - message.at).toFixed(2)} ms${message.arrives.length > 1 ? ", and once more" : ""}${message.got ? "" : ", where nobody is up"}`;
+  const fate = message.arrives.length === 0 ? "lost" : `arrives after ${(message.arrives[0] - message.at).toFixed(2)} ms${message.arrives.length > 1 ? ", and once more" : ""}${message.got ? "" : ", while the receiver is down"}`;
   return `n${message.from} → n${message.to}: ${message.about}; ${fate}`;
 }
 
-/** A click chooses a message; beside any, it moves the present there. A drag moves through time. */
+/** A click selects a message, or else sets the current time. Dragging scrolls through time. */
 function listenToDiagram(canvas) {
   let held = null;
   canvas.addEventListener("pointerdown", (event) => { held = { x: event.clientX, now: player.now, moved: false }; });

@@ -1,23 +1,24 @@
-// The playground: nodes and links are taken hold of in the picture, and the page says whether what clients see is still linearizable.
+// The playground page: the user clicks nodes and links to inject faults, and sees whether the history is still
+// linearizable.
 
 import { byId, clock, make, say, whole } from "./dom.js";
 import { fillGroup, newGroup } from "./logs.js";
 import { groupNames, leading, membersOf } from "./members.js";
 import { HEIGHT, WIDTH, drawMembers, positions } from "./picture.js";
 
-/** `quorate up` is asked so often. */
+/** The polling interval. */
 const EVERY_MS = 500;
-/** A slow disk's syncs take so much longer. */
+/** The extra sync latency of a slow disk. */
 const SLOW_MS = 200;
-/** The operations of the last seconds make the rate. */
+/** The window for the operation rate. */
 const RATE_MS = 5000;
-/** So far from the leader, in the picture's units, its links are taken hold of. */
+/** The distance of a link's button from the leader, in the picture's units. */
 const HANDLE_AT = 70;
 
 const key = location.hash.slice(1);
 let told = null;
 let group = "kv";
-/** What the acts below the picture are for: ids of one node, or of two with a link between them. */
+/** The selection: the id of one node, or the two ids of a link. */
 let chosen = [];
 let counts = [];
 
@@ -36,7 +37,7 @@ async function refresh() {
     trouble(answer.error);
     if (!answer.error) show(answer);
   } catch {
-    trouble("`quorate up` does not answer; asking again. What you see is old.");
+    trouble("`quorate up` does not answer; retrying. This page is out of date.");
   }
 }
 
@@ -45,7 +46,7 @@ function trouble(text) {
   say(byId("trouble"), text ?? "");
 }
 
-/** Does one thing after another, and says what came of the last one. */
+/** Sends the orders in sequence, and shows the last result. */
 async function perform(...orders) {
   for (const [path, body] of orders) {
     const answer = await ask(path, body).catch(() => ({ error: "`quorate up` does not answer" }));
@@ -112,7 +113,7 @@ function showPicture(names) {
   showHandles(members);
 }
 
-/** Buttons over the picture, which stay while it is drawn anew, so that the keyboard's focus does. */
+/** Places buttons over the picture. They survive redraws, and so keep the keyboard focus. */
 function showHandles(members) {
   const at = positions(members);
   const leader = leading(members)?.id;
@@ -129,7 +130,7 @@ function showHandles(members) {
   }
 }
 
-/** Where a link is taken hold of: near the leader, since its label stands nearer to the follower; else in the middle. */
+/** The position of a link's button: near the leader, away from the label, or else in the middle. */
 function spotOf(at, [a, b], leader) {
   const [from, to] = [at.get(a), at.get(b)];
   const share = a === leader ? HANDLE_AT / Math.hypot(to.x - from.x, to.y - from.y) : 0.5;
@@ -182,7 +183,7 @@ function nodeActs(id) {
   return [
     ["Kill −9", state !== "stopped", toNode(id, "kill")],
     ["Stop", state !== "stopped", toNode(id, "stop")],
-    [state === "paused" ? "Go on" : "Pause", state !== "stopped", toNode(id, state === "paused" ? "resume" : "pause")],
+    [state === "paused" ? "Resume" : "Pause", state !== "stopped", toNode(id, state === "paused" ? "resume" : "pause")],
     ["Start", state === "stopped", toNode(id, "start")],
     [delay ? "Quick disk" : "Slow disk", true, toNode(id, { slow: delay ? 0 : SLOW_MS })],
     [alone ? "Connect" : "Cut off", others.length > 0, ...ties],
@@ -195,7 +196,7 @@ function linkActs([a, b]) {
   return [[cut ? "Heal" : "Cut", true, toLink([a, b], !cut)]];
 }
 
-/** Whatever was done is undone. */
+/** Undoes all faults. */
 function mend() {
   const nodes = Object.entries(told?.processes ?? {}).flatMap(([id, { state, delay_ms: delay }]) => [
     ...(state === "paused" ? [toNode(Number(id), "resume")] : []),

@@ -1,5 +1,5 @@
-// A simulated run, as its trace tells it (docs/trace.md): what each server looked like when, what its log held, which
-// messages were under way, and the story in sentences. Pure: text in, values out. Times are milliseconds.
+// Parses a trace (docs/trace.md) into server states, logs, messages and a readable list of events. Pure. Times are in
+// milliseconds.
 
 /** Reads the JSON lines of a trace; lines and kinds that are not known are skipped, as the format asks. */
 export function readTrace(text) {
@@ -27,7 +27,7 @@ function parseLine(line) {
   }
 }
 
-/** Everything that is told of one server, in order of time. */
+/** One server's records, in order of time. */
 function lifeOf(trace, node) {
   if (!trace.lives.has(node)) {
     trace.nodes.push(node);
@@ -71,8 +71,8 @@ function takeState({ trace }, event, life) {
 function tellRole(trace, before, event) {
   const who = `n${event.n}`;
   if (event.role === "Leader" && before.role !== "Leader") tell(trace, event.t, "election", event.n, `${who} is elected leader of term ${event.term}`);
-  else if (event.role === "Candidate" && (before.role !== "Candidate" || before.term !== event.term)) tell(trace, event.t, "election", event.n, `${who} stands for term ${event.term}`);
-  else if (event.role === "PreCandidate" && before.role !== "PreCandidate") tell(trace, event.t, "election", event.n, `${who} asks whether it would be elected`);
+  else if (event.role === "Candidate" && (before.role !== "Candidate" || before.term !== event.term)) tell(trace, event.t, "election", event.n, `${who} starts an election for term ${event.term}`);
+  else if (event.role === "PreCandidate" && before.role !== "PreCandidate") tell(trace, event.t, "election", event.n, `${who} starts a pre-vote`);
   else if (before.role === "Leader") tell(trace, event.t, "election", event.n, `${who} steps down, term ${event.term}`);
 }
 
@@ -81,7 +81,7 @@ function logNow(life) {
   return life.logs.at(-1) ?? { t: 0, base: 0, last: 0, runs: [] };
 }
 
-/** What a state says of the log that no write told: a snapshot that came, or what a crash lost. */
+/** Adjusts the log for changes without a write event: an installed snapshot, or entries lost in a crash. */
 function fitLog(life, { t, base, last }) {
   const log = logNow(life);
   if (log.base === base[0] && log.last === last[0]) return;
@@ -139,7 +139,7 @@ function takeCrashed({ trace }, event, life) {
   life.downs.push({ from: event.t, to: Infinity });
   const segment = life.segments.at(-1);
   if (segment) segment.to = Math.min(segment.to, event.t);
-  tell(trace, event.t, "fault", event.n, `n${event.n} crashes${event.noticed ? "" : ", and nobody is told"}`);
+  tell(trace, event.t, "fault", event.n, `n${event.n} crashes${event.noticed ? "" : " silently"}`);
 }
 
 function takeRestarted({ trace }, event, life) {
@@ -156,7 +156,7 @@ function takeStopped({ trace }, event, life) {
   tell(trace, event.t, "fault", event.n, `n${event.n} is stopped for ${Math.round(until - event.t)} ms`);
 }
 
-/** Links that change at one instant are one sentence. */
+/** Links that change at the same instant form one event. */
 function takeLink(reader, event) {
   lifeOf(reader.trace, event.to);
   reader.batch ??= { t: event.t };
@@ -215,12 +215,12 @@ function takeViolated({ trace }, event) {
   tell(trace, event.t, "violation", null, event.text);
 }
 
-/** The last one of a list in order of time that is not after `t`; undefined before the first. */
+/** The last item at or before `t` in a list sorted by time, or undefined. */
 export function lastAt(list, t) {
   return list[firstAfter(list, t) - 1];
 }
 
-/** Where the first one after `t` stands in a list in order of time. */
+/** The index of the first item after `t` in a list sorted by time. */
 export function firstAfter(list, t, when = (one) => one.t) {
   let [low, high] = [0, list.length];
   while (low < high) {
@@ -231,7 +231,7 @@ export function firstAfter(list, t, when = (one) => one.t) {
   return low;
 }
 
-/** What a server looked like at a time, in the words of the dashboard; `null` parts where it was down. */
+/** A server's state at a time, in the dashboard's format. Parts are `null` while it was down. */
 export function serverAt(trace, node, t) {
   const life = trace.lives.get(node);
   const state = lastAt(life.states, t);
