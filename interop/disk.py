@@ -175,7 +175,15 @@ class Story:
         text = subprocess.run([self.cluster.binary, "status", "--dir", self.cluster.data], capture_output=True, text=True)
         assert all("n%d: the disk is full" % i in text.stdout for i in full), text.stdout
         self.page_is_red()
+        self.commands_name_the_disk()
         return "/status, /metrics, mntr, quorate status, the dashboard of n%s" % ", n".join(map(str, full))
+
+    def commands_name_the_disk(self) -> None:
+        members = self.cluster.members().values()
+        for port, words in (("zookeeper", ["zk", "create", "/refused"]), ("etcd", ["kv", "put", "refused", "x"])):
+            servers = ",".join(member[port] for member in members)
+            done = subprocess.run([self.cluster.binary, *words, "--servers", servers], capture_output=True, text=True)
+            assert done.returncode != 0 and "disk is full" in done.stderr, done
 
     def right_word(self, word):
         """A leader that let old files go since has room again: only then are the disks of the others the news."""

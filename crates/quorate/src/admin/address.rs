@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use quorate_server::{ServeConfig, check_address};
 
-use crate::cluster::ports::{ADMIN_PORT, loopback};
+use crate::cluster::ports::{ADMIN_PORT, STEP, loopback};
 use crate::failure::{Failure, Kind};
 use crate::servers::host_and_port;
 
 /// The configuration file of the Debian package.
 pub(crate) const INSTALLED_CONFIG: &str = "/etc/quorate/serve.toml";
-/// The most nodes that `quorate up` starts.
-const LOCAL_NODES_MAX: u16 = 5;
+/// Any majority of a local cluster includes one of its first three nodes.
+const LOCAL_NODES: u16 = 3;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A resolved admin address.
@@ -53,12 +53,16 @@ impl fmt::Display for Address {
     }
 }
 
-/// The admin address of the installed node, if there is one, followed by the defaults of `quorate up`.
+/// The admin address of the installed node, if there is one, followed by the defaults of `quorate up` and the ports to
+/// which it first moves them.
 pub(crate) fn local_addresses() -> Vec<SocketAddr> {
     let config = ServeConfig::read(Path::new(INSTALLED_CONFIG)).ok();
     let installed = config.and_then(|config| Some(config.own_address()?.admin));
     let installed =
         installed.map(|at| if at.ip().is_unspecified() { loopback(at.port()) } else { at });
-    let defaults = (ADMIN_PORT..ADMIN_PORT + LOCAL_NODES_MAX).map(loopback);
+    let defaults = [ADMIN_PORT, ADMIN_PORT + STEP]
+        .into_iter()
+        .flat_map(|first| first..first + LOCAL_NODES)
+        .map(loopback);
     installed.into_iter().chain(defaults.filter(|at| Some(*at) != installed)).collect()
 }

@@ -37,7 +37,7 @@ pub(crate) const ADMIN_PORT: u16 = 8080;
 const MEMBER: &str = "member";
 const PLAYGROUND: &str = "playground";
 /// Ports move in steps of this size, which exceeds the number of nodes.
-const STEP: usize = 10;
+pub(crate) const STEP: u16 = 10;
 
 const PORTS: &[Port] = &[
     Port::new("ZooKeeper", 2181, |node, at| node.zookeeper = at)
@@ -95,7 +95,7 @@ impl Layout {
         for row in 0..ports.len() {
             let (port, wanted) = ports[row];
             let Some(busy) = taken(wanted).filter(|_| fixed(port).is_none()) else { continue };
-            let free = (wanted..=highest).step_by(STEP).find(|first| {
+            let free = (wanted..=highest).step_by(STEP.into()).find(|first| {
                 ports.iter().all(|(_, own)| own.abs_diff(*first) >= nodes)
                     && taken(*first).is_none()
             })?;
