@@ -229,7 +229,7 @@ class Dashboard:
             assert told(asked) == {"watches": [], "total": 0}, told(asked)
             self.see_watches(asked, leader, "")
             self.cluster.kill(silent)
-            self.see_watches(asked, leader, "; n%d did not say" % silent)
+            self.see_watches(asked, leader, "; n%d did not answer" % silent)
             self.cluster.start(silent)
             wait_until("it tells again", lambda: told(silent))
         finally:

@@ -286,7 +286,7 @@ def certified(nodes, secrets, record):
 
     alien = knocking.hello(1, i=1, cluster=0xA11E)
     for what, words, knock in (
-        ("another authority's certificate", "no TLS", lambda: show("others", alien)),
+        ("another authority's certificate", "TLS failed", lambda: show("others", alien)),
         ("the right authority's, and another cluster", "it belongs to another cluster (a11e)", lambda: show("certs", alien)),
     ):
         record.case("strangers: %s" % what, refused_once_told, nodes, client, words, knock)
