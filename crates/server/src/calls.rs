@@ -312,7 +312,7 @@ mod tests {
             assert_eq!(Ask::from_bytes(&ask.to_bytes()), Ok(ask));
         }
         let unknown = Ask::from_bytes(&Bytes::from_static(&[0xff, 1, 2]));
-        assert_eq!(unknown, Err(Malformed("an unknown question between members")));
+        assert_eq!(unknown, Err(Malformed("an unknown request between members")));
     }
 
     /// RPC-6: a stuck call ends with its caller's timeout. A call that finishes in time is unaffected.

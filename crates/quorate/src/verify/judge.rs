@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(
             broken_of(Api::Etcd, &recorder),
             [
-                "an answer shows the state of the revision that it tells",
+                "an answer shows the state of the revision that it reports",
                 "transactions are strictly serializable"
             ]
         );

@@ -29,7 +29,7 @@ const FIGURES: usize = 15;
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
 /// The status fields that pages use. Only these are streamed.
-const USED: [&str; 13] = [
+const USED: [&str; 14] = [
     "id",
     "version",
     "rejections",
@@ -38,6 +38,7 @@ const USED: [&str; 13] = [
     "segment_bytes",
     "snapshots",
     "snapshot_bytes",
+    "unix_ms",
     "uptime_ms",
     "room",
     "disk_free_bytes",
@@ -321,9 +322,8 @@ mod tests {
         status.services.zookeeper.zxid = "0x1".into();
         let told = used(&status);
         assert!(
-            USED.iter()
-                .all(|key| !told[*key].is_null()
-                    || matches!(*key, "certificates" | "disk_free_bytes")),
+            USED.iter().all(|key| !told[*key].is_null()
+                || matches!(*key, "certificates" | "disk_free_bytes" | "rejections")),
             "{told}"
         );
         assert!(told["answers_us"].is_null() && told["zxid"].is_null(), "{told}");

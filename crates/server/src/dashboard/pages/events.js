@@ -1,7 +1,7 @@
 // Recent events. The nodes report elections and their own starts; problems are recorded while the page is open. Pure.
 
 /** @typedef {{ at: number, kind: string, text: string }} Entry `at` is in Unix milliseconds, `kind` is a CSS class. */
-/** @typedef {{ id: number, uptime_ms: number, groups: { name: string, reigns: number[][] }[] }} NodeStatus */
+/** @typedef {{ id: number, unix_ms?: number, uptime_ms: number, groups: { name: string, reigns: number[][] }[] }} NodeStatus */
 /** @typedef {{ kind: string, word: string, text: string }} Problem */
 
 const EVENTS_MAX = 10;
@@ -37,8 +37,8 @@ export class Events {
    * @param {NodeStatus} node
    * @param {number} now
    */
-  #recordNode({ id, uptime_ms: uptime, groups }, now) {
-    if (uptime < (this.#uptimes.get(id) ?? Infinity)) this.recent.push({ at: now - uptime, kind: "", text: `n${id} started.` });
+  #recordNode({ id, unix_ms: clock, uptime_ms: uptime, groups }, now) {
+    if (uptime < (this.#uptimes.get(id) ?? Infinity)) this.recent.push({ at: (clock || now) - uptime, kind: "", text: `n${id} started.` });
     this.#uptimes.set(id, uptime);
     for (const { name, reigns } of groups) {
       for (const [term, leader, at] of reigns) {
