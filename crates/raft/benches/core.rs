@@ -1,8 +1,8 @@
-//! How fast the core alone is: a leader proposes, replicates and commits small entries to servers in memory, with disks
-//! and a network that take no time. `cargo bench -p quorate-raft --bench core` (`-- --entries N` for another number than a
-//! million).
+//! Benchmarks the Raft core. A leader proposes, replicates and commits small entries to in-memory servers, with no disk
+//! or network latency. Run it with `cargo bench -p quorate-raft --bench core`; `-- --entries N` overrides the default
+//! of a million entries.
 //!
-//! What must not show: a cost per entry that grows with the length of the log, or with followers that are down.
+//! The cost per entry must not grow with the length of the log or with the number of followers that are down.
 
 #![expect(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints")]
@@ -100,7 +100,7 @@ impl Group {
         self.step(0, Input::Wake);
         self.settle();
         assert!(self.servers[0].raft.is_leader(), "the first one leads");
-        // Those that are down are found out.
+        // Let the leader detect the servers that are down.
         for _ in 0..20 {
             self.now += Duration::from_millis(100);
             self.settle();
@@ -108,19 +108,19 @@ impl Group {
     }
 
     fn propose(&mut self, commands: Vec<Bytes>) {
-        // A microsecond an entry: heartbeats and checks have their share.
+        // Advance one microsecond per entry, so that heartbeats and quorum checks are measured too.
         self.now += Duration::from_micros(commands.len() as u64);
         self.step(0, Input::Requested(Request::Propose(commands)));
         self.settle();
     }
 
-    /// Until nothing is to be done: wakes, writes, delivers.
+    /// Fires timers, completes writes and delivers messages until the group is idle.
     fn settle(&mut self) {
         loop {
             self.work();
             let Some((from, to, message)) = self.in_flight.pop_front() else { return };
             self.step(to.0 as usize - 1, Input::Received { from, message });
-            // What has arrived is stepped before a timer.
+            // Deliver pending messages before firing timers.
             while let Some(at) = self.in_flight.iter().position(|(_, next, _)| *next == to) {
                 let Some((from, _, message)) = self.in_flight.remove(at) else { break };
                 self.step(to.0 as usize - 1, Input::Received { from, message });
@@ -151,7 +151,7 @@ impl Group {
         for output in out.drain(..) {
             match output {
                 Output::Persist { mark, .. } => server.written = Some(mark),
-                // The disk takes no time: what waits for it leaves at once.
+                // The disk has no latency, so messages that wait for it are sent immediately.
                 Output::Send { to, message, .. } if to.0 <= up => {
                     self.in_flight.push_back((server.raft.node(), to, message));
                 }

@@ -1,11 +1,14 @@
-//! A group that is younger than its cluster. Configuration files name the members that the cluster began with: they may be long gone, and
-//! files may differ. So the first members of such a group are in an entry of the system group (`roster`), and until a server has heard of
-//! it, the group has no members here and elects nobody.
+//! Bootstraps a group that is added to an existing cluster. Configuration files list the cluster's founding members,
+//! which may be long gone, and the files may differ between nodes. The initial members of such a group therefore come
+//! from an entry of the system group (`roster`). Until a server sees that entry, it knows no members of the group and
+//! starts no election.
 //!
-//! The entry is written once every member runs a build that knows the group. Each tells the others so (`Awake`: whoever hears it and has
-//! no members either remembers its sender for a while). A build that does not know the group ignores its messages.
+//! The entry is written once every member runs a build that supports the group. Each member announces its support with
+//! `Awake`, and receivers that have not bootstrapped either remember the sender for a while. A build that does not
+//! support the group ignores its messages.
 //!
-//! After a restart a server hears of the entry again. Meanwhile it follows a leader and votes as before: neither depends on who the members are.
+//! After a restart, a server sees the entry again. Until then it follows a leader and votes as usual, because neither
+//! depends on the membership.
 
 use std::time::Duration;
 
@@ -14,16 +17,16 @@ use quorate_contracts::{LogIndex, NodeId, Time, When};
 use crate::node::{Outputs, Raft};
 use crate::{Body, Membership};
 
-/// A server that said that it hosts the group still does, for so long.
+/// How long an announcement stays valid.
 const ANNOUNCED_FOR: Duration = Duration::from_secs(5);
 
 impl Raft {
-    /// Whether the group has begun, as far as can be told from what is here.
+    /// Whether local state shows that the group has been bootstrapped.
     pub fn has_begun(&self) -> bool {
         !self.has_no_members() || self.log.last().index > LogIndex::ZERO || self.term().0 > 0
     }
 
-    /// Whether that server said lately that it hosts the group, which has not begun.
+    /// Whether `node` recently announced that it hosts the group and awaits the bootstrap.
     pub fn is_announced(&self, now: Time, node: NodeId) -> bool {
         self.announced.get(&node).is_some_and(|at| now < *at + ANNOUNCED_FOR)
     }
@@ -33,7 +36,7 @@ impl Raft {
         members.voters.is_empty() && members.learners.is_empty()
     }
 
-    /// Tells these servers that the group is hosted here, and has not begun.
+    /// Announces that this server hosts the group and awaits the bootstrap.
     pub(crate) fn announce(&self, to: Vec<NodeId>, out: &mut Outputs) {
         to.into_iter().for_each(|node| self.send(out, When::Now, node, Body::Awake));
     }
@@ -44,7 +47,7 @@ impl Raft {
         }
     }
 
-    /// The group begins with these members. Its log, or a snapshot, may know of later ones.
+    /// Sets the initial membership. A later membership in the log or a snapshot takes precedence.
     pub(crate) fn bootstrap(&mut self, now: Time, first: Membership) {
         let had_none = self.has_no_members();
         if self.memberships.begin_with(first) && had_none {

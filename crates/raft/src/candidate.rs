@@ -1,4 +1,4 @@
-//! Elections (sections 5.2 and 5.4.1; pre-vote from the thesis, 9.6): asking for votes and giving them.
+//! Elections: requesting and granting votes (sections 5.2 and 5.4.1; pre-vote is from the thesis, 9.6).
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,27 @@ use quorate_contracts::{
 use crate::node::{Outputs, Raft, Role};
 use crate::{Body, Message};
 
-/// A campaign.
+/// A candidate's state.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    /// Only asking: the term is still the old one.
+    /// Whether this is a pre-vote, which leaves the term unchanged.
     pub(crate) pre_vote: bool,
-    /// Who said what.
+    /// The votes received so far.
     votes: BTreeMap<NodeId, bool>,
-    /// The write that holds the vote for itself; it counts once durable.
+    /// The write that records the candidate's own vote. The vote counts once it is durable.
     own_vote: WriteMark,
 }
 
 impl Raft {
-    /// No leader was heard for a timeout, or a campaign came to nothing.
+    /// Starts a pre-vote after the leader has timed out or a campaign has failed.
     pub(crate) fn election_timeout(&mut self, now: Time, out: &mut Outputs) {
         self.leader = None;
         self.pre_campaign(now, out);
     }
 
-    /// With leases, a voter elects nobody, not even itself, before a leader that it heard has lost its lease; also
-    /// if it knows that the leader is gone, since it may know wrongly.
+    /// Delays `at` until the last leader's lease has expired, if leases are enabled. Until then a voter must not help
+    /// elect any server, including itself. This holds even if the leader appears to be gone, because failure detection
+    /// can be wrong.
     pub(crate) fn not_before_lease(&self, at: Time) -> Time {
         match self.config.lease {
             Some(_) => at.max(self.leader_heard_at + self.config.timing.election_min),
@@ -36,7 +37,7 @@ impl Raft {
         }
     }
 
-    /// Asks everyone whether an election could be won, without disturbing anybody's term.
+    /// Asks the voters whether an election would succeed, without changing any term.
     fn pre_campaign(&mut self, now: Time, out: &mut Outputs) {
         self.campaign_again_later(now);
         let votes = BTreeMap::from([(self.config.node, true)]);
@@ -47,14 +48,14 @@ impl Raft {
         self.count_votes(now, out);
     }
 
-    /// The old leader asked for an election: no pre-vote, which its own heartbeats would defeat.
+    /// Campaigns at the leader's request. Skips the pre-vote, which would fail while the leader sends heartbeats.
     pub(crate) fn campaign_for_transfer(&mut self, now: Time, out: &mut Outputs) {
         if self.is_electable() && !self.is_leader() {
             self.campaign(now, true, out);
         }
     }
 
-    /// Begins a term with a vote for itself (section 5.2).
+    /// Starts a new term and votes for this server (section 5.2).
     fn campaign(&mut self, now: Time, transfer: bool, out: &mut Outputs) {
         self.campaign_again_later(now);
         self.leader = None;
@@ -79,8 +80,8 @@ impl Raft {
         }
     }
 
-    /// The first tries follow soon on each other, since a split vote is over in a round trip; the
-    /// later ones are as rare as elections, since nobody is there to vote.
+    /// Schedules the next campaign with exponential backoff. Early retries are quick, because a split vote ends within
+    /// a round trip. Later retries slow down to the election timeout, because the voters are probably down.
     pub(crate) fn campaign_again_later(&mut self, now: Time) {
         let timing = self.config.timing;
         let low = timing.campaign * 2_u32.saturating_pow(self.campaigns.min(6));
@@ -90,15 +91,15 @@ impl Raft {
         self.election_at = Some(now + wait);
     }
 
-    /// Whether this server heard its leader lately, and so helps nobody to depose it (thesis,
-    /// 6.4.1). A leader that campaigns itself has stopped leading.
+    /// Whether this server refuses to vote for `from` because it recently heard from a leader (thesis, 6.4.1). A leader
+    /// that campaigns has stepped down, so it is not refused.
     pub(crate) fn protects_leader(&self, now: Time, from: NodeId) -> bool {
         let lately = now < self.leader_heard_at + self.config.timing.election_min;
         match self.leader {
             Some(leader) if leader == from => false,
             Some(leader) if leader == self.config.node => true,
             Some(_) => lately || self.sleeping,
-            // A lease that was promised is kept, although the leader is not known any more.
+            // The lease still applies after this server has lost track of the leader.
             None => self.config.lease.is_some() && lately && self.last_leader != Some(from),
         }
     }
@@ -120,7 +121,7 @@ impl Raft {
             && self.mending.may_vote()
             && !self.protects_leader(now, from)
             && self.is_up_to_date(last);
-        // A granted pre-vote echoes the term that was asked about; a refusal tells this server's own.
+        // A granted pre-vote echoes the requested term. A refusal carries this server's term.
         let term = if granted { campaign_term } else { self.term() };
         let when = self.when_term_is_durable(out);
         let body = Body::Vote { pre_vote: true, granted };
@@ -128,7 +129,7 @@ impl Raft {
         out.push(Output::Send { when, to: from, message });
     }
 
-    /// One vote per term, first come, first served, and durable before it is told (RAFT-4).
+    /// Grants at most one vote per term, first come, first served. The vote is durable before it is sent (RAFT-4).
     pub(crate) fn vote_requested(
         &mut self,
         now: Time,
@@ -163,7 +164,7 @@ impl Raft {
         granted: bool,
         out: &mut Outputs,
     ) {
-        // A granted pre-vote carries the term of the campaign that it was asked about.
+        // A granted pre-vote carries the term of the proposed campaign.
         let expected = if pre_vote && granted { self.term().next() } else { self.term() };
         let Role::Candidate(candidate) = &mut self.role else { return };
         if candidate.pre_vote == pre_vote && term == expected {
@@ -172,7 +173,7 @@ impl Raft {
         }
     }
 
-    /// After the disk vouched for more: the vote for itself may count.
+    /// Counts the candidate's own vote if it has become durable.
     pub(crate) fn own_vote_durable(&mut self, now: Time, out: &mut Outputs) {
         let node = self.config.node;
         let Role::Candidate(candidate) = &mut self.role else { return };

@@ -1,21 +1,22 @@
-//! Changes of members by joint consensus (section 6; thesis, chapter 4; RAFT-22): any set of voters becomes any other, also
-//! without the leader.
+//! Membership changes by joint consensus (section 6; thesis, chapter 4; RAFT-22). Any set of voters can be replaced by
+//! any other, even one that excludes the leader.
 //!
 //! ```text
 //!   voters A, learners B ──── both majorities decide: joint A+B ────▶ voters B
 //!                        append                     committed: append        committed: done
 //! ```
 //!
-//! A server uses the newest membership in its log, committed or not. One change at a time: the next begins once the last
-//! entry of the one before is committed, in the leader's own term. New voters come from the learners, once they have
-//! caught up, so that a change never waits for a server that holds nothing. Learners alone change nobody's majority, and
-//! need one entry only. Whoever is elected in the middle finishes the change. A leader that is no voter any more leads until
-//! the last entry is committed, without counting itself; then it asks the best voter to campaign, and steps down.
+//! A server uses the newest membership in its log, committed or not. Changes run one at a time: the next can start once
+//! the previous one is committed and the leader has committed an entry of its own term. Only learners that have caught
+//! up can become voters, so a change never waits for an empty server. Changing only the learners affects no quorum and
+//! takes a single entry. A leader elected during a change completes it. A leader that removes itself keeps leading,
+//! without counting itself, until the final entry is committed. It then asks the most up-to-date voter to campaign and
+//! steps down.
 //!
-//! Those that are removed are fed until they know it, for a while; if they do not learn it, the pre-vote keeps them from
-//! disturbing anybody.
+//! The leader keeps replicating to removed servers for a limited time, so that they learn of their removal. If they
+//! miss it, pre-vote stops them from disrupting the group.
 //!
-//! Not here: who may ask for a change, or where a new server listens: the driver knows.
+//! The driver authorizes changes and knows the addresses of new servers.
 
 use std::collections::BTreeSet;
 
@@ -25,48 +26,48 @@ use crate::node::{Outputs, Raft, Role};
 use crate::progress::Progress;
 use crate::{Membership, Reply};
 
-/// Who is to belong to a group.
+/// The requested members of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Members {
-    /// Those whose majority decides.
+    /// The servers that count towards a quorum.
     pub voters: BTreeSet<NodeId>,
-    /// Those that get the log and do not vote.
+    /// The servers that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
 }
 
-/// What came of a request to change the members.
+/// The result of a membership change request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChangeOutcome {
-    /// The members are as wanted, and that is committed.
+    /// The requested membership is committed.
     Done {
-        /// The entry since which it holds.
+        /// The index at which it took effect.
         at: LogIndex,
     },
-    /// Nothing was done: this server does not lead.
+    /// Refused: this server is not the leader.
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Nothing was done: another change or a transfer is under way, or the leader is new and has not committed
-    /// anything yet. Try again a little later.
+    /// Refused: another change or a transfer is in progress, or the leader has not yet committed an entry of its term.
+    /// Retry shortly.
     Busy,
-    /// Nothing was done: no voters are wanted, or somebody as voter and learner.
+    /// Refused: the request has no voters, or lists a server as both voter and learner.
     Meaningless,
-    /// Nothing was done: this new voter is no learner that has caught up. Add it as a learner, and wait.
+    /// Refused: a new voter has not caught up. Add it as a learner first and wait.
     NotCaughtUp {
-        /// Which.
+        /// The lagging server.
         node: NodeId,
-        /// How far its log is known to reach.
+        /// Its match index.
         matched: LogIndex,
         /// The leader's last entry.
         last: EntryId,
     },
-    /// This server lost its leadership on the way: the change may come about or not.
+    /// This server lost leadership during the change, which may or may not complete.
     Unknown,
 }
 
 impl Members {
-    /// These voters, and no learners.
+    /// Creates a member set with these voters and no learners.
     pub fn voters(voters: impl IntoIterator<Item = NodeId>) -> Self {
         Self { voters: voters.into_iter().collect(), learners: BTreeSet::new() }
     }
@@ -78,7 +79,7 @@ impl Membership {
         !self.outgoing.is_empty()
     }
 
-    /// The first step towards `wanted`. `heard` tells which server answers under the id of a new voter.
+    /// The first membership on the way to `wanted`. `heard` returns the incarnation of a new voter.
     fn towards(&self, wanted: Members, heard: impl Fn(NodeId) -> Incarnation) -> Self {
         let Members { voters, learners } = wanted;
         let same = voters == self.voters;
@@ -89,7 +90,7 @@ impl Membership {
         Self { voters, outgoing, learners, lives }
     }
 
-    /// The end of a joint change.
+    /// The membership that ends a joint change.
     fn left(&self) -> Self {
         let mut left = Self { outgoing: BTreeSet::new(), ..self.clone() };
         left.lives.retain(|node, _| left.voters.contains(node));
@@ -98,7 +99,7 @@ impl Membership {
 }
 
 impl Raft {
-    /// Begins a change of members; what comes of it is told once it is committed, or refused.
+    /// Starts a membership change. The outcome is reported when the change is committed or refused.
     pub(crate) fn change_members(&mut self, now: Time, wanted: Members) {
         let current = self.membership();
         let outcome = match self.refuses_change(now, &wanted) {
@@ -136,35 +137,36 @@ impl Raft {
         Some(ChangeOutcome::NotCaughtUp { node: *behind, matched, last: self.log.last() })
     }
 
-    /// A learner that is there, and so little behind that the group would not wait for it; known to its leader only.
+    /// Whether the learner is reachable and has caught up enough to be promoted without stalling the group. Always
+    /// false unless this server is the leader.
     pub fn has_caught_up(&self, now: Time, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (lag, patience) = (self.config.limits.promotion_lag, self.config.timing.election_min);
         leader.progress.get(&node).is_some_and(|progress| {
-            // It has to have said something: a short log lets one that was never there look as if it lacked little.
+            // Require an acknowledgement: with a short log, even a server that never responded has little lag.
             let behind = self.log.last().index.distance_from(progress.matched);
             let known = progress.matched != LogIndex::ZERO;
-            // One that sleeps has everything, and says nothing until its connection is lost.
+            // A hibernating server is up to date and silent. It counts as reachable until its connection is lost.
             let is_there = progress.asleep || now < progress.heard + patience;
             known && behind <= lag && is_there
         })
     }
 
-    /// Which server answers this leader under an id.
+    /// The incarnation that responds under this id.
     fn life_heard(&self, node: NodeId) -> Incarnation {
         let Role::Leader(leader) = &self.role else { return Incarnation::FOUNDER };
         let heard = leader.progress.get(&node).and_then(|progress| progress.life);
         heard.unwrap_or(Incarnation::FOUNDER)
     }
 
-    /// A new membership is in force from here on (section 6).
+    /// Appends a membership, which takes effect immediately (section 6).
     fn append_membership(&mut self, now: Time, membership: Membership) {
         let (last, node) = (self.log.last().index, self.config.node);
         let stays_until = now + self.config.timing.election_max;
         let everyone = membership.everyone();
         self.append_own(EntryKind::Membership, membership.to_bytes());
         let Role::Leader(leader) = &mut self.role else { return };
-        // Who was away and is back may be another server under the same name, with another log.
+        // A member that is added again may be a different server with a different log.
         leader.progress.retain(|member, progress| {
             let leaves = !everyone.contains(member);
             let stays = leaves || progress.leaving.is_none();
@@ -177,15 +179,15 @@ impl Raft {
         }
     }
 
-    /// Voters campaign. So does one that leaves with an entry that it does not know to be committed: it may be the
-    /// only one that has it, and then nobody else can be elected (thesis, 4.2.2).
+    /// Whether this server may campaign. Voters may, and so may a server whose removal is not known to be committed. It
+    /// may hold the only copy of that entry, in which case no other server can win (thesis, 4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         let (since, newest) = self.memberships.newest();
         let leaving = || self.is_voter_in(self.memberships.before(since));
         self.is_voter_in(newest) || (since > self.commit && leaving())
     }
 
-    /// Whether the newest membership was committed, and something follows from it.
+    /// Whether the newest membership is committed and requires a further step.
     pub(crate) fn change_is_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (since, membership) = self.memberships.newest();
@@ -196,8 +198,8 @@ impl Raft {
                 || !membership.voters.contains(&self.config.node))
     }
 
-    /// Leaves a joint membership once it is committed; tells of one that is done; hands the office over if
-    /// this server is no voter any more.
+    /// Takes the next step after a membership is committed: leaves joint consensus, or reports completion. Resigns if
+    /// the change removed this server from the voters.
     pub(crate) fn go_on_with_change(&mut self, now: Time, out: &mut Outputs) {
         if !self.change_is_due() {
             return;
@@ -218,8 +220,8 @@ impl Raft {
         }
     }
 
-    /// The last act of a leader that removed itself: everybody is told what is committed, and the best voter
-    /// campaigns at once.
+    /// Steps down after this leader's removal. First sends the commit index to all followers and asks the most
+    /// up-to-date voter to campaign.
     fn resign(&mut self, now: Time, out: &mut Outputs) {
         self.feed_everyone(now, out);
         if let Some(successor) = self.best_successor(now) {
@@ -228,7 +230,7 @@ impl Raft {
         self.step_down(now);
     }
 
-    /// Those that left are fed no more once they were told so, or after a while.
+    /// Stops replicating to removed servers that know of their removal or whose grace period has ended.
     pub(crate) fn forget_those_that_left(&mut self, now: Time) {
         let (since, _) = self.memberships.newest();
         let Role::Leader(leader) = &mut self.role else { return };

@@ -1,37 +1,34 @@
-//! What a server is told at construction: who it is, how patient, and how much it may hold.
+//! A server's configuration: identity, timeouts and limits.
 
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, Incarnation, NodeId};
 
-/// Timers. All servers of a group should use the same.
+/// Timeouts and intervals. All servers of a group should use the same values.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// A leader sends a heartbeat this often.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower campaigns after a silence drawn from `[election_min, election_max)`. A voter protects
-    /// a leader that it heard within `election_min`, and a leader that cannot reach a majority
-    /// for `election_max` steps down.
+    /// The election timeout is drawn from `[election_min, election_max)`. A voter refuses candidates for `election_min`
+    /// after hearing from a leader. A leader steps down if it cannot reach a majority for `election_max`.
     pub election_min: Duration,
     /// See `election_min`.
     pub election_max: Duration,
-    /// How long a candidate waits for votes before it tries again, at first; doubled on each
-    /// failure up to the election timeout.
+    /// How long a candidate initially waits for votes before retrying. The wait doubles after each failure, up to the
+    /// election timeout.
     pub campaign: Duration,
-    /// When the leader's connection closes, voters campaign one after the other, this far apart, so
-    /// that they don't split the vote.
+    /// The spacing between the voters' campaigns after the leader's connection closes. It avoids split votes.
     pub stagger: Duration,
-    /// A piece of a snapshot is sent again after this silence.
+    /// The timeout after which an unacknowledged snapshot chunk is resent.
     pub snapshot_retry: Duration,
-    /// A group that had nothing to do for so long sleeps: no heartbeats, no election timers. The driver then owes what
-    /// `hibernate` says. `None`: never.
+    /// The idle time after which a group hibernates, stopping its heartbeats and election timers. The driver must then
+    /// meet the requirements listed in `hibernate`. `None` disables hibernation.
     pub hibernate_after: Option<Duration>,
 }
 
 impl Default for Timing {
-    /// The paper's 150-300 ms suits a quiet LAN. Ten heartbeats of silence cost little here, since a
-    /// dead process is noticed by its closed connection within milliseconds, and they keep a busy
-    /// machine from electing nervously.
+    /// The paper's 150-300 ms suits a quiet LAN. A timeout of ten heartbeats avoids spurious elections on a busy
+    /// machine. It costs little, because a closed connection reveals a dead process within milliseconds.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),
@@ -48,31 +45,32 @@ impl Default for Timing {
 /// Bounds on memory and messages (RAFT-13).
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Entries in one message, in bytes; one entry may be larger.
+    /// Maximum bytes of entries per message. A single entry may exceed it.
     pub append_bytes: usize,
-    /// Entries that a server that is behind is sent in one step, in bytes: other work gets its turn in between.
+    /// Maximum bytes sent to a lagging server per step, so that catch-up does not block other work.
     pub feed_bytes: usize,
     /// Unacknowledged appends to one server.
     pub window_messages: usize,
     /// Unacknowledged bytes to one server.
     pub window_bytes: usize,
-    /// Entries kept in memory.
+    /// Maximum bytes of entries kept in memory.
     pub memory_bytes: usize,
-    /// Entries of a leader that are not committed yet, or not on its own disk; beyond, proposals are refused.
+    /// Maximum bytes of a leader's entries that are uncommitted or not yet on its own disk. Further proposals are
+    /// refused.
     pub uncommitted_bytes: usize,
-    /// One piece of a snapshot.
+    /// The size of a snapshot chunk.
     pub snapshot_piece_bytes: usize,
-    /// A snapshot is due once the log since the last one exceeds this, or the last one's size.
+    /// A snapshot is due once the log has grown by this many bytes or by the last snapshot's size, whichever is larger.
     pub snapshot_log_bytes: u64,
     /// A snapshot is also due once this many entries were applied since the last one.
     pub snapshot_entries: u64,
-    /// Entries left in the log behind a snapshot, for followers that are a little behind.
+    /// The number of entries retained before a snapshot, for slightly lagging followers.
     pub trailing_entries: u64,
-    /// Commands applied, or read of a snapshot, in one step, in bytes: other work gets its turn in between.
+    /// Maximum bytes of commands applied or snapshot data loaded per step, so that other work is not blocked.
     pub apply_bytes: usize,
-    /// A learner that lacks at most so many entries may become a voter.
+    /// The maximum lag, in entries, at which a learner can be promoted.
     pub promotion_lag: u64,
-    /// Reads of this server's clients that wait for a leader; beyond, they are refused.
+    /// Maximum number of local reads waiting for the leader. Further reads are refused.
     pub reads: usize,
 }
 
@@ -96,41 +94,40 @@ impl Default for Limits {
     }
 }
 
-/// Reads by lease (thesis, 6.4.1): a leader answers reads without a round of their own, as long as no voter may have
-/// helped to elect another one. That rests on clocks, so nothing turns it on by default. All servers of a
-/// group must use the same.
+/// Lease reads (thesis, 6.4.1): the leader serves reads without a heartbeat round while no other leader can have been
+/// elected. Leases depend on clocks, so they are off by default. All servers of a group must use the same setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
-    /// By how much the rates of any two servers' clocks may differ, in millionths. Beyond, reads may be stale.
+    /// The maximum clock drift between any two servers, in parts per million. Greater drift can cause stale reads.
     pub drift_ppm: u32,
 }
 
 impl Lease {
-    /// How long a leader's lease lasts by its own clock, from the beginning of a round that a majority answered: what
-    /// is `election_min` by a voter's clock may be shorter by the leader's.
+    /// The lease duration on the leader's clock, counted from the start of a round that a majority acknowledged. It is
+    /// shorter than `election_min` because a voter's clock may run faster.
     pub fn length(self, election_min: Duration) -> Duration {
         let nanos = election_min.as_nanos() * 1_000_000 / (1_000_000 + u128::from(self.drift_ppm));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
 
-/// Who a server is and how it behaves.
+/// A server's identity and settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Its id.
     pub node: NodeId,
-    /// Which server of this id it is: one that was added with an empty disk has an incarnation that no other one ever has.
-    /// It must be the same after each restart.
+    /// Distinguishes servers that have used the same id. A server added with an empty disk gets a unique incarnation,
+    /// which must stay the same across restarts.
     pub life: Incarnation,
-    /// The voters of a new group. What the log or a snapshot says wins.
+    /// The initial voters. A membership in the log or a snapshot takes precedence.
     pub voters: Vec<NodeId>,
-    /// Those of a new group that get the log and do not vote.
+    /// The initial learners.
     pub learners: Vec<NodeId>,
     /// Timers.
     pub timing: Timing,
     /// Bounds.
     pub limits: Limits,
-    /// Whether reads may rest on clocks.
+    /// Enables lease reads, which depend on clocks.
     pub lease: Option<Lease>,
 }
 
@@ -148,7 +145,8 @@ impl Config {
         }
     }
 
-    /// The same for one of a node's groups: one that may be younger than the cluster begins with nobody.
+    /// Adapts the configuration to one of a node's groups. A group that can be added to an existing cluster starts
+    /// without members.
     #[must_use]
     pub fn of_group(mut self, group: GroupId) -> Self {
         if !group.begins_with_cluster() {

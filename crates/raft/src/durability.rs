@@ -1,6 +1,6 @@
-//! What is on its way to the disk, what has arrived there, and what therefore may leave (RAFT-15).
+//! Tracks pending and completed disk writes, and decides when a message may be sent (RAFT-15).
 //!
-//! Invariants: marks only grow; `index` is never beyond an entry that a later write replaced.
+//! Invariants: marks only increase, and `index` never covers an entry that a later write replaced.
 
 use std::collections::VecDeque;
 
@@ -11,34 +11,34 @@ use crate::node::{Outputs, Raft};
 /// The writes of one server.
 #[derive(Debug)]
 pub(crate) struct Durability {
-    /// Newest mark given out.
+    /// The newest mark issued.
     mark: WriteMark,
-    /// Newest mark that the disk vouched for.
+    /// The newest durable mark.
     durable: WriteMark,
     /// The write that carries the hard state.
     hard_state_mark: WriteMark,
-    /// The hard state changed since.
+    /// Whether the hard state has changed since that write.
     hard_state_unsaved: bool,
     /// Highest durable index.
     index: LogIndex,
-    /// Writes on their way: once `mark` is durable, the log is durable up to the index.
+    /// Pending writes. Once a mark is durable, so is the log up to its index.
     in_flight: VecDeque<(WriteMark, LogIndex)>,
     /// Highest index that was handed to the disk.
     written: LogIndex,
-    /// What the leader was told of that.
+    /// The acknowledgements sent in the latest round.
     vouched: Option<Vouched>,
 }
 
-/// What was answered to the appends of one round.
+/// The acknowledgements sent in one round.
 #[derive(Clone, Copy, Debug)]
 struct Vouched {
     asked: Asked,
-    /// The least and the most that the log was vouched for.
+    /// The lowest and highest index acknowledged.
     least: LogIndex,
     most: LogIndex,
 }
 
-/// A leader's round, and what room the disk had when it was answered.
+/// A leader's round, and the local disk space when it was acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Asked {
     pub(crate) term: Term,
@@ -47,7 +47,7 @@ pub(crate) struct Asked {
 }
 
 impl Durability {
-    /// Everything that was recovered is durable, as far as it is whole.
+    /// Treats the recovered log as durable up to the first damaged entry.
     pub(crate) fn new(mark: WriteMark, whole: LogIndex, last: LogIndex) -> Self {
         Self {
             mark,
@@ -61,9 +61,9 @@ impl Durability {
         }
     }
 
-    /// Notes an answer to an append, which vouches for the log up to `matched`. Returns whether the answer tells the leader anything
-    /// new. If not, and `matched` is durable, the leader was told as much in the same round, by an answer that waited for no more
-    /// than this one would.
+    /// Records an acknowledgement of the log up to `matched` and returns whether it tells the leader anything new. If
+    /// it does not and `matched` is durable, an equivalent acknowledgement for this round is sent no later than this
+    /// one would be.
     pub(crate) fn vouch(&mut self, asked: Asked, matched: LogIndex) -> bool {
         let said = self.vouched.filter(|said| said.asked == asked);
         let (least, most) = said.map_or((matched, matched), |said| (said.least, said.most));
@@ -82,22 +82,22 @@ impl Durability {
         self.written
     }
 
-    /// Newest mark given out.
+    /// The newest mark issued.
     pub(crate) fn mark(&self) -> WriteMark {
         self.mark
     }
 
-    /// Whether the disk vouched for this mark.
+    /// Whether the write with this mark is durable.
     pub(crate) fn is_durable(&self, mark: WriteMark) -> bool {
         mark <= self.durable
     }
 
-    /// Term or vote changed: to be written with the next record, before the step ends.
+    /// Marks the term and vote as dirty. They are written with the next record, before the step ends.
     pub(crate) fn hard_state_changed(&mut self) {
         self.hard_state_unsaved = true;
     }
 
-    /// The disk vouches for everything up to `mark`.
+    /// Records that all writes up to `mark` are durable.
     pub(crate) fn persisted(&mut self, mark: WriteMark) {
         assert!(
             mark <= self.mark,
@@ -112,8 +112,7 @@ impl Durability {
         }
     }
 
-    /// The log ends at `last` from here on, until something is appended: older completions no
-    /// longer vouch for what comes after it.
+    /// Records a truncation after `last`, so that earlier writes cannot mark later indexes as durable.
     pub(crate) fn cut(&mut self, last: LogIndex) {
         self.index = self.index.min(last);
         self.written = self.written.min(last);
@@ -122,8 +121,8 @@ impl Durability {
         }
     }
 
-    /// The newest write replaces the damaged entry at `first`. The log is durable up to `whole` once that write is, and until
-    /// then only up to before `first`.
+    /// Records that the newest write repairs the entry at `first`. The durable index stays below `first` until that
+    /// write completes, and then advances to `whole`.
     pub(crate) fn mended(&mut self, first: LogIndex, whole: LogIndex) {
         let before = first.prev().unwrap_or_default();
         self.index = self.index.min(before);
@@ -133,7 +132,7 @@ impl Durability {
         self.in_flight.push_back((self.mark, whole));
     }
 
-    /// A durable snapshot stands for everything up to `last`.
+    /// Records that a durable snapshot covers the log up to `last`.
     pub(crate) fn installed(&mut self, last: LogIndex) {
         self.index = self.index.max(last);
         self.written = self.written.max(last);
@@ -145,7 +144,7 @@ impl Durability {
 }
 
 impl Raft {
-    /// Writes one record: what is given, and the hard state if it changed.
+    /// Writes `record`, adding the hard state if it has changed.
     pub(crate) fn persist(&mut self, mut record: Record, out: &mut Outputs) {
         let durability = &mut self.durability;
         if durability.hard_state_unsaved {
@@ -166,20 +165,20 @@ impl Raft {
         out.push(Output::Persist { mark: durability.mark, record });
     }
 
-    /// At the end of each step: no change of term or vote stays in memory only.
+    /// Writes the term and vote if they have changed. Runs at the end of every step.
     pub(crate) fn flush_hard_state(&mut self, out: &mut Outputs) {
         if self.durability.hard_state_unsaved {
             self.persist(Record::default(), out);
         }
     }
 
-    /// When a message that speaks of this term may leave.
+    /// Flushes the hard state and returns when a message carrying the current term may be sent.
     pub(crate) fn when_term_is_durable(&mut self, out: &mut Outputs) -> When {
         self.flush_hard_state(out);
         self.durability.when(self.durability.hard_state_mark)
     }
 
-    /// When a message may leave that vouches for the log up to `index`.
+    /// Flushes the hard state and returns when an acknowledgement up to `index` may be sent.
     pub(crate) fn when_log_is_durable(&mut self, index: LogIndex, out: &mut Outputs) -> When {
         let when = self.when_term_is_durable(out);
         if index <= self.durability.index {

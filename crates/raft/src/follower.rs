@@ -1,4 +1,4 @@
-//! What a follower does with what its leader sends (sections 5.3 and 7).
+//! The follower's side of log replication and snapshot transfer (sections 5.3 and 7).
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -15,39 +15,39 @@ use crate::node::{Outputs, Raft, decode_membership};
 pub(crate) struct Incoming {
     meta: SnapshotMeta,
     from: NodeId,
-    /// The leader's term and round as of the newest piece: rounds are counted anew in each term.
+    /// The leader's term and round in the latest chunk. Round numbers restart in each term.
     asked_in: (Term, u64),
     /// The file holds everything before this offset.
     written: u64,
-    /// What the file does with what it was last given.
+    /// The state of the file.
     stage: Stage,
 }
 
 impl Incoming {
-    /// Whether it is this snapshot of this sender.
+    /// Whether this transfer has the given sender and snapshot.
     fn is(&self, from: NodeId, meta: &SnapshotMeta) -> bool {
         self.from == from && self.meta == *meta
     }
 
-    /// Whether it waits for the next piece of what is committed here without it.
+    /// Whether the transfer is between chunks and the local commit index already covers the snapshot.
     fn is_needless(&self, commit: LogIndex) -> bool {
         self.stage == Stage::Idle && self.meta.last.index <= commit
     }
 }
 
-/// What the file of an incoming snapshot is doing.
+/// The state of an incoming snapshot's file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// Waits for the next piece.
+    /// Waiting for the next chunk.
     Idle,
-    /// Writes a piece; `done` if it is the last.
+    /// Writing a chunk. `done` marks the last one.
     Writing { done: bool },
-    /// Becomes durable under its name.
+    /// Syncing and renaming the file.
     Finishing,
 }
 
 impl Raft {
-    /// Section 5.3, and the receiver's rules 2 to 5 of Figure 2.
+    /// Handles `AppendEntries` (section 5.3; Figure 2, receiver rules 2 to 5).
     #[expect(clippy::too_many_arguments, reason = "the message, taken apart")]
     pub(crate) fn append_entries(
         &mut self,
@@ -64,7 +64,7 @@ impl Raft {
         if self.asks_to_mend(from, prev, round, out) {
             return;
         }
-        // What the snapshot covers is committed, so it agrees with every leader's log.
+        // Entries covered by the snapshot are committed, so they match every leader's log.
         if prev.index >= self.log.base().index && !self.log.holds(prev) {
             let when = self.when_term_is_durable(out);
             let hint = self.log.last_not_above(prev.index, prev.term);
@@ -79,19 +79,19 @@ impl Raft {
         let agreed = self.mending.whole_up_to(agreed);
         self.confirm(agreed, out);
         self.commit_up_to(commit.min(agreed));
-        // A heartbeat's answer never waits for a disk: it vouches for what is durable already.
+        // A heartbeat response acknowledges only durable entries, so it never waits for the disk.
         let matched = if heartbeat { agreed.min(self.durability.index()) } else { agreed };
         let when = self.when_log_is_durable(matched, out);
         let asked = Asked { term: self.term(), round, room: self.room };
-        // An append without entries is answered only if the leader learns something: after each lone write it is told the commit
-        // index, and answers to that would double the packets. If an earlier answer was lost, the next heartbeat makes up for it: it
-        // begins a new round, which is always answered.
+        // Answer an empty append only if the response carries new information. The leader sends the commit index after
+        // each isolated write, and answering those messages would double the packet count. The next heartbeat makes up
+        // for a lost response, because a new round is always answered.
         if self.durability.vouch(asked, matched) || !brings_nothing {
             self.send(out, when, from, self.acceptance(matched, round));
         }
     }
 
-    /// Something came from the leader of this term: follows it, and puts off the next election.
+    /// Follows `from` as the leader of this term and resets the election timer.
     pub(crate) fn hear_leader(&mut self, now: Time, from: NodeId) {
         assert!(
             !self.is_leader() && self.leader.is_none_or(|leader| leader == from),
@@ -107,8 +107,8 @@ impl Raft {
         self.postpone_stranded(now);
     }
 
-    /// Stores what is new: skips what is there, and removes a suffix only where an entry conflicts
-    /// (rule 3), never a committed one.
+    /// Appends new entries and skips known ones. Truncates the log only on a conflict (rule 3), and never removes a
+    /// committed entry.
     fn store(&mut self, entries: Vec<Entry>, out: &mut Outputs) {
         let base = self.log.base().index;
         let known = entries
@@ -142,7 +142,7 @@ impl Raft {
         self.durability.cut(LogIndex(index.0 - 1));
     }
 
-    /// Adds an entry to the log in memory; a membership is in force from here on (section 6).
+    /// Appends an entry to the in-memory log. A membership entry takes effect immediately (section 6).
     pub(crate) fn append(&mut self, entry: Entry) {
         if entry.kind == EntryKind::Membership {
             self.memberships.append(entry.id.index, &entry.data);
@@ -150,17 +150,18 @@ impl Raft {
         self.log.append(entry);
     }
 
-    /// Entries up to `index` are committed.
+    /// Advances the commit index to `index`.
     pub(crate) fn commit_up_to(&mut self, index: LogIndex) {
         assert!(index <= self.log.last().index, "{index} is committed but not in the log");
         self.commit = self.commit.max(index);
-        // Its sender may lead no more, and nobody else sends the rest. While it is received, no other snapshot is taken.
+        // Drop an obsolete transfer. It blocks local snapshots, and never finishes if its sender has lost leadership.
         if self.incoming.as_ref().is_some_and(|incoming| incoming.is_needless(self.commit)) {
             self.incoming = None;
         }
     }
 
-    /// Figure 13: takes the pieces of a snapshot in order; a stale one is answered with what is here.
+    /// Handles `InstallSnapshot` (Figure 13), accepting chunks in order. A stale snapshot is answered with the local
+    /// match index.
     #[expect(clippy::too_many_arguments, reason = "the message, taken apart")]
     pub(crate) fn install_snapshot(
         &mut self,
@@ -190,9 +191,9 @@ impl Raft {
         }
     }
 
-    /// Whether this piece comes next. The first piece of another snapshot begins a file; a piece
-    /// that is out of order is answered with the one that is wanted. The same state taken by another
-    /// server is another snapshot: two files of equal states need not be equal byte by byte.
+    /// Prepares to write a chunk and returns whether it is the next one. The first chunk of a different snapshot starts
+    /// a new file. An out-of-order chunk is answered with the expected offset. Snapshots from different senders count
+    /// as different, because equal states need not produce identical files.
     fn expects_piece(
         &mut self,
         from: NodeId,
@@ -220,7 +221,7 @@ impl Raft {
         false
     }
 
-    /// News of the snapshot file: a piece to send was read, or a received one was written.
+    /// Handles a completed read or write of a snapshot file.
     pub(crate) fn snapshot_news(&mut self, now: Time, news: SnapshotInput, out: &mut Outputs) {
         match news {
             SnapshotInput::Written { end } => self.piece_written(end, out),
@@ -228,7 +229,7 @@ impl Raft {
             SnapshotInput::Piece { meta, offset, bytes, last, to } => {
                 self.snapshot_piece(now, meta, offset, bytes, last, to, out);
             }
-            // The leader asks again after a while, from the start.
+            // The leader restarts the transfer after a timeout.
             SnapshotInput::Cancelled { .. } => self.incoming = None,
             SnapshotInput::Loaded { .. } => {}
         }
@@ -249,8 +250,7 @@ impl Raft {
         self.send(out, when, to, Body::SnapshotProgress { last, next_offset: end });
     }
 
-    /// A snapshot is durable: one that was received replaces the log up to its end; one that was
-    /// taken here lets the log before it go.
+    /// Handles a snapshot that has become durable: installs a received one, or compacts the log after a local one.
     fn snapshot_finished(&mut self, meta: SnapshotMeta, out: &mut Outputs) {
         let received = self.incoming.take();
         self.snapshot = Some(meta.clone());
@@ -285,7 +285,8 @@ impl Raft {
         self.send(out, when, incoming.from, Body::Accepted { matched, round });
     }
 
-    /// The storage wants to remove entries up to this one. If a snapshot covers them, they go at once.
+    /// Handles storage's request to release entries up to `through`. Entries already covered by a snapshot are
+    /// compacted immediately.
     pub(crate) fn let_go(&mut self, through: LogIndex, out: &mut Outputs) {
         self.let_go = self.let_go.max(through);
         if let Some(last) = self.snapshot.as_ref().map(|meta| meta.last) {
@@ -293,8 +294,8 @@ impl Raft {
         }
     }
 
-    /// The log up to a snapshot may go, but for a few entries that spare a follower that is a little
-    /// behind the whole snapshot; unless those hold back too much.
+    /// Compacts the log up to a snapshot. Keeps some trailing entries so that slightly lagging followers do not need
+    /// the snapshot, unless storage has asked to release them.
     fn compact(&mut self, last: EntryId, out: &mut Outputs) {
         let trailing = LogIndex(last.index.0.saturating_sub(self.config.limits.trailing_entries));
         let index = trailing.max(self.let_go.min(last.index));
@@ -312,7 +313,7 @@ impl Raft {
         self.incoming.is_some()
     }
 
-    /// After the disk vouched for more.
+    /// Acts on newly durable writes.
     pub(crate) fn after_persisted(&mut self, now: Time, out: &mut Outputs) {
         self.own_vote_durable(now, out);
         if self.is_leader() {
@@ -334,8 +335,8 @@ mod tests {
         raft.step(Time::ZERO, Input::Received { from, message }, &mut Vec::new());
     }
 
-    /// RAFT-18: a leader dies while it sends its snapshot, and the next one still has the log that is needed. A server that waited on for
-    /// the next piece would take no snapshot of its own any more, and its log would grow for ever.
+    /// RAFT-18: a leader dies while sending its snapshot, and its successor still has the missing entries. If the
+    /// follower kept waiting for the next chunk, it would never take a snapshot and its log would grow without bound.
     #[test]
     fn a_snapshot_that_is_not_needed_any_more_is_not_waited_for() {
         let servers = [1, 2, 3].map(NodeId);
@@ -360,8 +361,8 @@ mod tests {
         assert!(!raft.is_receiving_snapshot());
     }
 
-    /// eBay/NuRaft 531: a second leader of one term is no message to be ignored. Somebody's vote was given twice, and going on
-    /// would only spread what came of it.
+    /// eBay/NuRaft 531: a second leader in one term must not be ignored. It means that a server voted twice, and
+    /// continuing would spread the damage.
     #[test]
     #[should_panic(expected = "Election Safety")]
     fn a_second_leader_of_one_term_ends_the_server() {

@@ -1,4 +1,4 @@
-//! Idle groups sleep (RAFT-23): many groups share a process, and one that has nothing to do costs no message and no wake-up.
+//! Hibernation of idle groups (RAFT-23). Many groups share a process, and an idle one needs no messages or wake-ups.
 //!
 //! ```text
 //!   leader, idle for `hibernate_after`        follower
@@ -7,35 +7,35 @@
 //!   all have answered: sleeps, no heartbeats   no election timer
 //! ```
 //!
-//! **What the driver owes** when `Timing::hibernate_after` is set. A sleeping follower does not notice by itself that its
-//! leader is gone: it relies on `Input::MemberLost`. So the driver reports `MemberLost` to every group not only when a
-//! connection closes, but also when nothing was heard on it for `election_min`, on either end; and it sends something
-//! small on each connection now and then (one for all groups; four times in `election_min` is plenty). A member that was
-//! stopped and goes on has its connection reported as lost by the others; it need not do anything itself.
+//! **Driver requirements** when `Timing::hibernate_after` is set. A hibernating follower relies on `Input::MemberLost`
+//! to detect that its leader is gone. The driver must report it to every group, on both ends, when a connection closes
+//! or is silent for `election_min`. It must also send keepalives on each connection; four per `election_min`, shared by
+//! all groups, are enough. A member that is paused and resumed need not do anything, because the others report its
+//! connection as lost.
 //!
-//! What wakes a leader: a proposal, a read, a transfer, a change of members, the loss of a member, a candidate's question, or
-//! the answer of a member that lags. It then sends a heartbeat at once.
+//! A leader wakes on a proposal, a read, a transfer, a membership change, a lost member, a vote request or a response
+//! from a lagging member. It then sends a heartbeat immediately.
 //!
-//! What wakes a follower: a message of its leader or of a later term, the loss of the connection to its leader, a request of
-//! its own clients that needs the leader, or more or less room on its disk than the leader knows of.
+//! A follower wakes on a message from its leader or from a later term, the loss of its leader's connection, a client
+//! request that needs the leader, or a change in its disk space.
 //!
-//! Who does not campaign, as a learner, asks for its leader (`Awake`): when it loses the connection to one that sleeps, and when it has just
-//! started.
+//! A server that cannot campaign, such as a learner, looks for its leader with `Awake`. It does so at startup and when
+//! it loses the connection to a hibernating leader.
 //!
-//! A sleeping follower protects its leader from candidates as if it had heard it a moment ago.
+//! A hibernating follower refuses candidates as if it had just heard from its leader.
 //!
-//! A `Hibernate` may be late, and put a follower to sleep whose leader has died since, after the loss was reported. So a
-//! sleeping follower that another one asks for its vote does not only refuse: it is awake from there on, asks its leader whether
-//! it is there (`Awake`), and if nothing is heard its own timeout ends as always. Nothing but speed rests on the driver.
+//! A delayed `Hibernate` can arrive after the leader has died and the loss has been reported. A hibernating follower
+//! that refuses a vote request therefore also wakes up and probes its leader with `Awake`. If the leader does not
+//! respond, the election timeout fires as usual. Only the speed of failover depends on the driver.
 //!
-//! Members that are away do not keep a group awake: they are asked with a heartbeat every now and then, and wake the group
-//! themselves when they are back, since they campaign, or lag.
+//! Unreachable members do not keep a group awake. They get occasional heartbeats, and wake the group on their return by
+//! campaigning or lagging.
 //!
-//! Why it is safe: nothing that decides depends on a timer. A lease is as old as the last round, so that it has ended, and
-//! reads of a sleeping group begin a round.
+//! Hibernation is safe because no decision depends on a timer. The lease dates from the last round and expires as
+//! usual, so a read in a hibernating group starts a new round.
 //!
-//! Not here: one heartbeat for all groups of two members. Sleeping makes it needless: groups that are awake are those
-//! that have something to say.
+//! Heartbeats are not coalesced across groups. Hibernation makes that unnecessary, because only groups with traffic
+//! stay awake.
 
 use std::time::Duration;
 
@@ -46,37 +46,37 @@ use crate::node::{Outputs, Raft, Role};
 use crate::progress::{Feed, Progress};
 use crate::{Body, Message};
 
-/// A sleeping leader sends heartbeats only to members that are away, and this many times less often than an awake one.
+/// The factor by which hibernation lengthens the heartbeat interval. Only unreachable members get those heartbeats.
 const SLOWER: u32 = 30;
 
-/// How a leader sleeps.
+/// A leader's hibernation state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Sleep {
-    /// It does not.
+    /// Not hibernating.
     Awake {
-        /// Since when there is nothing to do.
+        /// The time of the last activity.
         idle_since: Time,
     },
-    /// The others were asked, in this round.
+    /// The followers have been asked to hibernate.
     Asked {
-        /// Its number.
+        /// The round of the request.
         round: u64,
     },
-    /// No heartbeats, but for those that are away.
+    /// Hibernating: only unreachable members get heartbeats.
     Asleep {
-        /// Whether some are.
+        /// Whether any member is unreachable.
         some_away: bool,
     },
 }
 
 impl Leader {
-    /// Something is to be done: the next wake-up, which is due, begins awake.
+    /// Records activity and schedules an immediate wake-up, which ends hibernation.
     pub(crate) fn stir(&mut self) {
         self.stirred = true;
         self.feed_due = true;
     }
 
-    /// Everybody who is there has everything and knows it, and nobody waits for anything.
+    /// Whether all reachable followers have the full log and commit index, and no operation is pending.
     fn is_quiet(&self, now: Time, last: EntryId, away_after: Duration) -> bool {
         let content = |p: &Progress| {
             p.is_away(now, away_after)
@@ -93,7 +93,7 @@ impl Leader {
 }
 
 impl Raft {
-    /// Whether this group sleeps here.
+    /// Whether the group is hibernating on this server.
     pub fn is_hibernating(&self) -> bool {
         match &self.role {
             Role::Leader(leader) => matches!(leader.sleep, Sleep::Asleep { .. }),
@@ -101,14 +101,15 @@ impl Raft {
         }
     }
 
-    /// Something disturbs a leader's sleep.
+    /// Records activity if this server is the leader.
     pub(crate) fn stir(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.stir();
         }
     }
 
-    /// Wakes a leader for which there is something to do since its last wake-up. If it slept, a heartbeat is due at once.
+    /// Resets the idle timer if there was activity since the last wake-up. If the leader was hibernating, a heartbeat
+    /// is due immediately.
     pub(crate) fn rise(&mut self, now: Time) {
         let timing = self.config.timing;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -125,7 +126,7 @@ impl Raft {
         leader.sleep = Sleep::Awake { idle_since: now };
     }
 
-    /// A follower that slept has an election timer again, as if it had just heard its leader.
+    /// Wakes a hibernating follower and restarts its election timer, as if it had just heard from its leader.
     pub(crate) fn waken(&mut self, now: Time) {
         if std::mem::take(&mut self.sleeping) {
             self.leader_heard_at = now;
@@ -133,7 +134,7 @@ impl Raft {
         }
     }
 
-    /// A follower that sleeps is awake from here on, and so is its leader, if it is there: else the timeout ends as always.
+    /// Wakes a hibernating follower and its leader. If the leader is gone, the election timeout fires as usual.
     pub(crate) fn wake_leader(&mut self, now: Time, out: &mut Outputs) {
         if self.sleeping
             && let Some(leader) = self.leader
@@ -144,8 +145,8 @@ impl Raft {
         }
     }
 
-    /// Whether this server should be told who leads, and will not find out by a campaign: a learner, or one that lacks something. Its leader
-    /// may sleep and take it for asleep, since it was away for too short a time.
+    /// Whether this server must look for the leader because it cannot campaign: it is a learner or has a damaged log.
+    /// After a short outage, a hibernating leader may still assume that this server is hibernating too.
     pub(crate) fn seeks_leader(&self) -> bool {
         self.config.timing.hibernate_after.is_some()
             && self.leader.is_none()
@@ -153,7 +154,7 @@ impl Raft {
             && self.membership().everyone().contains(&self.config.node)
     }
 
-    /// Asks all who might lead, as rarely as others campaign.
+    /// Sends `Awake` to all voters, with the same backoff as campaigns.
     pub(crate) fn seek_leader(&mut self, now: Time, out: &mut Outputs) {
         if self.seeks_leader() && self.election_at.is_some_and(|at| at <= now) {
             self.campaign_again_later(now);
@@ -163,7 +164,7 @@ impl Raft {
         }
     }
 
-    /// Another server wants to be elected, and this one sleeps: somebody may know more. Whether the leader is there is to be seen.
+    /// Wakes up and probes the leader when another voter campaigns, because that voter may have detected a failure.
     pub(crate) fn roused_by(&mut self, now: Time, from: NodeId, body: &Body, out: &mut Outputs) {
         let asks = matches!(body, Body::RequestVote { .. });
         if asks && self.leader != Some(from) && self.membership().is_voter(from) {
@@ -171,8 +172,8 @@ impl Raft {
         }
     }
 
-    /// A leader's heartbeat is due: whether the others are asked to sleep instead, or only those that are away
-    /// hear it. Says who is to get one.
+    /// Advances the hibernation state when a heartbeat is due, and returns the heartbeat's recipients. An idle leader
+    /// asks its followers to hibernate instead of sending one.
     pub(crate) fn heartbeat_for(&mut self, now: Time, out: &mut Outputs) -> Vec<NodeId> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let everyone = self.others();
@@ -184,7 +185,7 @@ impl Raft {
                 Vec::new()
             }
             (Sleep::Asked { .. }, _) => {
-                // Somebody did not agree, or was not heard: on with it, and later again.
+                // A follower did not confirm. Stay awake and try again later.
                 self.set_sleep(Sleep::Awake { idle_since: now });
                 everyone
             }
@@ -222,8 +223,8 @@ impl Raft {
         self.sleep_if_all_do(now);
     }
 
-    /// A leader wants to sleep. One that has the same log, whole, sleeps too; for another it is a heartbeat, and the leader
-    /// will see that it did not agree.
+    /// Handles `Hibernate`. A follower with an identical, intact log hibernates. Any other follower treats the message
+    /// as a heartbeat and does not confirm it.
     pub(crate) fn hibernate(
         &mut self,
         now: Time,
@@ -243,7 +244,7 @@ impl Raft {
         self.send(out, when, from, Body::Hibernating { round });
     }
 
-    /// A follower sleeps.
+    /// Records that a follower is hibernating.
     pub(crate) fn hibernating(&mut self, now: Time, from: NodeId, round: u64, out: &mut Outputs) {
         if let Role::Leader(leader) = &mut self.role
             && leader.sleep == (Sleep::Asked { round })
@@ -273,8 +274,7 @@ impl Raft {
         if self.is_hibernating() { SLOWER * interval } else { interval }
     }
 
-    /// Keeps a leader awake, or wakes it, if a member's message shows that there is something to do. Servers that are no members
-    /// cannot do that.
+    /// Wakes the leader, or keeps it awake, if a member's message requires work. Messages from non-members are ignored.
     pub(crate) fn disturbed_by(&mut self, from: NodeId, body: &Body) {
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -283,7 +283,7 @@ impl Raft {
         }
         let disturbs = match body {
             Body::Accepted { matched, .. } => {
-                // One that was away is back, or one that slept is awake.
+                // An unreachable member has returned, or a hibernating one has woken up.
                 let asleep = leader.progress.get(&from).is_some_and(|progress| progress.asleep);
                 matches!(leader.sleep, Sleep::Asleep { .. }) && !(asleep && *matched == last)
             }
@@ -308,8 +308,8 @@ mod tests {
     use super::*;
     use crate::{Config, Message};
 
-    /// RAFT-23: of the two connections between a sleeping leader and a learner, the leader's own breaks. Only the learner is told,
-    /// and it has no timer: if it did not ask, it would know of no leader until somebody else wakes the group.
+    /// RAFT-23: a hibernating leader's outgoing connection to a learner breaks. Only the learner is notified, and it
+    /// has no election timer. Unless it asks, it has no leader until another server wakes the group.
     #[test]
     fn a_learner_that_loses_its_sleeping_leader_asks_for_it() {
         let (leader, learner) = (NodeId(1), NodeId(2));
@@ -328,8 +328,8 @@ mod tests {
         assert!(asked);
     }
 
-    /// RAFT-23: a learner that was away for a moment, so that nobody noticed, asks for the leader of a group that sleeps. It has no election
-    /// timer, and would never hear what is committed.
+    /// RAFT-23: a learner that restarts unnoticed looks for the leader of a hibernating group. It has no election
+    /// timer, so it would otherwise never learn the commit index.
     #[test]
     fn a_learner_that_starts_asks_for_its_leader() {
         let (leader, learner) = (NodeId(1), NodeId(2));

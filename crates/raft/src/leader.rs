@@ -1,11 +1,9 @@
-//! A leader's office: taking it, its timers, the commit rule, and stepping down when no majority answers (sections
-//! 5.3 and 5.4; thesis, 6.2).
+//! The leader role: its state, timers, commit rule and quorum check (sections 5.3 and 5.4; thesis, 6.2).
 //!
-//! Everything here ends with the role: a new term begins with a new `Leader`, so that nothing of a term that is over
-//! is left behind (a transfer under way, a read that waits for a round).
+//! Each term starts with a new `Leader`, so state such as a pending transfer or read cannot leak into a later term.
 //!
-//! Not here: what is sent to whom (`replication`, `sending`), reads (`read_index`), transfers (`transfer`), changes of
-//! members (`change`), sleep (`hibernate`).
+//! The leader's other duties are in `replication`, `sending` (snapshots), `read_index`, `transfer`, `change`
+//! (membership) and `hibernate`.
 
 use std::collections::BTreeMap;
 
@@ -25,34 +23,34 @@ use crate::{ChangeOutcome, Reply, TransferOutcome};
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) progress: BTreeMap<NodeId, Progress>,
-    /// Heartbeat rounds: who answers one was there after it began.
+    /// Heartbeat rounds. A response proves that the follower was reachable after the round began.
     pub(crate) rounds: Rounds,
     /// The no-op of this term: once it is committed, the commit index is known to be up to date.
     pub(crate) first: LogIndex,
     pub(crate) heartbeat_at: Time,
-    /// When to look whether a majority was heard lately (thesis, 6.2).
+    /// The time of the next quorum check (thesis, 6.2).
     pub(crate) quorum_check_at: Time,
-    /// Whether it sends heartbeats.
+    /// The hibernation state.
     pub(crate) sleep: Sleep,
-    /// Something happened since the last wake-up.
+    /// Whether there was activity since the last wake-up.
     pub(crate) stirred: bool,
-    /// A server may have room for entries that it was not sent.
+    /// Whether a follower may be ready for unsent entries.
     pub(crate) feed_due: bool,
-    /// The last entry there was when everybody was last fed: who lacks one up to here is behind.
+    /// The last index at the previous broadcast. A follower that still needs entries up to it is lagging.
     pub(crate) offered: LogIndex,
-    /// When a server that is behind gets more.
+    /// When to send more entries to lagging followers.
     pub(crate) feed_again_at: Option<Time>,
-    /// Index from which on the disk is being read for followers far behind.
+    /// The first index of the pending disk read for lagging followers.
     pub(crate) reading: Option<LogIndex>,
     /// Reads that wait for a round.
     pub(crate) confirming: Confirming,
-    /// Leadership is being handed over.
+    /// The leadership transfer in progress.
     pub(crate) transfer: Option<Transfer>,
-    /// When leadership may be handed over for want of room, once more.
+    /// The earliest time for another transfer caused by a full disk.
     pub(crate) hand_over_at: Time,
-    /// Somebody waits to be told that the change of members is done.
+    /// Whether a caller is waiting for the outcome of a membership change.
     pub(crate) change_asked: bool,
-    /// Somebody was asked to campaign at once: voters may elect it whenever they like, for the rest of the term.
+    /// Whether `TimeoutNow` was sent. Its recipient can be elected at any time for the rest of the term.
     pub(crate) lease_given_up: bool,
 }
 
@@ -91,7 +89,7 @@ impl Leader {
         self.progress.iter().map(|(node, progress)| progress.view(*node)).collect()
     }
 
-    /// What was on its way to that server may be lost.
+    /// Falls back to probing, because in-flight messages to `member` may be lost.
     pub(crate) fn member_lost(&mut self, member: NodeId) {
         if let Some(progress) = self.progress.get_mut(&member) {
             progress.probe(progress.matched.next());
@@ -101,7 +99,7 @@ impl Leader {
 }
 
 impl Raft {
-    /// Takes office: asks everyone where the logs agree, with a no-op that will commit what was inherited
+    /// Becomes leader and appends a no-op, which probes every follower's log and commits the entries of earlier terms
     /// (RAFT-11).
     pub(crate) fn become_leader(&mut self, now: Time) {
         let last = self.log.last().index;
@@ -132,27 +130,27 @@ impl Raft {
         self.append_own(EntryKind::Noop, Bytes::new());
     }
 
-    /// Appends an entry of the leader's own term (Leader Append-Only: it never does anything else to its
-    /// log). It is written and sent with the next wake-up.
+    /// Appends an entry of the current term, the only change a leader makes to its log (Leader Append-Only). The entry
+    /// is written and sent on the next wake-up.
     pub(crate) fn append_own(&mut self, kind: EntryKind, data: Bytes) {
         let id = EntryId::new(self.log.last().index.next(), self.term());
         self.append(Entry::new(id, kind, data));
         self.stir();
     }
 
-    /// Bytes that the leader holds and that are not committed yet, or not on its own disk: both must stay in memory.
+    /// The size of the leader's entries that must stay in memory because they are uncommitted or not yet durable
+    /// locally.
     pub(crate) fn unsettled_bytes(&self) -> usize {
         let settled = self.commit.min(self.durability.index());
-        // What is in memory bounds it from above, and is known without walking the entries.
+        // The in-memory size is an upper bound and needs no scan.
         if settled == self.log.last().index { 0 } else { self.log.memory_bytes() }
     }
 
-    /// Writes and sends what was batched, and whatever is due.
+    /// Writes and sends batched entries, and runs the timers that are due.
     pub(crate) fn leader_wake(&mut self, now: Time, out: &mut Outputs) {
         self.rise(now);
         self.go_on_with_change(now, out);
-        // The messages are made first and the disk is asked first: both then work at once
-        // (thesis, 10.2.1).
+        // Start the disk write first, so that it runs in parallel with replication (thesis, 10.2.1).
         self.persist_own(out);
         let Role::Leader(leader) = &mut self.role else { return };
         (leader.feed_due, leader.feed_again_at) = (false, None);
@@ -172,13 +170,13 @@ impl Raft {
         self.push_transfer(now, beat, out);
     }
 
-    /// Gives up the office; who leads next is not known.
+    /// Becomes a follower with no known leader.
     pub(crate) fn step_down(&mut self, now: Time) {
         self.leader = None;
         self.become_follower(now, self.term(), None);
     }
 
-    /// The role ends, and with it what was under way: whoever asked for it is told.
+    /// Reports the outcome of any pending transfer or membership change when leadership ends.
     pub(crate) fn end_office(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         if let Some(to) = leader.transfer.as_ref().map(Transfer::to) {
@@ -198,8 +196,8 @@ impl Raft {
         self.advance_commit();
     }
 
-    /// CheckQuorum: a leader that was not heard by a majority for an election timeout has most likely
-    /// been replaced, and must not let clients wait for it.
+    /// CheckQuorum: schedules the next check and returns whether a majority responded within the election timeout. If
+    /// not, the leader has probably been replaced and must not keep clients waiting.
     fn majority_was_heard(&mut self, now: Time) -> bool {
         let (node, patience) = (self.config.node, self.config.timing.election_max);
         let Role::Leader(leader) = &mut self.role else { return false };
@@ -212,8 +210,8 @@ impl Raft {
         now < leader.quorum_check_at
     }
 
-    /// Commits what a majority has durably, but counts only entries of its own term (section 5.4.2,
-    /// Figure 8): earlier ones commit with them.
+    /// Commits entries that are durable on a majority. Only entries of the current term are counted, and earlier ones
+    /// commit with them (section 5.4.2, Figure 8).
     pub(crate) fn advance_commit(&mut self) {
         if self.commit == self.log.last().index {
             return;

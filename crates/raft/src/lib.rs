@@ -1,9 +1,8 @@
 //! Raft (Ongaro and Ousterhout, 2014, extended version; Ongaro's thesis, 2014), as a pure process.
 //!
-//! [`Raft`] is one server of one group; [`Replica`] is Raft with the state machine that its log drives and the
-//! service in front of it. Both are `contracts::Process`: one `step`, one list of outputs, a deadline
-//! with its reason. They own no disk, network, clock or random source. A driver in production (`server`) and
-//! one in the simulator (`sim`) run the same code.
+//! [`Raft`] is one server of one group. [`Replica`] combines it with a state machine and a client-facing service. Both
+//! implement `contracts::Process` and own no disk, network, clock or source of randomness. The production driver
+//! (`server`) and the simulator (`sim`) therefore run the same code.
 //!
 //! | paper | here |
 //! | --- | --- |
@@ -25,29 +24,29 @@
 //! | FAST '18: what a member's disk lost comes back from a leader; where nobody has it, the member says so | `mending` |
 //! | not in the paper: what goes on while a disk is full | `room` |
 //!
-//! **Durability is in the types.** Every write has a mark that only grows; a message that vouches for something
-//! leaves once its mark is durable, and a server counts itself only then. A leader's own disk works
-//! while its appends travel.
+//! **Durability is encoded in the types.** Every write has an increasing mark. An acknowledgement or vote is sent only
+//! once its mark is durable, and only then does a server count itself. A leader writes to its own disk in parallel with
+//! replication.
 //!
-//! **Conflicts** are told by a hint (an entry's index and term) rather than by the paper's conflict term and
-//! first index: each side skips what cannot agree, so that a round trip skips a whole term.
+//! **Conflicts** are reported with a hint (an entry's index and term) instead of the paper's conflict term and first
+//! index. Both sides skip entries that cannot match, so each round trip skips a whole term.
 //!
-//! **Everything that only a leader holds ends with the role**: a transfer, a change that somebody waits for, reads that
-//! wait for a round are parts of `Leader`.
+//! **Leader state is dropped with the role.** Pending transfers, membership changes and reads are all part of `Leader`.
 //!
-//! **A disk may lose later what it acknowledged.** Safety then rests on votes. A server that knows that entries are gone gives no vote
-//! until a leader's log covers the loss; one that lacks only the data of entries goes on voting, since it still knows their ids. So
-//! committed entries survive even if a leader still counts an acknowledgement from before the loss. Once it is told of the loss, it
-//! no longer counts that acknowledgement: as far as it can know, it commits only what a majority holds.
+//! **A disk can lose acknowledged data.** Voting rules then preserve safety. A server that knows it has lost entries
+//! does not vote until a leader has restored them. A server that has lost only their payloads still knows their ids and
+//! keeps voting. Committed entries therefore survive even if a leader counts an acknowledgement from before the loss.
+//! Once the leader learns of the loss, it discards that acknowledgement.
 //!
-//! **Ids may be used again.** A voter is an id and an incarnation, so that a server with an empty disk is never taken for the one
-//! that had its id before: `membership` says why that is safe.
+//! **Ids can be reused.** A voter is identified by id and incarnation, so a server with an empty disk is never mistaken
+//! for its predecessor. `membership` explains why this is safe.
 //!
-//! `tests/scripts/*.txt` tell each situation worth knowing as a story. `tests/golden/chance.rs` draws stories at random.
+//! The golden scripts in `tests/scripts/*.txt` walk through the important scenarios. `tests/golden/chance.rs` generates
+//! random ones.
 //!
-//! Left out: changes of one server at a time without a joint membership (thesis, 4.1: joint consensus does the same
-//! with one rule); promotion of learners without being asked; witnesses, priorities, quorums of other sizes. A server that is
-//! removed while it is away is not told so: it asks for pre-votes, in vain, until it is switched off.
+//! Not implemented: single-server membership changes (thesis, 4.1; joint consensus covers them), automatic promotion of
+//! learners, witnesses, priorities and flexible quorums. A server that is removed while unreachable is not notified,
+//! and keeps requesting pre-votes until it is shut down.
 
 mod bootstrap;
 mod candidate;

@@ -1,5 +1,5 @@
-//! Loading a snapshot: at the start, or one that the leader sent. The state is read slice by slice, and other work is done between them,
-//! however large it is. Until the last slice was read, the old state stands.
+//! Loads a snapshot at startup or after receiving one from the leader. The state is read in slices, so a large snapshot
+//! does not block other work. The old state stays in place until the last slice has been read.
 
 use std::io::Read;
 
@@ -9,16 +9,16 @@ use quorate_contracts::{
 
 use crate::Replica;
 
-/// Whether a snapshot must be loaded, and how far that is.
+/// The progress of loading a snapshot.
 #[derive(Default)]
 pub(crate) enum Loading<M> {
     #[default]
     No,
-    /// The disk must be asked.
+    /// A snapshot must be requested from the disk.
     Wanted,
-    /// The disk was asked.
+    /// The request is pending.
     Asked,
-    /// The disk has opened it.
+    /// The snapshot is open and being read.
     Reading(Box<Reading<M>>),
 }
 
@@ -26,24 +26,24 @@ pub(crate) enum Loading<M> {
 pub(crate) struct Reading<M> {
     meta: SnapshotMeta,
     reader: Box<dyn Read>,
-    /// What was read of it.
+    /// The partially restored state.
     machine: M,
 }
 
 impl<M> Loading<M> {
-    /// Whether the state is that of a snapshot yet to come.
+    /// Whether a load is needed or in progress.
     pub(crate) fn is_on(&self) -> bool {
         !matches!(self, Self::No)
     }
 
-    /// Whether it is being read.
+    /// Whether the snapshot is being read.
     pub(crate) fn is_reading(&self) -> bool {
         matches!(self, Self::Reading(_))
     }
 }
 
 impl<S: Service> Replica<S> {
-    /// Asks the disk for the newest snapshot, or reads on.
+    /// Requests the newest snapshot from the disk, or reads its next slice.
     pub(crate) fn load(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         match self.loading {
             Loading::Wanted => {
@@ -58,8 +58,8 @@ impl<S: Service> Replica<S> {
     fn read_slice(&mut self, now: Time) {
         let Loading::Reading(mut reading) = std::mem::take(&mut self.loading) else { return };
         let Reading { meta, reader, machine } = &mut *reading;
-        // A checksum vouched for every byte: what cannot be read is of another format, or a bug, and going on would serve an
-        // empty tree.
+        // The data passed its checksum, so a failure means an unknown format or a bug. Continuing would serve an empty
+        // state.
         let progress = machine
             .restore_slice(reader, self.raft.config.limits.apply_bytes)
             .unwrap_or_else(|error| panic!("snapshot {}: {error}", meta.last));
@@ -73,9 +73,9 @@ impl<S: Service> Replica<S> {
         self.serve(now, ServiceInput::Restored);
     }
 
-    /// The disk has opened a snapshot.
+    /// Starts reading a snapshot that the disk has opened.
     pub(crate) fn loaded(&mut self, now: Time, meta: SnapshotMeta, reader: Box<dyn Read>) {
-        // If another one took its place meanwhile, that one is asked for as well, and has come already or will.
+        // Ignore a superseded snapshot. Its replacement has been requested separately.
         if matches!(self.loading, Loading::Asked) && meta.last.index >= self.raft.base().index {
             let machine = S::Machine::default();
             self.loading = Loading::Reading(Reading { meta, reader, machine }.into());

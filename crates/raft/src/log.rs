@@ -9,15 +9,15 @@
 //! Invariants: `base <= last`; `term_starts` knows the term of every index in `(base, last]`; the
 //! entries in memory are contiguous and end at `last`.
 //!
-//! Not here: the disk. What is not in memory is asked for with `Output::ReadLog`.
+//! This module does no I/O. Entries that are not in memory are requested with `Output::ReadLog`.
 
 use std::collections::VecDeque;
 
 use quorate_contracts::{Entry, EntryId, LogIndex, Term};
 
-/// What an entry costs in memory besides its data, roughly.
+/// The approximate memory overhead of an entry.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// Room for so many entries in memory is always kept.
+/// The in-memory buffer never shrinks below this capacity.
 const SPARE_ENTRIES: usize = 4_096;
 
 /// A server's log.
@@ -25,24 +25,24 @@ const SPARE_ENTRIES: usize = 4_096;
 pub(crate) struct Log {
     base: EntryId,
     last: EntryId,
-    /// The first entry of each run of one term.
+    /// The first entry of each term.
     term_starts: VecDeque<EntryId>,
     memory: VecDeque<Entry>,
     memory_bytes: usize,
 }
 
-/// Entries asked of the log.
+/// The result of looking up a range of entries.
 pub(crate) enum Slice {
-    /// Here they are; empty if there are none.
+    /// The entries in the range, if any.
     Entries(Vec<Entry>),
-    /// The first one is on disk only.
+    /// The first entry is only on disk.
     OnDisk,
-    /// The first one is in the snapshot.
+    /// The first entry has been compacted into the snapshot.
     Compacted,
 }
 
 impl Log {
-    /// A log as it was recovered.
+    /// Creates a log from recovered state.
     pub(crate) fn new(
         base: EntryId,
         last: EntryId,
@@ -66,7 +66,7 @@ impl Log {
         self.last
     }
 
-    /// Bytes that the entries in memory take, roughly.
+    /// The approximate size of the in-memory entries.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
@@ -83,12 +83,12 @@ impl Log {
         Some(self.term_starts[after - 1].term)
     }
 
-    /// The first entry of each run of one term, the oldest first.
+    /// The first entry of each term, oldest first.
     pub(crate) fn term_starts(&self) -> &VecDeque<EntryId> {
         &self.term_starts
     }
 
-    /// Whether the log holds this very entry, or begins right after it.
+    /// Whether `id` is in the log or is its base.
     pub(crate) fn holds(&self, id: EntryId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
@@ -143,7 +143,7 @@ impl Log {
         };
     }
 
-    /// The log begins after `base`, which it holds.
+    /// Discards the entries up to `base`, which must be in the log.
     pub(crate) fn compact(&mut self, base: EntryId) {
         assert!(self.holds(base), "the log {}..{} lacks {base}", self.base, self.last);
         while self.memory.front().is_some_and(|entry| entry.id.index <= base.index) {
@@ -165,8 +165,8 @@ impl Log {
         }
     }
 
-    /// A snapshot replaces everything up to `base`; what follows is kept only if the log holds
-    /// that very entry (Figure 13, step 6).
+    /// Replaces the log up to `base` with a snapshot. Later entries are kept only if the log contains `base` (Figure
+    /// 13, step 6).
     pub(crate) fn install(&mut self, base: EntryId) {
         if self.holds(base) {
             self.compact(base);
@@ -175,8 +175,7 @@ impl Log {
         }
     }
 
-    /// Entries from `from` on, up to `to` inclusive, stopping before they exceed `bytes_max`; but
-    /// at least one.
+    /// The entries in `from..=to`, limited to `bytes_max`. The first entry is returned even if it exceeds the limit.
     pub(crate) fn slice(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Slice {
         if from <= self.base.index {
             return Slice::Compacted;
@@ -205,21 +204,21 @@ impl Log {
         self.memory.get(usize::try_from(offset).ok()?)
     }
 
-    /// Drops the oldest entries from memory until at most `bytes_max` are left, but none after
-    /// `up_to`: those are not durable or not applied yet.
+    /// Evicts the oldest entries until at most `bytes_max` remain in memory. Entries after `up_to` stay, because they
+    /// are not yet durable or applied.
     pub(crate) fn shed(&mut self, bytes_max: usize, up_to: LogIndex) {
         while self.memory_bytes > bytes_max
             && self.memory.front().is_some_and(|entry| entry.id.index <= up_to)
         {
             self.pop_memory_front();
         }
-        // What a burst took is given back, but not each time that a few entries come and go.
+        // Release capacity after a burst, but ignore small fluctuations.
         if self.memory.capacity() > SPARE_ENTRIES.max(4 * self.memory.len()) {
             self.memory.shrink_to(SPARE_ENTRIES.max(2 * self.memory.len()));
         }
     }
 
-    /// The first index in memory; one past the last if nothing is.
+    /// The first index in memory, or `last + 1` if memory is empty.
     fn first_in_memory(&self) -> LogIndex {
         LogIndex(self.last.index.0 + 1 - self.memory.len() as u64)
     }
@@ -231,7 +230,7 @@ impl Log {
     }
 }
 
-/// What an entry takes in memory, roughly.
+/// The approximate memory size of an entry.
 pub(crate) fn cost(entry: &Entry) -> usize {
     entry.data.len() + ENTRY_OVERHEAD_BYTES
 }
@@ -292,7 +291,7 @@ mod tests {
         );
     }
 
-    /// A server that had a busy minute is not large for the rest of its life.
+    /// Memory use drops again after a burst.
     #[test]
     fn what_a_burst_took_is_given_back() {
         let mut log = log(&[1; 100_000]);
@@ -313,7 +312,7 @@ mod tests {
         assert_eq!((terms(&log), log.memory_bytes()), (vec![1], 0));
     }
 
-    /// RAFT-10: where two logs may agree, found a term at a time.
+    /// RAFT-10: the search for a matching entry skips one term at a time.
     #[test]
     fn the_hint_skips_whole_terms() {
         let log = log(&[1, 1, 2, 2, 2, 5]);

@@ -1,5 +1,5 @@
-//! The log against a naive one: a list of entries and a base, with each operation written as the paper says it. Random
-//! sequences of operations must leave both the same.
+//! Model test: compares the log with a naive list that implements each operation as the paper describes it. Random
+//! sequences of operations must leave both in the same state.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use quorate_contracts::{Entry, EntryId, EntryKind, LogIndex, Term};
 
 use crate::log::{Log, Slice, cost};
 
-/// Every entry after the base, in memory for ever.
+/// A log that keeps all entries after the base in memory.
 #[derive(Clone, Debug, Default)]
 struct Naive {
     base: EntryId,
@@ -64,7 +64,7 @@ impl Naive {
     }
 }
 
-/// One operation; numbers are taken modulo what makes sense.
+/// An operation on the log. Numbers are reduced modulo their valid range.
 #[derive(Clone, Debug)]
 enum Operation {
     Append { term_step: u64, count: u64 },
@@ -97,7 +97,7 @@ fn entry(index: u64, term: u64) -> Entry {
 struct Both {
     real: Log,
     naive: Naive,
-    /// Grows with each leader that appends.
+    /// Increases with each new leader.
     term: u64,
 }
 
@@ -143,7 +143,7 @@ impl Both {
         self.naive.install(id);
     }
 
-    /// What a follower does with a leader's message: entries that it has after `prev`, then new ones of a later term.
+    /// Applies an `AppendEntries` that carries known entries after `prev`, followed by new entries of a later term.
     fn append_entries(&mut self, prev: EntryId, wrong_prev: bool, same: u64, new: u64) {
         self.term += 1;
         let known = self.naive.entries.iter().filter(|entry| entry.id.index > prev.index);
@@ -184,7 +184,7 @@ impl Both {
         assert_eq!(real.memory_bytes(), kept, "what is in memory is what is counted");
     }
 
-    /// What is in memory is what the naive log has there.
+    /// Checks that the in-memory entries match the naive log.
     fn compare_slice(&self, from: u64) {
         let (real, naive) = (&self.real, &self.naive);
         let expected: Vec<&Entry> = naive.entries.iter().filter(|e| e.id.index.0 >= from).collect();
@@ -199,7 +199,7 @@ impl Both {
 }
 
 proptest! {
-    /// RAFT-9, RAFT-12, RAFT-18: whatever happens to a log, it is what the paper's simple list would be.
+    /// RAFT-9, RAFT-12, RAFT-18: the log matches the model after any sequence of operations.
     #[test]
     fn the_log_is_what_a_naive_one_would_be(operations in prop::collection::vec(operation(), 1..60)) {
         let real = Log::new(EntryId::ZERO, EntryId::ZERO, Vec::new(), Vec::new());

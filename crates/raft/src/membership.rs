@@ -1,21 +1,21 @@
-//! Who belongs to a group (section 6), and what a majority of it is.
+//! Group membership and quorums (section 6).
 //!
 //! A server uses the newest membership in its log, committed or not. During a joint change both
 //! the old and the new voters must agree.
 //!
-//! **An id may come back.** Whoever was removed may be followed by another server under the same id, with an empty disk, while
-//! some have not heard that the first one left. It has promised nothing of what that one did. So a voter is an id and an
-//! incarnation here. Why that is safe: the paper's proof needs that a server keeps what it promised, and that what is counted
-//! for a voter was said by it.
+//! **Ids can be reused.** A new server with an empty disk can take the id of a removed one before all members know of
+//! the removal. It has none of its predecessor's votes or entries, so a voter is identified by id and incarnation. The
+//! paper's proof requires that a server remembers its promises, and that only a voter's own responses count for it.
+//! Both still hold:
 //!
-//! - Each incarnation keeps what it promised: it has a disk of its own, and is gone with it.
-//! - A candidate or leader counts for a voter only what the incarnation said that its newest membership names
-//!   (`Raft::is_another_life`); likewise a server takes itself for a voter only where its own is named. So an old membership, however late,
-//!   never has a majority with the help of newcomers.
-//! - A membership names an incarnation when it makes a voter of a learner: the one whose log the leader found caught up.
-//! - A vote is given to an incarnation, not to an id: the two that share an id cannot both win a term.
+//! - Each incarnation remembers its promises, because it exists only as long as its disk.
+//! - A candidate or leader counts only responses from the incarnation named in its newest membership
+//!   (`Raft::is_another_life`). Likewise, a server considers itself a voter only if its own incarnation is named. New
+//!   servers can therefore never complete a quorum of an outdated membership.
+//! - When a learner is promoted, the membership records the incarnation that the leader saw catch up.
+//! - A vote is granted to an incarnation, so two servers with the same id cannot both win a term.
 //!
-//! Hence whatever is decided is decided as if the newcomer had a new id.
+//! As a result, the protocol behaves as if the new server had a new id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,13 +25,13 @@ use quorate_contracts::{Incarnation, LogIndex, Malformed, NodeId, Wire, WireRead
 /// The members of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Membership {
-    /// Those whose majority decides.
+    /// The servers that count towards a quorum.
     pub voters: BTreeSet<NodeId>,
-    /// During a joint change: the voters before it, whose majority must agree too. Else empty.
+    /// The previous voters during a joint change, a majority of which must also agree. Empty otherwise.
     pub outgoing: BTreeSet<NodeId>,
-    /// Those that get the log and do not vote.
+    /// The servers that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-    /// The incarnation of each voter that was added later; a voter that is not in here has [`Incarnation::FOUNDER`].
+    /// The incarnations of voters added later. All other voters have [`Incarnation::FOUNDER`].
     pub lives: BTreeMap<NodeId, Incarnation>,
 }
 
@@ -46,19 +46,18 @@ impl Membership {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
-    /// The incarnation that votes under this id, if one does.
+    /// The incarnation of `node`, if it is a voter.
     pub fn life_of(&self, node: NodeId) -> Option<Incarnation> {
         let life = || self.lives.get(&node).copied().unwrap_or(Incarnation::FOUNDER);
         self.is_voter(node).then(life)
     }
 
-    /// Everyone who gets the log, in order of id.
+    /// All voters and learners, ordered by id.
     pub fn everyone(&self) -> BTreeSet<NodeId> {
         self.voters.iter().chain(&self.outgoing).chain(&self.learners).copied().collect()
     }
 
-    /// Whether those for whom `agrees` holds are a majority of every set of voters (RAFT-1). An
-    /// empty group has no majority.
+    /// Whether `agrees` holds for a majority of every voter set (RAFT-1). An empty group has no quorum.
     pub fn is_quorum(&self, mut agrees: impl FnMut(NodeId) -> bool) -> bool {
         let mut majority = |set: &BTreeSet<NodeId>| {
             set.iter().filter(|node| agrees(**node)).count() > set.len() / 2
@@ -66,8 +65,8 @@ impl Membership {
         majority(&self.voters) && (self.outgoing.is_empty() || majority(&self.outgoing))
     }
 
-    /// The highest value (an index, a round, an instant) that a majority of every set of voters has reached;
-    /// the least one for an empty group.
+    /// The highest value, such as an index, round or time, that a majority of every voter set has reached. Returns the
+    /// default value for an empty group.
     pub fn quorum_value<T: Copy + Ord + Default>(&self, mut reached: impl FnMut(NodeId) -> T) -> T {
         let incoming = majority_value(&self.voters, &mut reached);
         if self.outgoing.is_empty() {
@@ -82,7 +81,7 @@ fn majority_value<T: Copy + Ord + Default>(
     set: &BTreeSet<NodeId>,
     reached: &mut impl FnMut(NodeId) -> T,
 ) -> T {
-    // Groups are small: a fixed buffer spares an allocation for every acknowledgement.
+    // Groups are small, so a stack buffer avoids an allocation per acknowledgement.
     const SMALL: usize = 9;
     let mut small = [T::default(); SMALL];
     let mut large = Vec::new();
@@ -96,7 +95,7 @@ fn majority_value<T: Copy + Ord + Default>(
         *value = reached(*node);
     }
     values.sort_unstable();
-    // With n voters sorted upwards, a majority has reached the one at (n - 1) / 2.
+    // With n values in ascending order, a majority has reached the one at (n - 1) / 2.
     values.get((set.len().wrapping_sub(1)) / 2).copied().unwrap_or_default()
 }
 
@@ -132,10 +131,10 @@ impl Wire for Membership {
     }
 }
 
-/// The memberships of a log: the one that its base stands for, and each later one with its place.
+/// The membership history of a log.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
-    /// As of the log's base; then one for each membership entry after it, oldest first.
+    /// The membership at the log's base, followed by one per membership entry, oldest first.
     history: Vec<(LogIndex, Membership)>,
 }
 
@@ -144,7 +143,7 @@ impl Memberships {
         Self { history: vec![(LogIndex::ZERO, initial)] }
     }
 
-    /// Says which members the log began with, unless that is known. Returns whether it was not.
+    /// Sets the initial membership if it is unknown. Returns whether it was set.
     pub(crate) fn begin_with(&mut self, first: Membership) -> bool {
         let (since, oldest) = &mut self.history[0];
         let is_unknown = *since == LogIndex::ZERO && *oldest == Membership::default();
@@ -154,55 +153,55 @@ impl Memberships {
         is_unknown
     }
 
-    /// The one in force: the newest, committed or not (section 6).
+    /// The current membership: the newest one, committed or not (section 6).
     pub(crate) fn current(&self) -> &Membership {
         &self.history[self.history.len() - 1].1
     }
 
-    /// The one in force, and the entry since which it is.
+    /// The current membership and the index at which it took effect.
     pub(crate) fn newest(&self) -> (LogIndex, &Membership) {
         let (since, membership) = &self.history[self.history.len() - 1];
         (*since, membership)
     }
 
-    /// The one that was in force right before the entry at `index`; the oldest one if none was.
+    /// The membership in effect just before `index`, or the oldest known one.
     pub(crate) fn before(&self, index: LogIndex) -> &Membership {
         let earlier = self.history.partition_point(|(since, _)| *since < index);
         &self.history[earlier.saturating_sub(1)].1
     }
 
-    /// The entry that put the membership at `index` in force.
+    /// The index of the membership entry in effect at `index`.
     pub(crate) fn since(&self, index: LogIndex) -> LogIndex {
         let after = self.history.partition_point(|(since, _)| *since <= index);
         self.history[after.saturating_sub(1)].0
     }
 
-    /// The one in force at `index`.
+    /// The membership in effect at `index`.
     pub(crate) fn at(&self, index: LogIndex) -> &Membership {
         let after = self.history.partition_point(|(since, _)| *since <= index);
         &self.history[after.saturating_sub(1)].1
     }
 
-    /// An entry holds a new one. An unreadable one is a bug of the leader that made it.
+    /// Records a membership entry. Panics if it is malformed, which indicates a bug in the leader.
     pub(crate) fn append(&mut self, index: LogIndex, data: &Bytes) {
         let membership = Membership::from_bytes(data)
             .unwrap_or_else(|error| panic!("membership entry {index}: {error}"));
         self.history.push((index, membership));
     }
 
-    /// Entries from `index` on were removed.
+    /// Discards the memberships at `index` and later.
     pub(crate) fn truncate_from(&mut self, index: LogIndex) {
         let keep = self.history.partition_point(|(since, _)| *since < index);
         self.history.truncate(keep.max(1));
     }
 
-    /// The log begins after `base`.
+    /// Discards the memberships that were superseded by index `base`.
     pub(crate) fn compact(&mut self, base: LogIndex) {
         let after = self.history.partition_point(|(since, _)| *since <= base);
         self.history.drain(..after.saturating_sub(1));
     }
 
-    /// A snapshot replaced everything.
+    /// Replaces the history with a snapshot's membership.
     pub(crate) fn restore(&mut self, index: LogIndex, membership: Membership) {
         self.history = vec![(index, membership)];
     }
@@ -216,7 +215,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// RAFT-1: a quorum is a majority of all voters, up or down; even counts work.
+    /// RAFT-1: a quorum is a majority of all voters, up or down, for both odd and even group sizes.
     #[test]
     fn the_majority_of_each_size() {
         for (voters, needed) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)] {

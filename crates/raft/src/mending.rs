@@ -1,19 +1,19 @@
-//! What of this server's log is damaged or lost, and how it comes back from a leader (protocol-aware recovery: Alagappan
-//! and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18).
+//! Repairs damaged or lost log entries from the leader (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
+//! Storage", FAST '18).
 //!
-//! - *Damaged*: an entry's id is known, its data is not. The server votes by ids, as ever. It never leads, vouches and
-//!   commits only up to before the first such entry, and asks its leader for whole copies.
-//! - *Lost*: entries behind the last one are gone, with all that was known of them; it may have acknowledged some. It gives
-//!   no vote, for its log looks shorter than it promised, until a leader's log stands for what it acknowledged.
+//! - *Damaged*: an entry's id is known but its payload is corrupt. The server votes as usual but cannot lead. It
+//!   acknowledges and commits only the entries before the damage, and asks the leader for intact copies.
+//! - *Lost*: the tail of the log is gone, including the ids, and may have been acknowledged. The server does not vote
+//!   until a leader has restored everything it may have acknowledged.
 //!
-//! A disk may lose what was durable and not know it. The leader of the term in which it was acknowledged finds out, since the
-//! server rejects what it had accepted, and tells it (`Reverted`): from then on it is as if the disk had known.
+//! A disk can also lose durable data silently. The leader that received the acknowledgement detects this when the
+//! server rejects entries it had accepted. The leader sends `Reverted`, and the server then treats the entries as lost.
 //!
-//! Where no majority is up and whole, nobody leads who could send it again, and nothing can be done without risking what was
-//! acknowledged. After some patience the server is *stranded*: it goes on refusing votes and answers as before, and says so, for
-//! its operators to see. Once somebody leads, it mends.
+//! Without an intact, running majority, there may be no leader to repair the log, and any progress would put
+//! acknowledged writes at risk. After a timeout the server reports itself to operators as *stranded*. It keeps refusing
+//! votes and requests, and repair starts once there is a leader.
 //!
-//! Not here: finding damage (`storage`).
+//! The `storage` crate detects the damage.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,15 +23,15 @@ use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Record, Recovered, Ter
 use crate::Body;
 use crate::node::{Outputs, Raft};
 
-/// A server that lacks something is stranded if it hears no leader for this many of the longest election timeouts.
+/// A server that needs repair is stranded after this many maximum election timeouts without a leader.
 const STRANDED_AFTER: u32 = 5;
 
-/// What a server lacks of what it once vouched for, for people.
+/// A summary of a server's damaged and lost entries, for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Missing {
     /// The first and the last entry whose data is damaged, and how many there are.
     pub damaged: Option<(LogIndex, LogIndex, usize)>,
-    /// The last entry of the log, if entries after it were lost with everything that was known of them.
+    /// The last remaining entry, if the entries after it were lost completely.
     pub lost_behind: Option<LogIndex>,
 }
 
@@ -49,16 +49,16 @@ impl fmt::Display for Missing {
     }
 }
 
-/// What is missing of a log that this server once vouched for.
+/// The parts of the log that need repair.
 #[derive(Debug, Default)]
 pub(crate) struct Mending {
-    /// When this server counts as stranded, unless it hears a leader before; `None` once it does.
+    /// When this server becomes stranded unless it hears from a leader. `None` once it is stranded.
     stranded_at: Option<Time>,
     damaged: BTreeSet<LogIndex>,
     /// Entries may be lost up to this index.
     lost: Option<LogIndex>,
-    /// The term at the start, or when a leader told of the loss: no leader of a later term was ever sent an acknowledgement of
-    /// what is lost.
+    /// The term at startup or when a leader reported the loss. The lost entries were never acknowledged in a later
+    /// term.
     started_in: Term,
 }
 
@@ -77,40 +77,40 @@ impl Mending {
         self.damaged.is_empty() && self.lost.is_none()
     }
 
-    /// Whether the log's end is what this server promised, so that it can compare it with a candidate's.
+    /// Whether this server knows the true end of its log, which it needs to judge a candidate.
     pub(crate) fn may_vote(&self) -> bool {
         self.lost.is_none()
     }
 
-    /// The log is whole up to here, and to `index` at most.
+    /// The end of the log's intact prefix, capped at `index`.
     pub(crate) fn whole_up_to(&self, index: LogIndex) -> LogIndex {
         let before = self.damaged.first().and_then(|first| first.prev());
         before.map_or(index, |before| before.min(index))
     }
 
-    /// The log ends before `index`.
+    /// Forgets damage at `index` and later after a truncation.
     pub(crate) fn truncate_from(&mut self, index: LogIndex) {
         self.damaged.split_off(&index);
     }
 
-    /// A snapshot stands for everything up to `index`.
+    /// Forgets damage up to `index`, which a snapshot has replaced.
     pub(crate) fn installed(&mut self, index: LogIndex) {
         self.damaged = self.damaged.split_off(&index.next());
     }
 }
 
 impl Raft {
-    /// Whether this server may lead: it may campaign, and has everything that it vouched for.
+    /// Whether this server may campaign and has an intact log.
     pub(crate) fn is_electable(&self) -> bool {
         self.may_campaign() && self.mending.is_whole()
     }
 
-    /// Whether everything that this server ever vouched for is here.
+    /// Whether this server still has every entry it acknowledged.
     pub fn is_whole(&self) -> bool {
         self.mending.is_whole()
     }
 
-    /// What is missing here, if anything.
+    /// The damaged and lost entries, if any.
     pub fn missing(&self) -> Option<Missing> {
         let Mending { damaged, lost, .. } = &self.mending;
         let ends = damaged.first().zip(damaged.last());
@@ -119,34 +119,33 @@ impl Raft {
         (!self.is_whole()).then_some(Missing { damaged, lost_behind })
     }
 
-    /// Whether something is missing here and nobody has led for long who could send it again: most likely no majority of the
-    /// members is up and whole.
+    /// Whether this server needs repair and has had no leader for a long time. The likely cause is that no majority is
+    /// both running and intact.
     pub fn is_stranded(&self) -> bool {
         !self.is_whole() && self.mending.stranded_at.is_none()
     }
 
-    /// When this server is stranded unless it hears a leader.
+    /// When this server becomes stranded unless it hears from a leader.
     pub(crate) fn mending_deadline(&self) -> Option<(Time, &'static str)> {
         let at = self.mending.stranded_at.filter(|_| !self.is_whole())?;
         Some((at, "nobody to mend what is damaged"))
     }
 
-    /// A leader was heard, or this server has just started: it counts as stranded only after another period without a leader.
+    /// Restarts the stranded timer, at startup or after hearing from a leader.
     pub(crate) fn postpone_stranded(&mut self, now: Time) {
         if !self.is_whole() {
             self.mending.stranded_at = Some(now + STRANDED_AFTER * self.config.timing.election_max);
         }
     }
 
-    /// From here on this server counts as stranded, if it has heard no leader for long enough.
+    /// Marks this server as stranded if the timer has expired.
     pub(crate) fn check_stranded(&mut self, now: Time) {
         if self.mending_deadline().is_some_and(|(at, _)| at <= now) {
             self.mending.stranded_at = None;
         }
     }
 
-    /// An append that goes on behind a damaged or lost entry is answered with where the leader is to begin instead. Returns
-    /// whether that was so.
+    /// If an append starts after a damaged or lost entry, tells the leader where to resend from and returns true.
     pub(crate) fn asks_to_mend(
         &mut self,
         from: NodeId,
@@ -156,7 +155,7 @@ impl Raft {
     ) -> bool {
         let whole = self.mending.whole_up_to(prev.index);
         let damaged = whole < prev.index;
-        // What is lost was acknowledged: the leader believes that it is here.
+        // The lost entries were acknowledged, so the leader assumes that this server has them.
         let lost = self.mending.lost.is_some()
             && prev.index >= self.log.base().index
             && !self.log.holds(prev);
@@ -172,7 +171,7 @@ impl Raft {
         true
     }
 
-    /// The leader has proof that this server acknowledged more than it has.
+    /// Handles `Reverted`: the leader has proof that this server lost acknowledged entries.
     pub(crate) fn reverted(
         &mut self,
         now: Time,
@@ -188,7 +187,8 @@ impl Raft {
         self.mending.lost = self.mending.lost.max(Some(last.index));
         self.mending.started_in = self.term();
         self.postpone_stranded(now);
-        // The vote of this term may be lost as well. To take it for the leader's is safe: nobody else can win this term.
+        // This term's vote may be lost too. Recording a vote for the leader is safe, because no other server can win
+        // this term.
         if self.hard_state.voted_for.is_none() {
             self.hard_state.voted_for = Some(from);
             self.durability.hard_state_changed();
@@ -199,7 +199,7 @@ impl Raft {
         self.send(out, when, from, Body::Damaged { hint, round });
     }
 
-    /// Entries that the log holds came again: those that were damaged are written anew.
+    /// Rewrites damaged entries from the copies in `known`.
     pub(crate) fn mend(&mut self, known: &[Entry], out: &mut Outputs) {
         let is_damaged = |entry: &Entry| self.mending.damaged.contains(&entry.id.index);
         let same = |a: &Entry, b: &Entry| is_damaged(a) == is_damaged(b);
@@ -216,9 +216,9 @@ impl Raft {
         }
     }
 
-    /// The log agrees with the leader's up to `agreed`: ends the loss if everything that was acknowledged is certainly here again.
-    /// If the entry at `agreed` is of the leader's own term, all that was committed in earlier terms is here. Nothing of this
-    /// term is missing either, if the term is later than the loss, or the log is as long as it was.
+    /// Clears the loss once all acknowledged entries are certainly restored. The log matches the leader's up to
+    /// `agreed`. If that entry is from the leader's term, all entries committed in earlier terms are present. The
+    /// current term's entries are present too if the term began after the loss or the log has regained its length.
     pub(crate) fn confirm(&mut self, agreed: LogIndex, out: &mut Outputs) {
         let Some(lost) = self.mending.lost else { return };
         let long_enough = agreed >= lost || self.term() > self.mending.started_in;

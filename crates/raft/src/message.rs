@@ -1,7 +1,6 @@
-//! What servers send each other (Raft, Figures 2 and 13, as one-way messages).
+//! The messages between servers (Figures 2 and 13).
 //!
-//! The paper's RPCs are pairs of messages here: a reply is a message of its own, and any of them
-//! may be lost, doubled, delayed or reordered.
+//! Each of the paper's RPCs is a pair of one-way messages. Any message may be lost, duplicated, delayed or reordered.
 
 use bytes::Bytes;
 use quorate_contracts::{Entry, EntryId, Incarnation, LogIndex, SnapshotMeta, Term};
@@ -11,24 +10,24 @@ use quorate_contracts::{Entry, EntryId, Incarnation, LogIndex, SnapshotMeta, Ter
 pub struct Message {
     /// The sender's term; for a pre-vote, the term that it would campaign in.
     pub term: Term,
-    /// Which server of its sender's id says it.
+    /// The sender's incarnation.
     pub life: Incarnation,
-    /// What it says.
+    /// The payload.
     pub body: Body,
 }
 
-/// Names one question for an index to read at; each question has a new one.
+/// The unique id of a read index request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Attempt(pub u64);
 
-/// What a message says.
+/// The payload of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
     /// A candidate asks for a vote (section 5.2).
     RequestVote {
-        /// Only asks whether it would get it (thesis, 9.6): nobody's term changes.
+        /// Whether this is a pre-vote, which changes no term (thesis, 9.6).
         pre_vote: bool,
-        /// The leader asked for this election (thesis, 3.10): voters do not protect it.
+        /// Whether the leader requested this election. If so, voters may vote although it is alive (thesis, 3.10).
         transfer: bool,
         /// The candidate's last entry (section 5.4.1).
         last: EntryId,
@@ -48,102 +47,101 @@ pub enum Body {
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: LogIndex,
-        /// Grows with each heartbeat round; comes back, and so proves that the sender was heard after the
+        /// The heartbeat round. The response echoes it, which proves that the follower heard from the leader after the
         /// round began.
         round: u64,
     },
-    /// Answer to `AppendEntries`: the log agrees with the leader's up to here, durably.
+    /// Response to `AppendEntries`: the log matches the leader's and is durable up to `matched`.
     Accepted {
-        /// Highest index known to agree.
+        /// The highest index known to match.
         matched: LogIndex,
-        /// As asked.
+        /// Echoed from the request.
         round: u64,
     },
-    /// Answer to `AppendEntries` that says what `Accepted` says, of a server whose disk is full, or nearly so: it should
-    /// not lead.
+    /// Like `Accepted`, but the sender's disk is full or nearly full, so it should not become leader.
     Full {
         /// As in `Accepted`.
         matched: LogIndex,
-        /// As asked.
+        /// Echoed from the request.
         round: u64,
-        /// Whether it takes entries all the same. If not, those that were sent are to be sent again once it does.
+        /// Whether the sender still accepts entries. If not, the leader must resend them later.
         takes: bool,
     },
-    /// Answer to `AppendEntries`: the log has no such `prev`.
+    /// Response to `AppendEntries`: the log does not contain `prev`.
     Rejected {
-        /// Index of the `prev` that was asked about.
+        /// The index of the rejected `prev`.
         prev: LogIndex,
-        /// Where the logs may agree: the last entry not after `prev` whose term is not above
-        /// `prev`'s. It lets the leader skip a whole term in one round trip.
+        /// The last entry that could match: neither its index nor its term exceeds that of `prev`. It lets the leader
+        /// skip a whole term per round trip.
         hint: EntryId,
-        /// As asked.
+        /// Echoed from the request.
         round: u64,
     },
-    /// Answer to `AppendEntries` or `Reverted`: the log may agree, but behind `hint` some of what was acknowledged is damaged or
-    /// lost. It is not to be counted any more, and to be sent again.
+    /// Response to `AppendEntries` or `Reverted`: acknowledged entries after `hint` are damaged or lost. The leader
+    /// must stop counting them and resend them.
     Damaged {
-        /// The log is whole up to this entry at least.
+        /// The log is intact at least up to this entry.
         hint: EntryId,
-        /// As asked.
+        /// Echoed from the request.
         round: u64,
     },
-    /// The leader has proof that the receiver acknowledged everything up to `last`, and that it lacks some of it now. It is to
-    /// know so itself: it must give no vote, and be mended.
+    /// Tells the receiver that it has lost entries it had acknowledged. It must not vote until its log is repaired.
     Reverted {
-        /// What it acknowledged.
+        /// The last entry that the receiver acknowledged.
         last: EntryId,
-        /// Comes back.
+        /// Echoed in the response.
         round: u64,
     },
-    /// A piece of the leader's snapshot (section 7, Figure 13).
+    /// A chunk of the leader's snapshot (section 7, Figure 13).
     InstallSnapshot {
-        /// What the snapshot stands for.
+        /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Where the piece goes.
+        /// The chunk's offset in the snapshot.
         offset: u64,
-        /// The piece.
+        /// The chunk's data.
         bytes: Bytes,
-        /// Whether it is the last one (`done`).
+        /// Whether this is the last chunk.
         done: bool,
-        /// The leader's newest round; comes back once the snapshot is there.
+        /// The leader's latest round, echoed once the snapshot is installed.
         round: u64,
     },
-    /// Answer to `InstallSnapshot` as long as the snapshot is not whole.
+    /// Response to `InstallSnapshot` while the snapshot is incomplete.
     SnapshotProgress {
-        /// Which snapshot.
+        /// The snapshot's last entry, which identifies it.
         last: EntryId,
-        /// The piece wanted next begins here.
+        /// The offset of the next expected chunk.
         next_offset: u64,
     },
     /// The leader asks the receiver to campaign at once (thesis, 3.10).
     TimeoutNow,
-    /// The sender is of a later term than the message that it got.
+    /// Response to a request with an outdated term.
     Stale,
-    /// A server asks the leader for an index to read at (thesis, 6.4).
+    /// Asks the leader for a read index (thesis, 6.4).
     ReadRequest {
-        /// Comes back with the answer.
+        /// Echoed in the response.
         attempt: Attempt,
     },
-    /// Answer to `ReadRequest`: the sender led after it got the request.
+    /// Response to `ReadRequest`. The sender was still the leader after receiving the request.
     ReadAnswer {
-        /// As asked.
+        /// Echoed from the request.
         attempt: Attempt,
-        /// Its commit index then.
+        /// The leader's commit index at that time.
         index: LogIndex,
     },
-    /// The leader is about to send no more heartbeats, until something happens; everything up to `last` is committed.
+    /// Announces that the leader will stop sending heartbeats while the group is idle. All entries up to `last` are
+    /// committed.
     Hibernate {
         /// The last entry of its log.
         last: EntryId,
-        /// Comes back.
+        /// Echoed in the response.
         round: u64,
     },
-    /// Answer to `Hibernate`: the sender has the same log, and waits for the leader without a timer.
+    /// Response to `Hibernate`: the sender has the same log and has stopped its election timer.
     Hibernating {
-        /// As asked.
+        /// Echoed from the request.
         round: u64,
     },
-    /// The sender slept and does not any more: another server asks for its vote. Is the leader there?
+    /// Asks a hibernating leader to resume heartbeats, for example because another server is campaigning.
     Awake,
 }
 
@@ -174,7 +172,7 @@ impl Body {
         }
     }
 
-    /// Whether it asks for something (the paper's "RPC"), rather than answering.
+    /// Whether this is a request (an RPC in the paper) rather than a response.
     pub fn is_request(&self) -> bool {
         matches!(
             self,

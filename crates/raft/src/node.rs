@@ -1,7 +1,7 @@
-//! One Raft server: its state (Figure 2), the one door in, and the rules for all servers.
+//! A Raft server: its state, its entry point `step`, and the rules for all servers (Figure 2).
 //!
-//! What each role does with a message is in `follower`, `candidate` and `leader`; what becomes durable, and
-//! when an answer may leave, is in `durability`.
+//! Role-specific handlers are in `follower`, `candidate` and `leader`. `durability` decides when a response may be
+//! sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,32 +23,32 @@ use crate::progress::{FollowerView, Progress};
 use crate::read_index::Reads;
 use crate::{Body, ChangeOutcome, Config, Members, Membership, Message, Timing, TransferOutcome};
 
-/// Entries that are applied here and that every follower has may take this part of `Limits::memory_bytes`: a sixteenth.
+/// Entries that are applied and fully replicated may use `Limits::memory_bytes` divided by this number.
 const SHARE_OF_SETTLED: usize = 16;
 
-/// What a server is doing.
+/// A server's role and role-specific state.
 #[derive(Debug)]
 pub(crate) enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks for votes, or whether it would get them.
+    /// Requests votes or pre-votes.
     Candidate(Candidate),
     /// Leads its term.
     Leader(Box<Leader>),
 }
 
-/// What a server is doing, as others see it.
+/// A server's role, as shown in its status.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum RoleName {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it would be elected.
+    /// Requests pre-votes.
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Leads.
+    /// Leads the current term.
     Leader,
-    /// Gets the log and does not vote.
+    /// Receives the log but does not vote.
     Learner,
 }
 
@@ -58,26 +58,26 @@ pub struct Raft {
     pub(crate) config: Config,
     pub(crate) random: Random,
     pub(crate) hard_state: HardState,
-    /// The server that was told of this term's vote since this process started. `voted_for` holds an id only, and another server
-    /// that comes under the same id must not be given the vote as well.
+    /// The recipient of this term's vote, if it was granted since startup. `voted_for` holds only an id, and another
+    /// incarnation of that id must not get the vote too.
     pub(crate) vote_told: Option<(NodeId, Incarnation)>,
     pub(crate) log: Log,
     pub(crate) memberships: Memberships,
     pub(crate) durability: Durability,
-    /// What of the log is damaged or lost.
+    /// The damaged and lost parts of the log.
     pub(crate) mending: Mending,
     pub(crate) role: Role,
     /// The leader of this term, if it is known.
     pub(crate) leader: Option<NodeId>,
-    /// When a leader was last heard.
+    /// When this server last heard from a leader.
     pub(crate) leader_heard_at: Time,
-    /// The leader that was heard then. Unlike `leader`, it is kept when that one is taken for gone.
+    /// The last leader heard from. Unlike `leader`, it is kept when that server is presumed dead.
     pub(crate) last_leader: Option<NodeId>,
-    /// The leader's own commit index, as last heard.
+    /// The last commit index received from the leader.
     pub(crate) leader_commit: LogIndex,
     /// Highest index known to be committed (`commitIndex`).
     pub(crate) commit: LogIndex,
-    /// When to campaign, unless a leader is heard. `None` before the first step.
+    /// The election deadline. `None` before the first step.
     pub(crate) election_at: Option<Time>,
     /// Campaigns since a leader was last known.
     pub(crate) campaigns: u32,
@@ -85,75 +85,75 @@ pub struct Raft {
     pub(crate) snapshot: Option<SnapshotMeta>,
     /// A snapshot being received.
     pub(crate) incoming: Option<Incoming>,
-    /// The snapshot file is busy with a piece that this server took itself.
+    /// Whether a write of a local snapshot is in progress.
     pub(crate) snapshot_file_busy: bool,
-    /// The storage wants to remove entries up to this one, since they keep old segments on the disk. They go with the first snapshot
-    /// that covers them, without the trailing entries that are usually kept.
+    /// Storage has asked to release the entries up to this index, because they pin old segments. The first snapshot
+    /// that covers them compacts them, even if they would normally be kept as trailing entries.
     pub(crate) let_go: LogIndex,
-    /// The leader sends no heartbeats, and no timer runs until it does or its connection is lost.
+    /// Whether this follower is hibernating. Its election timer is stopped until the leader resumes or disconnects.
     pub(crate) sleeping: bool,
-    /// Other servers that host a group which has not begun, and when they said so.
+    /// When each other server last announced that it awaits this group's bootstrap.
     pub(crate) announced: BTreeMap<NodeId, Time>,
-    /// What room the disk has for the log.
+    /// The disk space available for the log.
     pub(crate) room: Room,
-    /// Reads of this server's clients.
+    /// Pending reads from local clients.
     pub(crate) reads: Reads,
-    /// What this server's clients are told at the end of the step.
+    /// Replies to emit at the end of the step.
     pub(crate) answers: Vec<Reply>,
-    /// The disk failed; nothing more is done.
+    /// Whether the disk has failed. All further input is then ignored.
     pub(crate) failed: bool,
 }
 
-/// What a client of the core asks.
+/// A request to the Raft core.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// Append these commands, if this server leads. Answered with `Appended` or `Refused`.
     Propose(Vec<Bytes>),
-    /// At which index a read that arrives now is up to date (RAFT-21). Answered with `ReadReady` or `ReadRefused`.
+    /// Get the read index for a linearizable read (RAFT-21). Answered with `ReadReady` or `ReadRefused`.
     Read(RequestId),
-    /// Hand leadership over to that voter, or to the best one (RAFT-7). Answered with `Transfer`.
+    /// Transfer leadership to the given voter, or to the most up-to-date one (RAFT-7). Answered with `Transfer`.
     Transfer(Option<NodeId>),
     /// Change the members (RAFT-22). Answered with `Members`.
     ChangeMembers(Members),
-    /// Tell these servers that this one hosts the group, which has not begun. Not answered.
+    /// Tell these servers that this one awaits the group's bootstrap. Has no reply.
     Announce(Vec<NodeId>),
-    /// The group begins with these members, unless it has begun. Not answered.
+    /// Bootstrap the group with these members, unless it has already started. Has no reply.
     Bootstrap(Membership),
 }
 
-/// What it is told.
+/// A reply from the Raft core.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// The commands are in the leader's log from this entry on. They are committed once the commit
-    /// index reaches them in this term.
+    /// The commands were appended to the leader's log. They are committed once the commit index reaches them in this
+    /// term.
     Appended {
-        /// The first one's id; the others follow.
+        /// The id of the first entry. The others follow consecutively.
         first: EntryId,
     },
-    /// The commands were not taken: nothing happened.
+    /// The commands were refused and had no effect.
     Refused {
-        /// Why.
+        /// The reason for the refusal.
         reason: Refusal,
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
     /// The state is up to date for these reads once `index` is applied.
     ReadReady {
         /// The reads.
         ids: Vec<RequestId>,
-        /// Everything that was committed when they arrived is at most here.
+        /// At least the commit index at the time the reads arrived.
         index: LogIndex,
     },
-    /// Nobody answered for these reads.
+    /// No read index could be obtained for these reads.
     ReadRefused {
         /// The reads.
         ids: Vec<RequestId>,
-        /// Why.
+        /// The reason for the refusal.
         reason: Refusal,
     },
-    /// What came of a transfer.
+    /// The result of a leadership transfer.
     Transfer(TransferOutcome),
-    /// What came of a change of members.
+    /// The result of a membership change.
     Members(ChangeOutcome),
 }
 
@@ -213,7 +213,7 @@ impl Process for Raft {
 }
 
 impl Raft {
-    /// A server as it was recovered from its disk. `seed` makes its random choices.
+    /// Creates a server from recovered state. `seed` determines its random choices.
     pub fn new(config: Config, recovered: Recovered, seed: u64) -> Self {
         let mut initial = Membership::of_voters(config.voters.iter().copied());
         initial.learners.extend(&config.learners);
@@ -278,7 +278,7 @@ impl Raft {
         self.hard_state
     }
 
-    /// What it is doing.
+    /// The current role.
     pub fn role(&self) -> RoleName {
         match &self.role {
             Role::Leader(_) => RoleName::Leader,
@@ -289,7 +289,7 @@ impl Raft {
         }
     }
 
-    /// Whether it leads its term.
+    /// Whether this server is the leader.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
@@ -304,7 +304,7 @@ impl Raft {
         self.commit
     }
 
-    /// The commit index that the leader told of, which may lie ahead of what is here.
+    /// The leader's last known commit index, which may be ahead of the local log.
     pub fn leader_commit(&self) -> LogIndex {
         self.leader_commit.max(self.commit)
     }
@@ -329,8 +329,8 @@ impl Raft {
         self.log.in_memory(index)
     }
 
-    /// Frees memory: this server no longer needs the entries up to and including `applied`. Those that no follower waits for
-    /// either may keep a small part of the log's memory, so that a busy minute does not leave the process large for good.
+    /// Evicts entries up to and including `applied` that no follower still needs, so that memory use drops after a
+    /// burst. A small share of them stays cached.
     pub(crate) fn forget_applied(&mut self, applied: LogIndex) {
         let up_to = match &self.role {
             Role::Leader(leader) => {
@@ -342,19 +342,18 @@ impl Raft {
         self.log.shed(keep, up_to.min(self.durability.index()));
     }
 
-    /// The members in force.
+    /// The current membership.
     pub fn membership(&self) -> &Membership {
         self.memberships.current()
     }
 
-    /// Whether the members in force are committed, so that they stay in force.
+    /// Whether the current membership is committed and not joint.
     pub fn has_settled_membership(&self) -> bool {
         let (since, membership) = self.memberships.newest();
         since <= self.commit && !membership.is_joint()
     }
 
-    /// The members that were in force at `index`, which the log must still reach: what a snapshot up to
-    /// there is to say.
+    /// The membership to record in a snapshot that ends at `index`. The log must still cover `index`.
     pub fn membership_at(&self, index: LogIndex) -> &Membership {
         self.memberships.at(index)
     }
@@ -377,7 +376,7 @@ impl Raft {
         }
     }
 
-    /// What this server knows of each other one's log, if it leads.
+    /// The replication progress of each follower. Empty unless this server is the leader.
     pub fn followers(&self) -> Vec<FollowerView> {
         match &self.role {
             Role::Leader(leader) => leader.followers(),
@@ -385,7 +384,7 @@ impl Raft {
         }
     }
 
-    /// The first entry of each run of one term in the log, the oldest first.
+    /// The first entry of each term in the log, oldest first.
     pub fn term_starts(&self) -> impl ExactSizeIterator<Item = EntryId> {
         self.log.term_starts().iter().copied()
     }
@@ -394,7 +393,7 @@ impl Raft {
         self.is_voter_in(self.membership())
     }
 
-    /// Whether these members name this very server as a voter, and not one that had its id before.
+    /// Whether this server's id and incarnation are among the voters of `members`.
     pub(crate) fn is_voter_in(&self, members: &Membership) -> bool {
         members.life_of(self.config.node) == Some(self.config.life)
     }
@@ -413,7 +412,7 @@ impl Raft {
         }
     }
 
-    /// Appends commands to the log, if this server leads; they leave with the next wake-up.
+    /// Appends commands to the log if this server is the leader. They are sent on the next wake-up.
     pub(crate) fn propose(&mut self, commands: Vec<Bytes>) -> Reply {
         match self.refuses_proposals() {
             Some(reason) => Reply::Refused { reason, leader: self.leader },
@@ -444,11 +443,11 @@ impl Raft {
         }
     }
 
-    /// The first wake-up: a cluster that starts together should not wait for a full timeout.
-    /// Whoever comes back to a cluster that has a leader is refused by the pre-vote.
+    /// Schedules an early first election, so that a starting cluster does not wait for a full timeout. If the cluster
+    /// already has a leader, the pre-vote fails harmlessly.
     pub(crate) fn start(&mut self, now: Time) {
         if self.config.lease.is_some() {
-            // Before the restart it may have promised a leader to elect nobody.
+            // This server may have granted a lease before it restarted.
             self.leader_heard_at = now;
         }
         self.postpone_stranded(now);
@@ -456,7 +455,7 @@ impl Raft {
         self.election_at = Some(self.not_before_lease(now) + wait);
     }
 
-    /// Rules for all servers (Figure 2): terms first, then the message itself.
+    /// Applies the rules for all servers (Figure 2): checks the term, then handles the message.
     fn receive(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
         self.disturbed_by(from, &message.body);
         self.roused_by(now, from, &message.body, out);
@@ -475,9 +474,8 @@ impl Raft {
         }
     }
 
-    /// Whether an answer to this candidate or leader comes from another server than the voter that the members in force name: an id
-    /// may be used again. Such an answer must not count, since the newcomer neither cast the voter's vote nor has its log. A
-    /// learner's id stands for whichever server answers; if that changes, what was known of its log is forgotten.
+    /// Whether a response to this candidate or leader comes from a different incarnation than the voter in the current
+    /// membership. Such a response must not count, because its sender has neither the voter's vote nor its log.
     fn is_another_life(&mut self, now: Time, from: NodeId, life: Incarnation) -> bool {
         if matches!(self.role, Role::Follower) {
             return false;
@@ -496,11 +494,11 @@ impl Raft {
         false
     }
 
-    /// A message of a later term makes a follower of everyone (section 5.1), with three
-    /// exceptions. Returns whether the message is to be looked at.
+    /// Becomes a follower on seeing a later term (section 5.1), with three exceptions. Returns whether to process the
+    /// message.
     fn looks_at_later_term(&mut self, now: Time, from: NodeId, message: &Message) -> bool {
         match &message.body {
-            // Nobody's term changes for a question, or for the answer that encourages.
+            // Pre-vote requests and granted pre-votes do not change the term.
             Body::RequestVote { pre_vote: true, .. }
             | Body::Vote { pre_vote: true, granted: true } => {}
             // A live leader is protected from servers that only lost touch with it (thesis, 6.4.1).
@@ -551,8 +549,7 @@ impl Raft {
         }
     }
 
-    /// Enters `term`, if it is later, as a follower. Everything that only a leader or a candidate
-    /// holds ends with the role.
+    /// Becomes a follower, advancing to `term` if it is later. Drops all leader and candidate state.
     pub(crate) fn become_follower(&mut self, now: Time, term: Term, leader: Option<NodeId>) {
         if term > self.term() {
             self.hard_state = HardState { term, voted_for: None };
@@ -573,7 +570,7 @@ impl Raft {
         }
     }
 
-    /// The next campaign is a full random timeout away (section 5.2).
+    /// Restarts the election timer with a random timeout (section 5.2).
     pub(crate) fn reset_election(&mut self, now: Time) {
         let Timing { election_min, election_max, .. } = self.config.timing;
         self.election_at = Some(now + self.draw(election_min, election_max));
@@ -584,14 +581,14 @@ impl Raft {
         out.push(Output::Send { when, to, message });
     }
 
-    /// A connection closed. If it was the leader's, voters campaign soon, one after the other; the
-    /// pre-vote protects a leader that only this server lost.
+    /// Handles a closed connection. If it was the leader's, voters campaign after short, staggered delays. Pre-vote
+    /// protects a leader that the other servers can still reach.
     fn member_lost(&mut self, now: Time, member: NodeId, out: &mut Outputs) {
         if let Role::Leader(leader) = &mut self.role {
             leader.member_lost(member);
         } else if self.leader == Some(member) {
             if !self.is_electable() {
-                // It will not campaign, and a leader that sleeps may not know that a connection of its own broke.
+                // This server will not campaign, and a hibernating leader may not notice the broken connection.
                 self.wake_leader(now, out);
             }
             self.leader = None;
@@ -615,7 +612,7 @@ impl Raft {
     }
 }
 
-/// The members of a snapshot. An unreadable one is damage that its checksum did not see: a bug.
+/// Decodes a snapshot's membership. The data passed its checksum, so a failure is a bug.
 pub(crate) fn decode_membership(meta: &SnapshotMeta) -> Membership {
     Membership::from_bytes(&meta.membership)
         .unwrap_or_else(|error| panic!("membership of snapshot {}: {error}", meta.last))

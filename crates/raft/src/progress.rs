@@ -1,5 +1,4 @@
-//! What a leader knows of one other server's log (`nextIndex`, `matchIndex`), and how much of it
-//! may be on its way.
+//! The leader's replication state for one follower: `nextIndex`, `matchIndex` and flow control.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,75 +8,74 @@ use quorate_contracts::{EntryId, Incarnation, LogIndex, NodeId, Room, Time};
 /// A leader's view of another server.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    /// Highest index known to be on that server durably (`matchIndex`): proven.
+    /// The highest index known to be durable on the follower (`matchIndex`).
     pub(crate) matched: LogIndex,
     /// Next index to send (`nextIndex`): an optimistic guess.
     pub(crate) next: LogIndex,
-    /// How it is being fed.
+    /// The replication mode.
     pub(crate) feed: Feed,
-    /// Commit index that it was told of.
+    /// The last commit index sent to the follower.
     pub(crate) told_commit: LogIndex,
-    /// When it was last heard of, in this term.
+    /// When the follower last responded in this term.
     pub(crate) heard: Time,
-    /// Which server it is that answers under this id, once one has.
+    /// The follower's incarnation, once it has responded.
     pub(crate) life: Option<Incarnation>,
-    /// The round in which it was last found to lack something. Rejections of what was sent in earlier rounds say nothing new.
+    /// The round in which probing last started. Rejections from earlier rounds are stale.
     pub(crate) probing_since: u64,
-    /// The leader's newest round when `matched` was learnt: an answer to a later round was given after that.
+    /// The leader's latest round when `matched` was updated. Responses to later rounds were sent after that update.
     pub(crate) proven_in: u64,
-    /// Acknowledgements in answer to earlier rounds do not count: since then the server lost a part of its log, or another
-    /// server took its id.
+    /// Acknowledgements from earlier rounds are ignored, because the follower has since lost entries or been replaced.
     pub(crate) believed_since: u64,
-    /// The newest round that it was told of, and the newest that it answered.
+    /// The latest round sent to the follower.
     pub(crate) told_round: u64,
-    /// See `told_round`.
+    /// The latest round that the follower acknowledged.
     pub(crate) answered_round: u64,
-    /// It sleeps, as its leader asked.
+    /// Whether the follower is hibernating.
     pub(crate) asleep: bool,
-    /// What room its disk has, as it said last.
+    /// The disk space that the follower last reported.
     pub(crate) disk: Room,
-    /// Set once it is no member any more: until then it is still sent entries, so that it learns of its removal.
+    /// Set when the follower is removed. Replication continues until this time, so that it learns of its removal.
     pub(crate) leaving: Option<Time>,
-    /// Appends on their way: last index and bytes of each.
+    /// The last index and size of each in-flight append.
     in_flight: VecDeque<(LogIndex, usize)>,
     in_flight_bytes: usize,
 }
 
-/// What a leader knows of another server's log, for people to look at.
+/// A follower's replication progress, for status output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerView {
-    /// Which server.
+    /// The follower's id.
     pub node: NodeId,
     /// Highest index known to be durable there (`matchIndex`).
     pub matched: LogIndex,
     /// Next index to send (`nextIndex`).
     pub next: LogIndex,
-    /// When it was last heard of, in this term.
+    /// When the follower last responded in this term.
     pub heard: Time,
-    /// How it is being fed: `probe` until it turned out where the logs agree, then `replicate`; `snapshot` while it
-    /// lacks entries that are gone; `asleep` while there is nothing to feed it.
+    /// The replication mode: `probe` while searching for a matching entry, `replicate` while streaming, `snapshot`
+    /// while sending a snapshot, or `asleep` while hibernating.
     pub feed: &'static str,
 }
 
-/// How a follower is being fed.
+/// A follower's replication mode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Feed {
-    /// Where the logs agree is not known: one append at a time.
+    /// The match index is unknown, so only one append is sent at a time.
     Probe {
-        /// An append is on its way; the next heartbeat asks again.
+        /// Whether an append is in flight. The next heartbeat repeats the probe.
         sent: bool,
     },
     /// Entries are streamed ahead of the acknowledgements, within the window.
     Replicate,
-    /// It needs entries that are in the snapshot only.
+    /// The follower needs entries that have been compacted.
     Snapshot {
-        /// Which snapshot; none until its first piece was read.
+        /// The snapshot's last entry. `None` until the first chunk has been read.
         last: Option<EntryId>,
-        /// Next piece to send.
+        /// The offset of the next chunk.
         offset: u64,
-        /// When the last piece or request for one was made.
+        /// When a chunk was last requested or sent.
         asked: Time,
-        /// How far the receiver has come, and since when.
+        /// The receiver's highest offset and when it was reached.
         reached: (u64, Time),
     },
 }
@@ -90,7 +88,7 @@ pub(crate) struct Window {
 }
 
 impl Progress {
-    /// A server of which a leader with this last entry knows nothing, and which it asks from `round` on.
+    /// Starts probing a follower at the leader's `last` index. Only responses from `round` onwards count.
     pub(crate) fn new(last: LogIndex, now: Time, round: u64) -> Self {
         Self {
             matched: LogIndex::ZERO,
@@ -112,7 +110,7 @@ impl Progress {
         }
     }
 
-    /// This, for people to look at.
+    /// A summary for status output.
     pub(crate) fn view(&self, node: NodeId) -> FollowerView {
         let feed = match self.feed {
             Feed::Probe { .. } => "probe",
@@ -123,7 +121,7 @@ impl Progress {
         FollowerView { node, matched: self.matched, next: self.next, heard: self.heard, feed }
     }
 
-    /// Whether another append with entries may leave.
+    /// Whether flow control allows another append with entries.
     pub(crate) fn has_room(&self, window: Window) -> bool {
         if self.disk == Room::Reserve {
             return false;
@@ -137,19 +135,19 @@ impl Progress {
         }
     }
 
-    /// Whether to tell it a new commit index at once. That is only for servers that entries are streamed to; the others learn of
-    /// it with the next heartbeat.
+    /// Whether to send the new commit index immediately. Followers that are not streaming get it with the next
+    /// heartbeat.
     pub(crate) fn wants_commit(&self, commit: LogIndex) -> bool {
         self.feed == Feed::Replicate && self.told_commit < commit
     }
 
-    /// Whether nothing was heard of it for so long.
+    /// Whether the follower has been silent for at least `after`.
     pub(crate) fn is_away(&self, now: Time, after: Duration) -> bool {
         self.heard + after <= now
     }
 
-    /// Whether entries may be streamed to it, now that it has acknowledged `matched`. A server that is being sent a snapshot must
-    /// first have the snapshot, or have got as far without it.
+    /// Whether acknowledging `matched` lets the follower switch to streaming. During a snapshot transfer, it must first
+    /// reach the snapshot's index.
     pub(crate) fn may_stream(&self, matched: LogIndex) -> bool {
         match self.feed {
             Feed::Replicate => false,
@@ -159,7 +157,7 @@ impl Progress {
         }
     }
 
-    /// Whether a rejection of what follows `prev` tells the leader anything new.
+    /// Whether a rejection at `prev` tells the leader anything new.
     pub(crate) fn is_news(&self, prev: LogIndex) -> bool {
         match self.feed {
             Feed::Probe { .. } => prev.next() == self.next,
@@ -168,7 +166,7 @@ impl Progress {
         }
     }
 
-    /// An append with entries up to `last` left.
+    /// Records that entries up to `last` were sent.
     pub(crate) fn sent(&mut self, last: LogIndex, bytes: usize) {
         if let Feed::Probe { sent } = &mut self.feed {
             *sent = true;
@@ -179,7 +177,7 @@ impl Progress {
         self.next = last.next();
     }
 
-    /// The server's log agrees up to `index`. Returns whether that is news.
+    /// Records an acknowledgement up to `index`. Returns whether the match index advanced.
     pub(crate) fn accepted(&mut self, index: LogIndex) -> bool {
         while self.in_flight.front().is_some_and(|(last, _)| *last <= index) {
             if let Some((_, bytes)) = self.in_flight.pop_front() {
@@ -192,34 +190,34 @@ impl Progress {
         news
     }
 
-    /// It lost what it held from `next` on. Only what it says in answer to `round` and later ones counts: an older
-    /// acknowledgement may speak of what is gone.
+    /// Records that the follower lost the entries from `next` onwards. Acknowledgements from before `round` may refer
+    /// to those entries and are ignored.
     pub(crate) fn lost(&mut self, next: LogIndex, round: u64) {
         self.matched = self.matched.min(next.prev().unwrap_or_default());
         (self.proven_in, self.believed_since) = (round, round);
     }
 
-    /// Whether a rejection of what follows `prev` is proof that the server lost what it had acknowledged: it was asked after
-    /// that was known.
+    /// Whether a rejection at `prev` proves that the follower lost acknowledged entries. The request must have been
+    /// sent after the acknowledgement arrived.
     pub(crate) fn has_reverted(&self, prev: LogIndex, round: u64) -> bool {
         prev <= self.matched && round > self.proven_in
     }
 
-    /// Falls back to asking where the logs agree, next at `next`.
+    /// Switches to probing, starting at `next`.
     pub(crate) fn probe(&mut self, next: LogIndex) {
         self.feed = Feed::Probe { sent: false };
         self.next = next.max(self.matched.next());
         self.clear_in_flight();
     }
 
-    /// Where the logs agree is known: stream.
+    /// Switches to streaming from the match index.
     pub(crate) fn replicate(&mut self) {
         self.feed = Feed::Replicate;
         self.next = self.matched.next();
         self.clear_in_flight();
     }
 
-    /// It needs the snapshot.
+    /// Switches to sending a snapshot.
     pub(crate) fn snapshot(&mut self, now: Time) {
         self.feed = Feed::Snapshot { last: None, offset: 0, asked: now, reached: (0, now) };
         self.clear_in_flight();

@@ -1,22 +1,22 @@
-//! Reads without a log entry (thesis, 6.4; RAFT-21): the leader notes its commit index, makes sure that it still leads by a
-//! heartbeat round that begins after the read arrived, and the read is answered where it was asked, once that much
-//! is applied there.
+//! ReadIndex: linearizable reads without a log entry (thesis, 6.4; RAFT-21). The leader records its commit index and
+//! confirms its leadership with a heartbeat round that starts after the read arrived. The server that received the read
+//! answers it once it has applied that index.
 //!
 //! ```text
 //!   Read(id) ──▶ Reads: batch, attempt ──ReadRequest──▶ leader: Confirming ──round──▶ majority
 //!   ReadReady(ids, index) ◀── same attempt ──ReadAnswer── index ◀──── answers of the round
 //! ```
 //!
-//! Why it is linearizable: the index is the commit index after the read arrived; a majority was in the leader's term
-//! after that, so no later leader had committed anything by then. Each attempt has an id of its own: an answer to an earlier
-//! one is never taken for reads that came later. A leader that has not committed an entry of its own term does not know its
-//! commit index yet, and lets reads wait.
+//! This is linearizable because the commit index is taken after the read arrives, and a majority is still in the
+//! leader's term after that. No later leader can have committed anything by then. Each attempt has a unique id, so a
+//! late response is never used for newer reads. A new leader does not know the true commit index until it commits an
+//! entry of its own term, so it delays reads until then.
 //!
-//! No clock is asked, but for leases, if `Config::lease` allows them: within `election_min` after a round began
-//! that a majority answered, less what clocks may differ, no voter helps to elect another leader (`candidate`), and reads
-//! need no round of their own. `now` was read after the read arrived, also by a process that was stopped in between.
+//! Correctness depends on clocks only if `Config::lease` is set. After acknowledging a round, a voter refuses other
+//! candidates for `election_min` (see `candidate`). Within that period, minus clock drift, reads need no round of their
+//! own. `now` is sampled after the read arrives, even if the process was paused in between.
 //!
-//! Not here: waiting until the index is applied (`replica`).
+//! `replica` waits for the index to be applied.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,10 +26,10 @@ use quorate_contracts::{LogIndex, NodeId, Refusal, RequestId, Time, When};
 use crate::node::{Outputs, Raft, Role};
 use crate::{Attempt, Body, Reply};
 
-/// Questions of servers that one leader holds; those beyond are asked again.
+/// The maximum number of read requests that a leader queues. Excess requests are dropped, and their senders retry.
 const HELD_MAX: usize = 10_000;
 
-/// Reads of this server's own clients, whoever leads.
+/// Pending reads from local clients, in any role.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// Oldest first.
@@ -37,7 +37,7 @@ pub(crate) struct Reads {
     /// How many reads the batches hold.
     count: usize,
     next: Attempt,
-    /// Whom the attempts went to; with another leader or term they are over.
+    /// The leader and term of the pending attempts. A change of either invalidates them.
     asked: Option<(NodeId, quorate_contracts::Term)>,
     ask_again_at: Time,
 }
@@ -49,12 +49,12 @@ struct Batch {
     attempt: Option<Attempt>,
 }
 
-/// Reads that a leader holds.
+/// Read requests waiting for the leader to confirm its leadership.
 #[derive(Debug, Default)]
 pub(crate) struct Confirming {
-    /// They arrived after the newest round had begun.
+    /// Requests that arrived after the latest round began.
     new: Vec<(NodeId, Attempt)>,
-    /// They wait for answers to their round.
+    /// Requests waiting for their round to be acknowledged.
     rounds: VecDeque<Round>,
 }
 
@@ -76,7 +76,7 @@ impl Confirming {
 }
 
 impl Reads {
-    /// `first` is to be random: then a late answer to an attempt from before a restart is not taken for one of this process's.
+    /// `first` must be random, so that a response from before a restart does not match a new attempt.
     pub(crate) fn new(first: u64) -> Self {
         Self { next: Attempt(first), ..Self::default() }
     }
@@ -89,7 +89,7 @@ impl Reads {
         }
     }
 
-    /// Takes out what that attempt asked for.
+    /// Removes and returns the reads of `attempt`.
     fn take(&mut self, attempt: Attempt) -> Vec<RequestId> {
         let mut ids = Vec::new();
         self.batches.retain_mut(|batch| {
@@ -103,7 +103,7 @@ impl Reads {
         ids
     }
 
-    /// Takes out what came before `since`.
+    /// Removes and returns the reads that arrived at or before `since`.
     fn take_older(&mut self, since: Time) -> Vec<RequestId> {
         let mut ids = Vec::new();
         while self.batches.front().is_some_and(|batch| batch.since <= since) {
@@ -115,7 +115,7 @@ impl Reads {
 }
 
 impl Raft {
-    /// A client of this server reads.
+    /// Queues a read from a local client.
     pub(crate) fn read(&mut self, now: Time, id: RequestId) {
         if self.reads.count >= self.config.limits.reads {
             let (ids, reason) = (vec![id], Refusal::Busy);
@@ -130,7 +130,7 @@ impl Raft {
         2 * self.config.timing.election_max
     }
 
-    /// When the reads of this server want to be looked at.
+    /// When pending reads next need to be sent, retried or failed.
     pub(crate) fn reads_deadline(&self) -> Option<(Time, &'static str)> {
         let oldest = self.reads.batches.front()?;
         let to_ask = self.reads.batches.iter().any(|batch| batch.attempt.is_none());
@@ -146,8 +146,8 @@ impl Raft {
         self.reads.asked != self.leader.map(|leader| (leader, self.term()))
     }
 
-    /// Gives up old reads, and asks the leader for the others: new ones, and all of them if there is another
-    /// leader or no answer came.
+    /// Fails expired reads and requests a read index for new ones. Retries all pending reads after a leader change or a
+    /// timeout.
     pub(crate) fn ask_for_reads(&mut self, now: Time, out: &mut Outputs) {
         let patience = self.read_patience();
         if now.since(Time::ZERO) >= patience {
@@ -183,8 +183,7 @@ impl Raft {
         }
     }
 
-    /// A server asks the leader for an index to read at. A server that does not lead stays silent: the other asks again once it
-    /// knows who leads.
+    /// Queues a read index request. A non-leader ignores it, and the sender retries once it knows the leader.
     pub(crate) fn index_asked(&mut self, from: NodeId, attempt: Attempt) {
         if let Role::Leader(leader) = &mut self.role
             && leader.confirming.new.len() < HELD_MAX
@@ -194,8 +193,8 @@ impl Raft {
         }
     }
 
-    /// Everything that is read after a committed entry of this term is up to date from here on; a lease answers
-    /// at once, otherwise a round begins.
+    /// Starts a round for new reads, or answers them immediately under a lease. Does nothing until an entry of this
+    /// term is committed.
     pub(crate) fn begin_read_round(&mut self, now: Time, out: &mut Outputs) {
         let index = self.commit;
         let lease = self.has_lease(now);
@@ -211,7 +210,7 @@ impl Raft {
         leader.confirming.rounds.push_back(Round { round, index, readers });
     }
 
-    /// Sends a heartbeat of the newest round to every voter that was sent nothing since the round began.
+    /// Sends a heartbeat to every voter that has not yet been sent the latest read round.
     pub(crate) fn announce_read_round(&mut self, out: &mut Outputs) {
         let Role::Leader(leader) = &self.role else { return };
         let Some(Round { round, .. }) = leader.confirming.rounds.back() else { return };
@@ -266,7 +265,7 @@ impl Raft {
         }
     }
 
-    /// The leader's answer to an attempt: its reads are up to date once `index` is applied.
+    /// Completes an attempt. Its reads can be served once `index` is applied.
     pub(crate) fn index_known(&mut self, attempt: Attempt, index: LogIndex) {
         let ids = self.reads.take(attempt);
         if !ids.is_empty() {
@@ -274,8 +273,8 @@ impl Raft {
         }
     }
 
-    /// Whether no other leader can have been elected yet (thesis, 6.4.1). Never without an explicit bound on
-    /// the clocks.
+    /// Whether the lease guarantees that no other leader has been elected (thesis, 6.4.1). Always false unless a bound
+    /// on clock drift is configured.
     fn has_lease(&mut self, now: Time) -> bool {
         let Some(lease) = self.config.lease else { return false };
         let length = lease.length(self.config.timing.election_min);

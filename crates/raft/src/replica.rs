@@ -1,5 +1,5 @@
-//! A replica: Raft, the state machine that its log drives, and the service in front of it, as one
-//! process. What a driver runs, in production and in the simulator.
+//! A replica combines Raft, a state machine and a client-facing service into one process. Both the production driver
+//! and the simulator run it.
 //!
 //! ```text
 //!   clients ─▶ Service ──propose──▶ here: leader? ──yes──▶ Raft ──committed──▶ StateMachine
@@ -7,11 +7,11 @@
 //!                 └──────────────── outcome and events, entry by entry ◀───────────────┘
 //! ```
 //!
-//! Invariants: entries are applied in order, each once; the service is told of an entry before the next
-//! one is applied; nothing is applied while a snapshot is being loaded.
+//! Invariants: entries are applied in order and exactly once. The service is notified of each entry before the next is
+//! applied. Nothing is applied while a snapshot is loading.
 //!
-//! Not here: the snapshots that this server takes itself (`taking`), and any retry of a proposal:
-//! the service knows which of its commands may be proposed twice.
+//! Local snapshots are in `taking`. Retries are left to the service, which knows which commands are safe to propose
+//! twice.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -28,26 +28,26 @@ use crate::{
     RoleName, TransferOutcome,
 };
 
-/// What replicas send each other.
+/// A message between replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReplicaMessage<M> {
-    /// Raft's own.
+    /// A Raft protocol message.
     Raft(Message),
     /// Proposals for the leader, in order.
     Forward(Vec<Bytes>),
-    /// These proposals were not taken: nothing happened.
+    /// These proposals were refused and had no effect.
     NotTaken {
-        /// Which.
+        /// The ids of the proposals.
         ids: Vec<RequestId>,
-        /// Why.
+        /// The reason for the refusal.
         reason: Refusal,
     },
-    /// The service's own.
+    /// A message between services.
     Service(M),
 }
 
 impl<M> ReplicaMessage<M> {
-    /// Whether it brings no entries, only that its sender leads, and how far is committed.
+    /// Whether this is an `AppendEntries` without entries.
     pub fn is_heartbeat(&self) -> bool {
         let Self::Raft(Message { body: Body::AppendEntries { entries, .. }, .. }) = self else {
             return false;
@@ -56,73 +56,73 @@ impl<M> ReplicaMessage<M> {
     }
 }
 
-/// What is asked of a replica.
+/// A request to a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReplicaRequest<R> {
-    /// A client of the service asks.
+    /// A client's request to the service.
     Client(R),
-    /// Leadership is to go to that voter, or to the best one, before this server stops (RAFT-7). Answered with
-    /// `ReplicaReply::Transfer`.
+    /// Transfer leadership to the given voter or the most up-to-date one, for example before shutdown (RAFT-7).
+    /// Answered with `ReplicaReply::Transfer`.
     Transfer(Option<NodeId>),
-    /// The members are to be these, if this server leads (RAFT-22). Answered with `ReplicaReply::Members`.
+    /// Change the membership, if this server is the leader (RAFT-22). Answered with `ReplicaReply::Members`.
     ChangeMembers(Members),
-    /// A snapshot is to be taken, however short the log is: for a backup. Not answered; the file is its news.
+    /// Take a snapshot for a backup, regardless of the log's length. Has no reply: the new file signals completion.
     TakeSnapshot,
-    /// These servers are to know that this one hosts the group, which has not begun. Not answered.
+    /// Tell these servers that this one awaits the group's bootstrap. Has no reply.
     Announce(Vec<NodeId>),
-    /// The group begins with these members, unless it has begun. Not answered.
+    /// Bootstrap the group with these members, unless it has already started. Has no reply.
     Bootstrap(Membership),
 }
 
-/// What a replica answers.
+/// A reply from a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReplicaReply<R> {
-    /// To a client of the service.
+    /// The service's reply to a client.
     Client(R),
-    /// What came of a transfer.
+    /// The result of a leadership transfer.
     Transfer(TransferOutcome),
-    /// What came of a change of members.
+    /// The result of a membership change.
     Members(ChangeOutcome),
 }
 
-/// A server of one group, whole.
+/// One member of a group: Raft, the state machine and the service.
 pub struct Replica<S: Service> {
     pub(crate) raft: Raft,
     pub(crate) machine: S::Machine,
     service: S,
     /// The last entry applied.
     pub(crate) applied: EntryId,
-    /// A snapshot is to be loaded before anything is applied.
+    /// The progress of loading a snapshot, which must finish before entries are applied.
     pub(crate) loading: Loading<S::Machine>,
     /// Committed entries are being read from the disk.
     pub(crate) reading: bool,
-    /// There is more to apply than one step may.
+    /// Whether committed entries remain after the last step used up its budget.
     more_to_apply: bool,
-    /// When a work that takes more than one step goes on.
+    /// When to resume work that spans several steps.
     pub(crate) go_on_at: Time,
-    /// Proposals that leave for the leader with the next wake-up.
+    /// Proposals to forward to the leader on the next wake-up.
     forward: Vec<Bytes>,
-    /// The leader refuses proposals for want of room.
+    /// Set while the leader refuses proposals for lack of disk space.
     pub(crate) leader_full: Option<LeaderFull>,
-    /// Reads that are up to date once this much is applied.
+    /// Reads waiting for their read index to be applied.
     reads: Vec<(LogIndex, Vec<RequestId>)>,
-    /// What the service was told last.
+    /// The leader and term last reported to the service.
     told: (Option<NodeId>, Term),
-    /// Since which entry the members are in force that it was told of.
+    /// The index of the membership last reported to the service.
     told_members: Option<LogIndex>,
     serving: bool,
     pub(crate) taking: Taking,
     raft_out: Vec<Output<Raft>>,
     service_out: Vec<ServiceOutput<S>>,
-    /// An empty list with room, for what the service says while it is heard.
+    /// A reusable buffer that collects new service outputs while earlier ones are processed.
     spare: Vec<ServiceOutput<S>>,
     events: Vec<<S::Machine as StateMachine>::Event>,
 }
 
-/// What a replica looks like from outside.
+/// A replica's status.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// What it is doing.
+    /// The current role.
     pub role: RoleName,
     /// Its term.
     pub term: Term,
@@ -138,15 +138,15 @@ pub struct Status {
     pub base: EntryId,
     /// Highest index that is durable here.
     pub durable: LogIndex,
-    /// The members in force.
+    /// The current membership.
     pub membership: Membership,
-    /// It has once caught up with the cluster since it started, and so may serve clients.
+    /// Whether the replica has caught up since startup and can serve clients.
     pub serving: bool,
-    /// Its group has nothing to do and sleeps here (RAFT-23).
+    /// Whether the group is hibernating on this server (RAFT-23).
     pub asleep: bool,
-    /// What its disk lost of what it had vouched for, until a leader has sent it again.
+    /// Damaged or lost entries that await repair by a leader.
     pub missing: Option<Missing>,
-    /// Nobody has led for long who could.
+    /// Whether repair is stalled because there has been no leader for a long time.
     pub stranded: bool,
 }
 
@@ -201,8 +201,8 @@ impl<S: Service> Process for Replica<S> {
 }
 
 impl<S: Service> Replica<S> {
-    /// A replica as it was recovered from its disk. `machine` is an empty one: the snapshot and
-    /// the log bring it up to date. `seed` makes Raft's random choices.
+    /// Creates a replica from recovered state. `machine` must be empty and is rebuilt from the snapshot and log. `seed`
+    /// determines Raft's random choices.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -235,17 +235,17 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// The state as it is here.
+    /// The local state machine.
     pub fn machine(&self) -> &S::Machine {
         &self.machine
     }
 
-    /// The service in front of it.
+    /// The client-facing service.
     pub fn service(&self) -> &S {
         &self.service
     }
 
-    /// The Raft server under it.
+    /// The underlying Raft server.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
@@ -255,12 +255,12 @@ impl<S: Service> Replica<S> {
         self.applied
     }
 
-    /// Whether it has once caught up with the cluster since it started, and so may serve clients.
+    /// Whether the replica has caught up since startup and can serve clients.
     pub fn is_serving(&self) -> bool {
         self.serving
     }
 
-    /// What it looks like from outside.
+    /// The replica's current status.
     pub fn status(&self) -> Status {
         Status {
             role: self.raft.role(),
@@ -279,7 +279,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Whether there is a state: not while a snapshot is being loaded, nor before anything was applied.
+    /// Whether at least one entry has been applied and no snapshot is loading.
     pub(crate) fn has_state(&self) -> bool {
         !self.loading.is_on() && self.applied != EntryId::ZERO
     }
@@ -291,13 +291,12 @@ impl<S: Service> Replica<S> {
             || (!self.loading.is_on() && self.taking.has_work())
     }
 
-    /// Whether a snapshot is being read, or entries applied, that are too much for one step.
+    /// Whether loading a snapshot or applying entries needs further steps.
     fn has_more_to_do(&self) -> bool {
         self.more_to_apply || self.loading.is_reading()
     }
 
-    /// Whether a long work is in hand that no client waits for: while another server leads, the state here is being read, or made for
-    /// the first time since the start.
+    /// Whether this follower is loading a snapshot or replaying its log after startup. No client waits for that work.
     pub fn is_catching_up(&self) -> bool {
         let is_behind = self.loading.is_reading() || (self.more_to_apply && !self.serving);
         is_behind && self.raft.leader().is_some_and(|leader| leader != self.raft.node())
@@ -313,7 +312,7 @@ impl<S: Service> Replica<S> {
 
     fn wake(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.load(now, out);
-        // The service first: what it proposes leaves with the same batch.
+        // Wake the service first, so that its proposals join this batch.
         if self.service.deadline().is_some_and(|(at, _)| at <= now) {
             self.serve(now, ServiceInput::Wake);
             self.carry_out(now, out);
@@ -348,7 +347,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Proposals of another server: into the log, or back.
+    /// Appends forwarded proposals, or tells the sender that they were refused.
     fn take_forwarded(
         &mut self,
         now: Time,
@@ -366,14 +365,14 @@ impl<S: Service> Replica<S> {
         out.push(Output::Send { when: When::Now, to: from, message });
     }
 
-    /// Takes a proposal into this leader's log, as the service wants it there.
+    /// Appends a proposal to the leader's log, after letting the service adjust it.
     pub(crate) fn append(&mut self, now: Time, proposal: Proposal) {
         let newest = self.newest_command();
         let proposal = self.service.before_append(now, proposal, newest, &self.machine);
         self.raft.take_proposals(vec![proposal.into_data()]);
     }
 
-    /// The newest command of the log, if it is not applied yet. A log has at least its end in memory.
+    /// The newest command in the log, unless it has been applied. The tail of the log is always in memory.
     fn newest_command(&self) -> Option<&[u8]> {
         let mut index = self.raft.last().index;
         while index > self.applied.index {
@@ -386,7 +385,7 @@ impl<S: Service> Replica<S> {
         None
     }
 
-    /// Carries out what the last step made, until nothing follows from it any more.
+    /// Processes the outputs of the last step and everything they trigger.
     fn settle(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.pass_on_raft(now, out);
         self.tell_leader(now);
@@ -394,13 +393,13 @@ impl<S: Service> Replica<S> {
         self.tell_members(now);
         self.serve_reads(now);
         self.carry_out(now, out);
-        // What the service asked of Raft may have been answered at once.
+        // Raft may have answered the service's requests immediately.
         self.pass_on_raft(now, out);
         self.carry_out(now, out);
         self.maybe_take_snapshot(now, out);
     }
 
-    /// Raft's outputs are this process's own, in the same order.
+    /// Forwards Raft's outputs in order.
     fn pass_on_raft(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if self.raft_out.is_empty() {
             return;
@@ -424,7 +423,7 @@ impl<S: Service> Replica<S> {
                 }
             });
         }
-        // Telling the service asks nothing of Raft: the list is free to be filled again.
+        // Notifying the service does not step Raft, so the buffer can be reused.
         self.raft_out = outputs;
     }
 
@@ -444,12 +443,12 @@ impl<S: Service> Replica<S> {
                 let reply = ReplicaReply::Members(outcome);
                 out.push(Output::Reply { when: When::Now, reply });
             }
-            // Proposals are told of by what becomes of them.
+            // The service learns a proposal's outcome when it is applied or refused.
             Reply::Appended { .. } | Reply::Refused { .. } => {}
         }
     }
 
-    /// Tells the service of reads for which enough is applied.
+    /// Notifies the service of reads whose read index has been applied.
     fn serve_reads(&mut self, now: Time) {
         if self.reads.is_empty() || self.loading.is_on() {
             return;
@@ -465,8 +464,8 @@ impl<S: Service> Replica<S> {
         let current = (self.raft.leader(), self.raft.term());
         if current != self.told {
             self.told = current;
-            // What waited for the old leader would overtake what was sent to it: the service, told below,
-            // proposes all of it again.
+            // Queued proposals would overtake those already sent to the old leader. Drop them: the service is notified
+            // below and proposes everything again.
             self.forward.clear();
             self.leader_full = None;
             let (leader, term) = current;
@@ -474,8 +473,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Tells the service of the members as of what is applied. In the middle of a joint change they are not
-    /// worth telling.
+    /// Reports the applied membership to the service. Joint memberships are skipped.
     fn tell_members(&mut self, now: Time) {
         let since = self.raft.memberships.since(self.applied.index);
         if self.loading.is_on() || self.told_members == Some(since) {
@@ -490,7 +488,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Applies what is committed, as much as one step may.
+    /// Applies committed entries, up to the budget for one step.
     fn apply_committed(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.more_to_apply = false;
         let mut budget = self.raft.config.limits.apply_bytes;
@@ -513,8 +511,8 @@ impl<S: Service> Replica<S> {
         self.serving |= !self.loading.is_on() && self.is_up_to_date();
     }
 
-    /// The leader's own no-op, or something after it, is applied here, and so is everything that the
-    /// leader is known to have committed: what clients see is not older than this server's start.
+    /// Whether this replica has applied an entry of the current term and reached the leader's last known commit index.
+    /// Its state is then no older than the time it started.
     pub fn is_up_to_date(&self) -> bool {
         self.raft.leader().is_some()
             && self.applied.term == self.raft.term()
@@ -539,7 +537,7 @@ impl<S: Service> Replica<S> {
         self.events = events;
     }
 
-    /// Committed entries are on disk only: after a restart.
+    /// Requests committed entries that are only on disk, as happens after a restart.
     fn read_committed(&mut self, from: LogIndex, out: &mut Vec<Output<Self>>) {
         if !self.reading {
             self.reading = true;
@@ -551,8 +549,7 @@ impl<S: Service> Replica<S> {
     fn entries_read(&mut self, now: Time, from: LogIndex, entries: Vec<Entry>) {
         if self.reading && from == self.applied.index.next() {
             self.reading = false;
-            // The disk may not have been told yet that an entry was replaced: only what the log still
-            // holds is committed.
+            // The disk may return entries that have since been replaced. Apply only those that are still in the log.
             let current = |entry: &&Entry| {
                 let EntryId { index, term } = entry.id;
                 index <= self.raft.commit() && self.raft.term_at(index) == Some(term)
@@ -567,7 +564,7 @@ impl<S: Service> Replica<S> {
         self.raft_step(now, Input::Read { from, entries });
     }
 
-    /// Does what the service wants, until it wants nothing more.
+    /// Processes the service's outputs until none remain.
     fn carry_out(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         while !self.service_out.is_empty() {
             let mut outputs =
@@ -607,8 +604,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// One packet for all that was proposed since the last batch, in messages that are no larger than appends. If there is no
-    /// leader any more, nobody hears of them: the service is told of the change, and knows what to do.
+    /// Forwards queued proposals in one packet, split into messages no larger than an append. Without a leader they are
+    /// dropped, and the service retries when it learns of the change.
     fn send_forward(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let proposals = std::mem::take(&mut self.forward);
         let leader = self.raft.leader().filter(|leader| *leader != self.raft.node());
@@ -626,7 +623,7 @@ impl<S: Service> Replica<S> {
             return self.loaded(now, meta, reader);
         }
         if matches!(news, SnapshotInput::Finished { .. }) && self.loading.is_reading() {
-            // The file that is being read goes: the new one has taken its place.
+            // The new snapshot replaces the file that is being read.
             self.loading = Loading::Wanted;
         }
         self.own_snapshot_news(&news, out);
@@ -634,7 +631,7 @@ impl<S: Service> Replica<S> {
     }
 }
 
-/// Splits proposals, in order, into parts of at most so many bytes; a larger one has a part to itself.
+/// Splits proposals, in order, into batches of at most `bytes_max`. An oversized proposal gets its own batch.
 fn in_parts(proposals: Vec<Bytes>, bytes_max: usize) -> Vec<Vec<Bytes>> {
     let (mut parts, mut bytes) = (Vec::<Vec<Bytes>>::new(), 0);
     for data in proposals {

@@ -1,8 +1,7 @@
-//! How a leader replicates: entries to those that lack them, and what it learns from their answers (section 5.3;
-//! thesis, 10.2.1).
+//! The leader's side of log replication: sending entries and handling responses (section 5.3; thesis, 10.2.1).
 //!
-//! A server that answers is streamed to, within a window; where the logs agree is searched with one append at a
-//! time. A server that does not answer costs a heartbeat, whatever the others write.
+//! The leader probes for the match index with one append at a time, then streams entries within a window. An
+//! unresponsive follower gets only heartbeats, regardless of the write load.
 
 use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Output, Room, Time, When};
 
@@ -22,7 +21,7 @@ impl Raft {
         }
     }
 
-    /// Everyone whom this leader feeds.
+    /// The ids of all followers.
     pub(crate) fn others(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Leader(leader) => leader.progress.keys().copied().collect(),
@@ -35,8 +34,8 @@ impl Raft {
         Window { messages: window_messages, bytes: window_bytes }
     }
 
-    /// Sends a server as many entries as its window has room for, or at least the commit index. Who is behind gets the older ones in
-    /// several steps: a whole window at once would hold up everybody's writes.
+    /// Sends a follower as many entries as its window allows, or at least the commit index. A lagging follower gets its
+    /// backlog over several steps, because sending a full window at once would delay other writes.
     fn feed(&mut self, now: Time, to: NodeId, out: &mut Outputs) {
         let (window, Limits { append_bytes, feed_bytes, .. }) = (self.window(), self.config.limits);
         let mut old_bytes = 0;
@@ -75,7 +74,7 @@ impl Raft {
         }
     }
 
-    /// Returns their size in bytes.
+    /// Sends entries to a follower and returns their size in bytes.
     fn send_entries(&mut self, to: NodeId, entries: Vec<Entry>, out: &mut Outputs) -> usize {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return 0 };
         let (first, last) = (first.id.index, last.id.index);
@@ -87,9 +86,9 @@ impl Raft {
         bytes
     }
 
-    /// An append right after `prev`. Leaves at once: the leader's own disk works meanwhile.
+    /// Sends an append that follows `prev`, without waiting for the leader's own disk.
     fn send_append(&mut self, to: NodeId, prev: LogIndex, entries: Vec<Entry>, out: &mut Outputs) {
-        // Without the term of `prev`, there is nothing to agree on: only that the leader lives.
+        // If the term of `prev` is unknown, the message only shows that the leader is alive.
         let prev = self.log.term_at(prev).map_or(EntryId::ZERO, |term| EntryId::new(prev, term));
         let commit = self.commit;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -101,8 +100,8 @@ impl Raft {
         self.send(out, When::Now, to, Body::AppendEntries { prev, entries, commit, round });
     }
 
-    /// A commit index follows promptly when there is nothing else to send (RAFT-8): clients of that
-    /// server wait for it. It belongs to the newest round, so that who has answered that need not answer again.
+    /// Sends a new commit index promptly, because the follower's clients are waiting for it (RAFT-8). The message
+    /// reuses the latest round, so a follower that has acknowledged that round need not respond.
     fn tell_commit(&mut self, to: NodeId, out: &mut Outputs) {
         let commit = self.commit;
         let Some(progress) = self.progress_mut(to) else { return };
@@ -111,7 +110,7 @@ impl Raft {
         }
     }
 
-    /// Heartbeats for those that are to hear one: a new round.
+    /// Starts a new round and sends the heartbeats that are due.
     pub(crate) fn heartbeat(&mut self, now: Time, out: &mut Outputs) {
         let timing = self.config.timing;
         let base = self.log.base().index;
@@ -125,10 +124,10 @@ impl Raft {
         }
         leader.rounds.begin(now);
         for progress in leader.progress.values_mut().filter(|p| p.feed == Feed::Replicate) {
-            // What was streamed may be in the snapshot by now. If it was lost, no heartbeat could ask for it,
-            // since the entry before the next one has no known term any more.
+            // Streamed entries may have been compacted since. A heartbeat could not detect their loss, because the term
+            // of the preceding entry is unknown.
             let compacted = progress.next <= base;
-            // Who is silent is not streamed to.
+            // Stop streaming to an unresponsive follower.
             let silent = progress.heard + timing.election_min <= now;
             if compacted || silent {
                 progress.probe(progress.matched.next());
@@ -140,14 +139,14 @@ impl Raft {
         }
     }
 
-    /// An append without entries, that asks whether the log agrees before the next entry.
+    /// Sends an empty append, which checks that the logs match just before the next index.
     pub(crate) fn send_heartbeat(&mut self, to: NodeId, out: &mut Outputs) {
         let Some(progress) = self.progress_mut(to) else { return };
         let prev = LogIndex(progress.next.0 - 1);
         self.send_append(to, prev, Vec::new(), out);
     }
 
-    /// A server's log agrees up to `matched`, durably.
+    /// Handles `Accepted`: the follower's log matches and is durable up to `matched`.
     pub(crate) fn accepted(
         &mut self,
         now: Time,
@@ -164,13 +163,13 @@ impl Raft {
         }
         self.answered(now, from, round, out);
         self.transfer_heard(from);
-        // What is owed leaves with the wake-up that follows the batch; a commit index likewise.
+        // Pending entries and the commit index are sent on the wake-up after this batch.
         if let Role::Leader(leader) = &mut self.role {
             leader.feed_due |= leader.progress.get(&from).is_some_and(|p| p.next <= last);
         }
     }
 
-    /// What a server vouches for is on its disk, and nothing was lost there since it was asked.
+    /// Records a valid acknowledgement and advances the commit index if possible.
     fn vouched(&mut self, from: NodeId, matched: LogIndex) {
         let last = self.log.last().index;
         let Some(progress) = self.progress_mut(from) else { return };
@@ -193,7 +192,7 @@ impl Raft {
         }
     }
 
-    /// A server's log has no such `prev`: look further back, a whole term at a time (RAFT-10).
+    /// Handles `Rejected` by probing further back, one term at a time (RAFT-10).
     pub(crate) fn rejected(
         &mut self,
         now: Time,
@@ -210,8 +209,8 @@ impl Raft {
             self.tell_reverted(from, round, out);
             return self.answered(now, from, round, out);
         }
-        // One gap makes everything behind it in the window be rejected: only the first rejection
-        // since the last fall-back counts, or each would send the window again.
+        // After a gap, the follower rejects the rest of the window. Act only on the first rejection, or each one would
+        // resend the window.
         if progress.is_news(prev) && round >= progress.probing_since {
             progress.probing_since = leader.rounds.begin(now);
             progress.probe(next);
@@ -220,8 +219,8 @@ impl Raft {
         self.answered(now, from, round, out);
     }
 
-    /// A server lacks what it had acknowledged, and does not know it. What it has said is not enough to feed it from further
-    /// back: first it has to answer that it gives no vote any more.
+    /// Tells a follower that it has lost acknowledged entries. They are resent only after it confirms that it has
+    /// stopped voting.
     fn tell_reverted(&mut self, to: NodeId, round: u64, out: &mut Outputs) {
         let Some(matched) = self.progress_mut(to).map(|progress| progress.matched) else { return };
         if let Some(term) = self.log.term_at(matched) {
@@ -230,7 +229,7 @@ impl Raft {
         }
     }
 
-    /// A server lost some of what it had acknowledged: that no longer counts, and is sent again.
+    /// Handles `Damaged`: stops counting the affected entries and resends them.
     pub(crate) fn damaged(
         &mut self,
         now: Time,
@@ -254,8 +253,8 @@ impl Raft {
         self.answered(now, from, round, out);
     }
 
-    /// What to send to a server whose log may agree up to `hint`. Where the logs can only agree inside the
-    /// snapshot, that is what it needs.
+    /// The next index for a follower whose log may match up to `hint`. If any match lies in the compacted prefix, the
+    /// result triggers a snapshot.
     fn next_after(&self, hint: EntryId) -> LogIndex {
         let base = self.log.base();
         if hint.index <= base.index && hint != base {
@@ -265,7 +264,7 @@ impl Raft {
         }
     }
 
-    /// A server answered something of this round: it was in this term after the round had begun.
+    /// Records a response to `round`, which proves that the follower was in this term after the round began.
     pub(crate) fn answered(&mut self, now: Time, from: NodeId, round: u64, out: &mut Outputs) {
         let Some(progress) = self.progress_mut(from) else { return };
         progress.heard = now;
@@ -273,7 +272,7 @@ impl Raft {
         self.confirm_reads(out);
     }
 
-    /// Entries for a follower far behind are on disk only. One read at a time serves everybody.
+    /// Reads entries from disk for a lagging follower. All followers share one read at a time.
     fn read_for(&mut self, from: LogIndex, out: &mut Outputs) {
         let Limits { append_bytes, feed_bytes, .. } = self.config.limits;
         let (to, bytes_max) = (self.log.last().index, append_bytes.min(feed_bytes));
@@ -284,7 +283,7 @@ impl Raft {
         }
     }
 
-    /// Entries were read: they go to whoever needs exactly them next.
+    /// Sends entries read from disk to every follower whose next index is `first`.
     pub(crate) fn entries_read(&mut self, first: LogIndex, entries: &[Entry], out: &mut Outputs) {
         let window = self.window();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -292,8 +291,8 @@ impl Raft {
             leader.reading = None;
             leader.feed_due = true;
         }
-        // The log may have changed since they were asked for. If the entry before them went with a snapshot, there is
-        // nothing to agree on: who needs them needs the snapshot.
+        // The log may have changed during the read. If the preceding entry was compacted, the follower needs the
+        // snapshot instead.
         if self.log.term_at(LogIndex(first.0 - 1)).is_none() {
             return;
         }

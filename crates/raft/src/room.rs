@@ -1,4 +1,4 @@
-//! What goes on while a disk is full: reads, elections, and what is on its way; but nothing new is taken from clients.
+//! Behaviour on a full disk. Reads, elections and in-flight writes continue, but new writes are refused.
 //!
 //! ```text
 //!              leads                               follows
@@ -9,16 +9,16 @@
 //!                                                  votes and answers, for which the reserve is
 //! ```
 //!
-//! A leader with room refuses in the same way when a majority has no more than little, or the reserve: what it takes would wait.
-//! So leaders stop before followers do: where all disks fill up, what was proposed still gets through, and so does
-//! the first entry of a new leader, without which nobody could read.
+//! A leader with enough space also refuses proposals if a majority is low on space, because they could not commit.
+//! Leaders therefore stop before followers do. Even if all disks fill up, accepted proposals still commit, and so does
+//! a new leader's first entry, which reads depend on.
 //!
-//! A leader with room whose disk hangs hands over as well, once it holds as much in memory as it may.
+//! A leader whose disk hangs also transfers leadership, once it reaches its memory limit.
 //!
-//! Everything ends by itself: the storage says when there is room again, and the next heartbeat's answer tells the leader. If
-//! the group sleeps, and so has none, the server wakes it.
+//! Recovery is automatic. Storage reports when space is available again, and the next heartbeat response informs the
+//! leader. If the group is hibernating, the server wakes it.
 //!
-//! Not here: how much room there is (`storage`).
+//! The `storage` crate measures the free space.
 
 use std::time::Duration;
 
@@ -30,11 +30,11 @@ use crate::node::{Outputs, Raft, Role};
 use crate::progress::{Feed, Progress};
 use crate::{Body, Replica, ReplicaMessage};
 
-/// A follower asks its leader so often whether there is room again.
+/// How often a follower asks a full leader whether it has space again.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
 impl Raft {
-    /// What room the disk has for the log.
+    /// The disk space available for the log.
     pub fn room(&self) -> Room {
         self.room
     }
@@ -45,8 +45,7 @@ impl Raft {
         self.wake_leader(now, out);
     }
 
-    /// What room there is for what a leader proposes: on its own disk, and on those of a majority, without which it would
-    /// wait.
+    /// The space available for new proposals, limited by both the leader's disk and the disks of a majority.
     pub(crate) fn room_to_commit(&self) -> Room {
         let Role::Leader(leader) = &self.role else { return self.room };
         if leader.progress.values().all(|progress| progress.disk == Room::Enough) {
@@ -60,12 +59,12 @@ impl Raft {
         self.room.min(self.membership().quorum_value(room))
     }
 
-    /// What of these entries a follower takes: on a reserve, none. The leader sends them again.
+    /// Drops the entries if the disk is down to its reserve. The leader resends them later.
     pub(crate) fn with_room_for(&self, entries: Vec<Entry>) -> Vec<Entry> {
         if self.room == Room::Reserve { Vec::new() } else { entries }
     }
 
-    /// The log agrees with the leader's up to `matched`.
+    /// The acknowledgement up to `matched`, which also reports low disk space.
     pub(crate) fn acceptance(&self, matched: LogIndex, round: u64) -> Body {
         match self.room {
             Room::Enough => Body::Accepted { matched, round },
@@ -74,7 +73,7 @@ impl Raft {
         }
     }
 
-    /// A server's log agrees up to `matched`, durably, and its disk is full.
+    /// Handles `Full`: an acknowledgement up to `matched` from a follower that is low on disk space.
     pub(crate) fn full(
         &mut self,
         now: Time,
@@ -88,13 +87,13 @@ impl Raft {
         let Some(progress) = self.progress_mut(from) else { return };
         progress.disk = if takes { Room::Little } else { Room::Reserve };
         if !takes && !matches!(progress.feed, Feed::Snapshot { .. }) {
-            // What was streamed was not taken.
+            // The follower dropped the streamed entries.
             progress.probe(progress.matched.next());
         }
     }
 
-    /// A leader without room asks a voter that has room to lead, and so does one whose disk hangs. If that comes to nothing, it is a
-    /// while before it asks again: meanwhile it refuses, rather than lets clients wait for a transfer.
+    /// Transfers leadership to a voter with free space if the leader's disk is full or hangs. After a failed attempt
+    /// the leader backs off, and refuses writes instead of making clients wait for a transfer.
     pub(crate) fn hand_over_for_room(&mut self, now: Time) {
         let Role::Leader(leader) = &self.role else { return };
         let fit = self.room == Room::Enough && !self.is_held_up();
@@ -109,13 +108,13 @@ impl Raft {
         }
     }
 
-    /// Whether this leader takes nothing new only because its own disk has not what the others have committed without it.
+    /// Whether proposals are refused only because the leader's own disk lags behind the commit index.
     fn is_held_up(&self) -> bool {
         self.commit == self.log.last().index
             && self.unsettled_bytes() > self.config.limits.uncommitted_bytes
     }
 
-    /// The voter with the longest log among those that said lately that they have room.
+    /// The voter with the longest log among those that recently reported enough disk space.
     fn successor_with_room(&self, now: Time) -> Option<NodeId> {
         let patience = self.config.timing.election_min;
         let Role::Leader(leader) = &self.role else { return None };
@@ -130,10 +129,10 @@ impl Raft {
     }
 }
 
-/// What a follower knows of a leader that has no room.
+/// A follower's state while its leader is out of disk space.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderFull {
-    /// When to ask whether it has room again; or, once it was asked, when to believe so, unless it says no.
+    /// When to probe the leader. After a probe, when to assume that it has space unless it has refused again.
     pub(crate) ask_at: Time,
     asked: bool,
 }
@@ -146,7 +145,7 @@ impl<S: Service> Replica<S> {
         self.raft_step(now, Input::Room(room));
     }
 
-    /// Why this server takes no such command into its log.
+    /// The reason why this server cannot append the command, if any.
     pub(crate) fn refuses(&self, command: &[u8]) -> Option<Refusal> {
         match self.raft.refuses_proposals() {
             Some(Refusal::NoRoom) if self.lets_through(command) => None,
@@ -161,8 +160,7 @@ impl<S: Service> Replica<S> {
         self.raft.room_to_commit() == Room::Little && S::is_vital(command)
     }
 
-    /// Of forwarded proposals that a leader refuses, takes those that clients need to go on reading; gives back the
-    /// others.
+    /// Appends the proposals that clients need in order to keep reading despite a full disk. Returns the rest.
     pub(crate) fn take_vital(
         &mut self,
         now: Time,
@@ -178,8 +176,8 @@ impl<S: Service> Replica<S> {
         refused
     }
 
-    /// The leader refused what was forwarded. For want of room: what comes next is refused right here, until the leader
-    /// has room again. Gives back what to tell the service of those that had left.
+    /// Handles the refusal of forwarded proposals and returns the reason to report to the service. If the leader's disk
+    /// is full, further proposals are refused locally until it has space again.
     pub(crate) fn leader_refused(&mut self, now: Time, from: NodeId, reason: Refusal) -> Refusal {
         if reason != Refusal::NoRoom {
             return reason;
@@ -190,7 +188,7 @@ impl<S: Service> Replica<S> {
         Refusal::Busy
     }
 
-    /// Asks by forwarding nothing. A leader that has room does not answer.
+    /// Probes a full leader with an empty `Forward`. A leader with enough space does not respond.
     pub(crate) fn ask_for_room(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let Some(full) = self.leader_full.filter(|full| full.ask_at <= now) else { return };
         let leader = self.raft.leader().filter(|leader| *leader != self.raft.node());

@@ -1,11 +1,11 @@
-//! A leader's heartbeat rounds: each append carries the newest one's number, each answer brings it back. Who answers a
-//! round was in the leader's term after the round had begun: that is what reads and leases stand on (thesis, 6.4).
+//! Heartbeat rounds. Each append carries the latest round number, and each response echoes it. A response proves that
+//! the follower was in the leader's term after the round began. Reads and leases rely on this (thesis, 6.4).
 
 use std::collections::VecDeque;
 
 use quorate_contracts::Time;
 
-/// So many rounds are remembered with the time at which they began. A lease that would rest on an older one ends.
+/// The number of rounds whose start time is kept. A lease based on an older round counts as expired.
 const REMEMBERED_MAX: usize = 256;
 
 /// Numbers rounds, and remembers when they began.
@@ -22,7 +22,7 @@ impl Rounds {
         self.newest
     }
 
-    /// Begins a round: what is sent from here on belongs to it.
+    /// Starts a new round for all subsequent messages.
     pub(crate) fn begin(&mut self, now: Time) -> u64 {
         self.newest += 1;
         if self.began.len() == REMEMBERED_MAX {
@@ -32,7 +32,7 @@ impl Rounds {
         self.newest
     }
 
-    /// When the newest round began that is not after `round`; forgets those before it.
+    /// When `round` began, if that is still remembered.
     pub(crate) fn began(&mut self, round: u64) -> Option<Time> {
         while self.began.get(1).is_some_and(|(number, _)| *number <= round) {
             self.began.pop_front();

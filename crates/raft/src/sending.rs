@@ -1,10 +1,10 @@
-//! What a leader does for a server that needs its snapshot: one piece at a time, read from the file, sent, and sent
-//! again if nothing is heard of it (section 7, Figure 13).
+//! Sends the leader's snapshot to a follower, one chunk at a time, and resends unacknowledged chunks (section 7, Figure
+//! 13).
 //!
-//! The leader goes on serving: a piece is read only once the one before it was taken, so that a transfer is as
-//! slow as its receiver and never more than a piece is in memory.
+//! The leader keeps serving during a transfer. It reads a chunk only after the previous one is acknowledged, so the
+//! receiver sets the pace and at most one chunk is in memory.
 //!
-//! Not here: taking snapshots (`taking`), receiving them (`follower`).
+//! Snapshots are created in `taking` and received in `follower`.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::Body;
 use crate::node::{Outputs, Raft, Role};
 use crate::progress::{Feed, Progress};
 
-/// A server that is sent a snapshot is stuck if it came no further for so long.
+/// A transfer counts as stuck after this long without progress.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 impl Raft {
-    /// The entries that a server needs are in the snapshot only (section 7).
+    /// Starts sending the snapshot to a follower that needs compacted entries (section 7).
     pub(crate) fn start_snapshot(&mut self, now: Time, to: NodeId, out: &mut Outputs) {
         assert!(
             self.snapshot.is_some(),
@@ -37,8 +37,7 @@ impl Raft {
         out.push(Output::Snapshot(SnapshotOutput::Read { offset, bytes_max, to }));
     }
 
-    /// A piece was read for a server. If a newer snapshot took the place of the one that was begun, its
-    /// first piece begins anew.
+    /// Sends a chunk that was read from disk. Restarts the transfer if a newer snapshot has replaced the file.
     #[expect(clippy::too_many_arguments, reason = "the news, taken apart")]
     pub(crate) fn snapshot_piece(
         &mut self,
@@ -65,9 +64,9 @@ impl Raft {
         self.send(out, When::Now, to, Body::InstallSnapshot { meta, offset, bytes, done, round });
     }
 
-    /// Whether a server that is alive is being sent the snapshot. A newer one would make it begin
-    /// anew, and under load it would never end. One that gets no further, perhaps for want of space, does not count: the leader's own
-    /// log would grow for ever.
+    /// Whether a live follower is receiving the snapshot. Taking a new snapshot would restart the transfer, which under
+    /// load might never finish. A stuck transfer, such as one to a full disk, is ignored so that the leader's log
+    /// cannot grow without bound.
     pub(crate) fn is_sending_snapshot(&self, now: Time) -> bool {
         let patience = self.config.timing.election_max;
         let Role::Leader(leader) = &self.role else { return false };
@@ -80,7 +79,7 @@ impl Raft {
         leader.progress.values().any(receives)
     }
 
-    /// A server wants the piece at `next_offset`.
+    /// Handles a follower's request for the chunk at `next_offset`.
     pub(crate) fn snapshot_progress(
         &mut self,
         now: Time,
@@ -102,7 +101,7 @@ impl Raft {
         }
     }
 
-    /// Asks again for a piece whose answer was lost.
+    /// Resends a chunk whose acknowledgement is overdue.
     pub(crate) fn retry_snapshot(&mut self, now: Time, to: NodeId, out: &mut Outputs) {
         let patience = self.config.timing.snapshot_retry;
         let Some(progress) = self.progress_mut(to) else { return };

@@ -1,4 +1,4 @@
-//! Taking a snapshot of the own state: slice by slice, one piece on its way to the disk at a time.
+//! Takes a snapshot of the local state in slices, with one disk write in flight at a time.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -8,29 +8,29 @@ use quorate_contracts::{
 
 use crate::{Limits, Replica};
 
-/// Where a snapshot of the own state stands, and whether one is due.
+/// The progress of the local snapshot, and the counters that trigger the next one.
 #[derive(Debug)]
 pub(crate) struct Taking {
     stage: Stage,
-    /// Log applied since the last snapshot.
+    /// Bytes applied since the last snapshot.
     log_bytes: u64,
     /// Entries applied since the last snapshot.
     log_entries: u64,
     /// Size of the last snapshot.
     last_bytes: u64,
-    /// One was asked for, however short the log is.
+    /// Whether a snapshot was requested, regardless of the log's length.
     wanted: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// None is being taken.
+    /// No snapshot is in progress.
     Idle,
-    /// The next slice is to be made; it goes to this offset.
+    /// The next slice is due, at this offset.
     Slice { offset: u64 },
-    /// A piece is on its way to the disk; the file then ends at `end`.
+    /// A chunk that ends at `end` is being written.
     Writing { end: u64, done: bool },
-    /// The file becomes durable under its name.
+    /// The file is being synced and renamed.
     Finishing,
 }
 
@@ -39,34 +39,34 @@ impl Taking {
         Self { stage: Stage::Idle, log_bytes: 0, log_entries: 0, last_bytes, wanted: false }
     }
 
-    /// An entry was applied.
+    /// Counts an applied entry.
     pub(crate) fn log_grew(&mut self, bytes: u64) {
         self.log_bytes += bytes;
         self.log_entries += 1;
     }
 
-    /// One is to be taken as soon as may be.
+    /// Requests a snapshot as soon as possible.
     pub(crate) fn want(&mut self) {
         self.wanted = true;
     }
 
-    /// One is to be taken, if it lets any of the log go.
+    /// Requests a snapshot if it would free part of the log.
     pub(crate) fn want_for_room(&mut self) {
         self.wanted |= self.log_entries > 0;
     }
 
-    /// The state was replaced: what was being taken means nothing any more.
+    /// Abandons the current snapshot after the state has been replaced.
     pub(crate) fn forget(&mut self) {
         self.stage = Stage::Idle;
         (self.log_bytes, self.log_entries) = (0, 0);
     }
 
-    /// Whether there is a slice to make.
+    /// Whether the next slice is due.
     pub(crate) fn has_work(&self) -> bool {
         matches!(self.stage, Stage::Slice { .. })
     }
 
-    /// Whether the disk has the file in hand.
+    /// Whether a disk operation on the file is pending.
     fn is_busy(&self) -> bool {
         matches!(self.stage, Stage::Writing { .. } | Stage::Finishing)
     }
@@ -79,8 +79,8 @@ impl Taking {
 }
 
 impl<S: Service> Replica<S> {
-    /// Begins a snapshot once the log since the last one is longer than that one (DESIGN:
-    /// max(64 MiB, its size)), unless one is being received or sent.
+    /// Starts a snapshot if one is due and none is being sent or received. By default, one is due after 64 MiB of log
+    /// or the size of the last snapshot, whichever is larger.
     pub(crate) fn maybe_take_snapshot(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if (self.taking.is_due(&self.raft.config.limits) || self.holds_back())
             && self.has_state()
@@ -97,7 +97,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Whether entries that are to go are in no snapshot yet, and could be.
+    /// Whether a new snapshot would cover entries that storage has asked to release.
     fn holds_back(&self) -> bool {
         let through = self.raft.let_go;
         self.taking.stage == Stage::Idle
@@ -105,10 +105,10 @@ impl<S: Service> Replica<S> {
             && self.raft.snapshot_index().unwrap_or_default() < through
     }
 
-    /// Makes the next slice, if one is wanted.
+    /// Writes the next slice if one is due.
     pub(crate) fn snapshot_work(&mut self, out: &mut Vec<Output<Self>>) {
         if self.raft.is_receiving_snapshot() {
-            // The file that is being received took the place of the own one.
+            // The incoming snapshot has replaced the local one.
             self.taking.stage = Stage::Idle;
         }
         if let Stage::Slice { offset } = self.taking.stage {
@@ -122,7 +122,8 @@ impl<S: Service> Replica<S> {
         self.raft.snapshot_file_busy = self.taking.is_busy();
     }
 
-    /// News of the own snapshot's file; Raft is told as well, and compacts its log once it is durable.
+    /// Handles a disk completion for the local snapshot. Raft receives it too, and compacts the log once the snapshot
+    /// is durable.
     pub(crate) fn own_snapshot_news(&mut self, news: &SnapshotInput, out: &mut Vec<Output<Self>>) {
         match (news, self.taking.stage) {
             (SnapshotInput::Written { end: written }, Stage::Writing { end, done })
@@ -134,7 +135,7 @@ impl<S: Service> Replica<S> {
                     out.push(Output::Snapshot(SnapshotOutput::Finish));
                 }
             }
-            // The next one is due after as much log again; there may be space by then.
+            // Retry after the usual log growth. There may be space by then.
             (SnapshotInput::Cancelled { .. }, _) => {
                 self.taking.stage = Stage::Idle;
                 self.raft.let_go = LogIndex::ZERO;

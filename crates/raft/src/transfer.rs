@@ -1,9 +1,9 @@
-//! Leadership on request (thesis, 3.10; RAFT-7): the leader takes no more proposals, brings the target's log up to its
-//! own, and asks it to campaign at once.
+//! Leadership transfer (thesis, 3.10; RAFT-7). The leader stops accepting proposals, brings the target's log up to date
+//! and asks it to campaign immediately.
 //!
-//! The target skips the pre-vote, which the leader's own heartbeats would defeat, and voters do not protect the leader
-//! from it. If that does not come about within an election timeout, the leader goes on; its lease stays given up for the
-//! rest of the term, since the target may still campaign. A transfer is part of the leader's state and ends with it.
+//! The target skips the pre-vote, and voters vote for it although the leader is alive. If the transfer does not finish
+//! within an election timeout, the leader resumes. It cannot use its lease for the rest of the term, because the target
+//! may still campaign. A transfer is dropped with the rest of the leader's state.
 
 use quorate_contracts::{NodeId, Refusal, Room, Time, When};
 
@@ -14,40 +14,40 @@ use crate::{Body, Reply};
 #[derive(Debug)]
 pub(crate) struct Transfer {
     to: NodeId,
-    /// When the leader goes on instead.
+    /// When to abort the transfer.
     pub(crate) give_up_at: Time,
     /// The target was asked to campaign.
     asked: bool,
 }
 
 impl Transfer {
-    /// Who is to lead.
+    /// The target of the transfer.
     pub(crate) fn to(&self) -> NodeId {
         self.to
     }
 }
 
-/// What came of a request to hand over leadership.
+/// The result of a leadership transfer request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransferOutcome {
-    /// This server leads no more. Most likely the target does.
+    /// This server stepped down. The target is probably the new leader.
     SteppedDown {
-        /// Who was to lead.
+        /// The target of the transfer.
         to: NodeId,
     },
-    /// The target did not take over in time; this server leads on.
+    /// The target did not take over in time, so this server remains the leader.
     TimedOut {
-        /// Who was to lead.
+        /// The target of the transfer.
         to: NodeId,
     },
-    /// Nothing was done: this server does not lead.
+    /// Refused: this server is not the leader.
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Nothing was done: another transfer, or a change of members, is under way.
+    /// Refused: another transfer or a membership change is in progress.
     Busy,
-    /// Nothing was done: the target is no other voter, or there is none that is heard of.
+    /// Refused: the target is not another voter, or no other voter is reachable.
     NoSuchVoter,
 }
 
@@ -80,7 +80,7 @@ impl Raft {
         Ok(())
     }
 
-    /// The voter with the longest log among those heard lately.
+    /// The voter with the longest log among those that responded recently.
     pub(crate) fn best_successor(&self, now: Time) -> Option<NodeId> {
         let patience = self.config.timing.election_min;
         let Role::Leader(leader) = &self.role else { return None };
@@ -92,8 +92,8 @@ impl Raft {
         alive.max_by_key(|(_, progress)| progress.matched).map(|(node, _)| *node)
     }
 
-    /// Goes on with a transfer: asks the target once its log is whole, and again with each heartbeat, since
-    /// the question may be lost.
+    /// Advances a transfer. Sends `TimeoutNow` once the target has caught up, and repeats it with each heartbeat in
+    /// case it is lost.
     pub(crate) fn push_transfer(&mut self, now: Time, beat: bool, out: &mut Outputs) {
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -111,7 +111,8 @@ impl Raft {
         }
     }
 
-    /// Asks a voter to campaign at once. It may do so at any time from here on, so reads can no longer rest on the lease.
+    /// Asks a voter to campaign immediately. The message may arrive at any later time, so the leader gives up its
+    /// lease.
     pub(crate) fn ask_to_campaign(&mut self, to: NodeId, out: &mut Outputs) {
         if let Role::Leader(leader) = &mut self.role {
             leader.lease_given_up = true;
@@ -119,7 +120,7 @@ impl Raft {
         self.send(out, When::Now, to, Body::TimeoutNow);
     }
 
-    /// If a transfer was only waiting for its target to have the whole log, it goes on with the next wake-up.
+    /// Schedules a wake-up if `from` is the transfer target and has just caught up.
     pub(crate) fn transfer_heard(&mut self, from: NodeId) {
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -131,7 +132,7 @@ impl Raft {
         }
     }
 
-    /// Why this leader takes no proposals at the moment.
+    /// The reason why this server currently refuses proposals, if any.
     pub(crate) fn refuses_proposals(&self) -> Option<Refusal> {
         match &self.role {
             Role::Leader(leader) if leader.transfer.is_some() => Some(Refusal::Transferring),

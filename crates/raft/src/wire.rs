@@ -1,5 +1,5 @@
-//! Messages between members as bytes, version 1. The frame around them is the transport's affair: it
-//! carries the length, the group and a checksum, and two members agree on the version when they connect.
+//! The wire encoding of messages between members, version 1. The transport adds a frame with the length, group and
+//! checksum, and negotiates the version when members connect.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -86,7 +86,7 @@ mod tag {
     pub(super) const AWAKE: u8 = 15;
     pub(super) const REVERTED: u8 = 16;
     pub(super) const FULL: u8 = 17;
-    /// Stands before the kind where the sender is no founder.
+    /// Precedes the message kind if the sender is not a founding member.
     pub(super) const LIFE: u8 = 18;
 }
 
@@ -311,7 +311,7 @@ mod tests {
         }
     }
 
-    /// RPC-7: a message that was cut anywhere is refused, not misread.
+    /// RPC-7: a truncated message is always rejected.
     #[test]
     fn a_message_that_was_cut_is_malformed() {
         for body in one_of_each() {

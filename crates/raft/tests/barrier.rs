@@ -1,4 +1,4 @@
-//! What a replica tells its service beside what was applied: when it may read, and who the members are.
+//! Tests the read barriers and membership notifications that a replica gives its service.
 
 use std::convert::Infallible;
 
@@ -13,7 +13,7 @@ use quorate_raft::{
     ReplicaRequest,
 };
 
-/// Asks for a barrier on request, and says what it is told.
+/// A service that requests read barriers and reports its notifications.
 #[derive(Debug)]
 struct Reader;
 
@@ -52,7 +52,7 @@ impl Service for Reader {
 const ME: NodeId = NodeId(2);
 const LEADER: NodeId = NodeId(1);
 
-/// A follower, and what came out of its last step.
+/// A follower and the outputs of its last step.
 struct Follower {
     replica: Replica<Reader>,
     told: Vec<String>,
@@ -66,7 +66,7 @@ impl Follower {
         Self { replica, told: Vec::new(), asked: None }
     }
 
-    /// A step, and the end of its batch. What it wrote is durable at once.
+    /// Runs one step, followed by a wake-up if one is due.
     fn step(&mut self, now_ms: u64, input: Input<Replica<Reader>>) -> &[String] {
         self.told.clear();
         let now = Time::from_millis(now_ms);
@@ -110,7 +110,7 @@ fn entry(index: u64, kind: EntryKind, data: Bytes) -> Entry {
     Entry::new(EntryId::new(LogIndex(index), Term(1)), kind, data)
 }
 
-/// RAFT-21: the leader's index is not enough: a barrier is passed once that much is applied here.
+/// RAFT-21: a barrier completes only after the read index has been applied locally.
 #[test]
 fn a_follower_reads_once_it_has_applied_what_the_leader_had_committed() {
     let mut follower = Follower::new();
@@ -123,7 +123,7 @@ fn a_follower_reads_once_it_has_applied_what_the_leader_had_committed() {
     assert_eq!(follower.hear(5, append(3, Vec::new(), 3)), ["r7 may read"]);
 }
 
-/// RAFT-21: an answer to another attempt is nobody's; without an answer the barrier is refused in the end.
+/// RAFT-21: a response to a different attempt is ignored, and an unanswered barrier eventually fails.
 #[test]
 fn a_barrier_without_an_answer_is_refused() {
     let mut follower = Follower::new();
@@ -135,7 +135,7 @@ fn a_barrier_without_an_answer_is_refused() {
     assert_eq!(follower.step(10_000, Input::Wake), ["r7 refused: NoLeader"]);
 }
 
-/// RAFT-22: services hear of the members at the start, and of each change once it is done; not of its middle.
+/// RAFT-22: a service learns the membership at startup and after each completed change, but never sees a joint one.
 #[test]
 fn a_service_is_told_of_the_members() {
     let mut follower = Follower::new();
@@ -157,8 +157,8 @@ fn a_service_is_told_of_the_members() {
     assert_eq!(follower.hear(4, append(2, Vec::new(), 2)), [done]);
 }
 
-/// RAFT-20: a snapshot is received while an older one is still being read. Whichever comes first from the disk, the state
-/// is that of the newer one, and never goes back.
+/// RAFT-20: a snapshot arrives while an older one is still loading. The newer state wins, whichever load completes
+/// first.
 #[test]
 fn of_two_snapshots_that_are_read_the_newer_one_counts() {
     let snapshot = |index| SnapshotMeta {

@@ -1,4 +1,4 @@
-//! What a service sees of a leader's log before its proposals are appended.
+//! Tests that a service can adjust a proposal before the leader appends it.
 
 use std::convert::Infallible;
 
@@ -8,7 +8,7 @@ use quorate_contracts::{
 };
 use quorate_raft::{Config, Replica, ReplicaRequest, RoleName};
 
-/// Numbers its commands by what is in the log before them.
+/// A service that numbers each command based on the previous one in the log.
 #[derive(Debug)]
 struct Counter;
 
@@ -51,7 +51,7 @@ impl Service for Counter {
     }
 }
 
-/// A server alone leads once its first election is over. Two commands reach its log before either is applied.
+/// A single server becomes leader and appends two commands before applying either.
 #[test]
 fn a_service_may_fit_a_command_to_the_one_before_it() {
     let config = Config::new(ME, [ME]);

@@ -1,4 +1,4 @@
-//! Proposals on their way from one server to the leader, as the replica sends them.
+//! Tests the forwarding of proposals to the leader.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -9,8 +9,7 @@ use quorate_contracts::{
 };
 use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaRequest};
 
-/// Proposes a number on request, and all of them again to each new leader, as a service may. Even numbers are vital.
-/// Remembers what was refused.
+/// A service that proposes numbers, repeats them after each leader change and records refusals. Even numbers are vital.
 #[derive(Debug, Default)]
 struct Again(Vec<u64>, Vec<(u64, Refusal)>);
 
@@ -70,7 +69,7 @@ fn leads(leader: u64, term: u64) -> Input<Replica<Again>> {
     Input::Received { from: NodeId(leader), message }
 }
 
-/// What is forwarded to whom, by the proposals' ids.
+/// The recipient and proposal ids of each `Forward` message.
 fn forwarded(out: Vec<Output<Replica<Again>>>) -> Vec<(NodeId, Vec<u64>)> {
     let ids = |proposals: Vec<bytes::Bytes>| {
         proposals.into_iter().filter_map(Proposal::from_data).map(|p| p.id().0).collect()
@@ -85,8 +84,8 @@ fn forwarded(out: Vec<Output<Replica<Again>>>) -> Vec<(NodeId, Vec<u64>)> {
         .collect()
 }
 
-/// ZK-6: what waits to be sent to a leader does not go to the next one ahead of what was sent before it: the
-/// service proposes all of it again, in order.
+/// ZK-6: after a leader change, queued proposals must not overtake those already sent. The service proposes all of them
+/// again, in order.
 #[test]
 fn what_waited_for_the_old_leader_does_not_overtake() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
@@ -108,8 +107,8 @@ fn request(number: u64) -> Input<Replica<Again>> {
     Input::Requested(ReplicaRequest::Client(number))
 }
 
-/// RPC-7: members refuse frames beyond a length. So what is proposed at once leaves in several messages if it is much: one that is
-/// refused ends the connection, and would be as large when it is proposed again.
+/// RPC-7: a large batch is split into several messages. An oversized frame would close the connection, and so would
+/// every retry.
 #[test]
 fn much_at_once_leaves_in_several_messages() {
     let mut config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
@@ -126,8 +125,8 @@ fn much_at_once_leaves_in_several_messages() {
     assert_eq!(step(Input::Wake), [to(&[1, 2]), to(&[3, 4]), to(&[5])]);
 }
 
-/// A leader refuses what was forwarded for want of room: the next write is refused where it came in, what clients need to go
-/// on reading still goes to the leader, and now and then it is asked whether it has room again.
+/// After a full leader refuses a proposal, the follower refuses further writes locally. It still forwards vital
+/// commands and periodically probes the leader for space.
 #[test]
 fn what_a_full_leader_would_refuse_does_not_leave() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
@@ -152,7 +151,7 @@ fn what_a_full_leader_would_refuse_does_not_leave() {
     now += Duration::from_millis(250);
     let question = [(NodeId(1), vec![])];
     assert_eq!(step(&mut replica, now, Input::Wake), question);
-    // It says no again: asked again, in a while. It says nothing: it takes proposals.
+    // Another refusal leads to another probe. Silence means that the leader accepts proposals again.
     let no = ReplicaMessage::NotTaken { ids: Vec::new(), reason: Refusal::NoRoom };
     step(&mut replica, now, refused(no));
     now += Duration::from_millis(250);
@@ -163,8 +162,8 @@ fn what_a_full_leader_would_refuse_does_not_leave() {
     assert_eq!(step(&mut replica, now, Input::Wake), [(NodeId(1), vec![5])]);
 }
 
-/// A leader with little room takes what is vital, of its own clients and of others', and refuses the rest; on its
-/// reserve it refuses all.
+/// A leader that is low on space accepts only vital proposals, local or forwarded. Once down to its reserve, it refuses
+/// all.
 #[test]
 fn a_full_leader_takes_only_what_is_vital() {
     let config = Config::new(ME, [ME]);

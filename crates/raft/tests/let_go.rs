@@ -1,4 +1,4 @@
-//! A group that holds back the log that it shares with others lets go of it, by a snapshot if need be (RAFT-18, RAFT-23).
+//! Tests that a group releases old entries that pin the shared log, taking a snapshot if necessary (RAFT-18, RAFT-23).
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl Service for Proposer {
 const ME: NodeId = NodeId(1);
 const LEARNER: NodeId = NodeId(2);
 
-/// A group of one server, on a disk that does everything at once.
+/// A single-server group whose disk operations complete immediately.
 struct Alone {
     replica: Replica<Proposer>,
     now: Time,
@@ -50,7 +50,7 @@ struct Alone {
 }
 
 impl Alone {
-    /// With so many entries applied.
+    /// Creates a group with this many entries applied.
     fn with(entries: u64) -> Self {
         Self::begin(Config::new(ME, [ME]), entries)
     }
@@ -116,8 +116,8 @@ impl Alone {
     }
 }
 
-/// RAFT-18: a quiet group is far from a snapshot by its own measure, and keeps thousands of entries behind one. Told that it
-/// holds the log back, it takes one and keeps none of the entries that it should let go.
+/// RAFT-18: a quiet group rarely takes snapshots and keeps thousands of trailing entries. When asked to release
+/// entries, it takes a snapshot and compacts all of them.
 #[test]
 fn a_quiet_group_takes_a_snapshot_and_lets_its_log_go() {
     let mut group = Alone::with(50);
@@ -128,7 +128,7 @@ fn a_quiet_group_takes_a_snapshot_and_lets_its_log_go() {
     assert_eq!(group.begun.len(), 1, "there is nothing more to let go");
 }
 
-/// A snapshot that is there already will do: no other one is taken, only what trails behind it goes.
+/// If an existing snapshot covers the entries, they are compacted without taking another.
 #[test]
 fn what_a_snapshot_covers_goes_without_another_one() {
     let mut group = Alone::with(50);
@@ -138,7 +138,7 @@ fn what_a_snapshot_covers_goes_without_another_one() {
     assert_eq!((group.begun.len(), group.base()), (1, 45));
 }
 
-/// What is not applied yet can be in no snapshot: it is taken once it can. Nobody asks twice.
+/// The snapshot waits until the entries are applied. The request does not need to be repeated.
 #[test]
 fn a_snapshot_waits_until_it_can_cover_what_is_to_go() {
     let mut group = Alone::with(50);
@@ -149,7 +149,7 @@ fn a_snapshot_waits_until_it_can_cover_what_is_to_go() {
     assert_eq!((group.begun.len(), group.base()), (1, 52));
 }
 
-/// Without space for a snapshot nothing goes, and it is not tried again and again: the next word comes with the log's next
+/// If the snapshot fails for lack of space, it is retried only on the next request, which comes with the next log
 /// segment.
 #[test]
 fn without_space_it_is_tried_once_for_each_word() {
@@ -163,8 +163,8 @@ fn without_space_it_is_tried_once_for_each_word() {
     assert_eq!((group.begun.len(), group.base()), (2, 40));
 }
 
-/// RAFT-18, RAFT-20: a newer snapshot would make a learner begin anew that is being sent this one, so it waits. But a learner without
-/// space for it never gets to the end: then the leader's log would grow until its own disk is full.
+/// RAFT-18, RAFT-20: the leader delays new snapshots during a transfer, because they would restart it. A learner with a
+/// full disk never finishes, so the delay must end before the leader's disk fills up too.
 #[test]
 fn a_snapshot_that_never_arrives_does_not_keep_the_log() {
     let config = Config { learners: vec![LEARNER], ..Config::new(ME, [ME]) };
@@ -173,7 +173,7 @@ fn a_snapshot_that_never_arrives_does_not_keep_the_log() {
     assert_eq!((group.begun.len(), group.base()), (1, 45));
     let term = group.replica.raft().term();
     let hear_learner = |group: &mut Alone| {
-        // It is there, and has nothing.
+        // The learner is reachable and has an empty log.
         let body = Body::Accepted { matched: LogIndex::ZERO, round: 1 };
         let message = ReplicaMessage::Raft(Message { term, life: Incarnation::FOUNDER, body });
         group.step(Input::Received { from: LEARNER, message });

@@ -1,4 +1,4 @@
-//! Snapshots that are loaded: part by part, the newest one.
+//! Tests that the newest snapshot is loaded, slice by slice.
 
 use std::convert::Infallible;
 use std::io::Read;
@@ -11,7 +11,7 @@ use quorate_contracts::{
 };
 use quorate_raft::{Config, Limits, Membership, Replica};
 
-/// A text, which no command changes.
+/// A state machine that holds a string and ignores commands.
 #[derive(Debug, Default)]
 struct Text(String);
 
@@ -45,7 +45,7 @@ impl StateMachine for Text {
     }
 }
 
-/// Serves nobody.
+/// A service that does nothing.
 #[derive(Debug)]
 struct Silent;
 
@@ -76,7 +76,7 @@ fn snapshot(index: u64) -> SnapshotMeta {
     SnapshotMeta { last, membership: Membership::of_voters([NodeId(1), ME]).to_bytes() }
 }
 
-/// A server that starts with a snapshot, of which it reads three bytes at a time.
+/// A server that loads a snapshot at startup, three bytes at a time.
 struct Server {
     replica: Replica<Silent>,
     now: Time,
@@ -94,7 +94,7 @@ impl Server {
         Self { replica, now: Time::ZERO }
     }
 
-    /// A step; how often it asks the disk for the newest snapshot.
+    /// Runs a step and returns the number of snapshot load requests.
     fn step(&mut self, input: Input<Replica<Silent>>) -> usize {
         let mut out = Vec::new();
         self.replica.step(self.now, input, &mut out);
@@ -111,8 +111,8 @@ impl Server {
     }
 }
 
-/// RAFT-20: however large a state is, other work is done between its parts: the next one is due at a later time. What was there stays
-/// until the last one.
+/// RAFT-20: each slice is scheduled for a later time, so other work can run in between. The old state stays in place
+/// until the last slice.
 #[test]
 fn a_snapshot_is_read_part_by_part() {
     let mut server = Server::new();
@@ -130,7 +130,7 @@ fn a_snapshot_is_read_part_by_part() {
     assert_eq!(server.state(), (10, "a state"));
 }
 
-/// RAFT-20: the file of a snapshot goes when there is a newer one. Who was reading it begins anew.
+/// RAFT-20: loading restarts when a newer snapshot replaces the file.
 #[test]
 fn a_newer_snapshot_is_read_instead() {
     let mut server = Server::new();

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use quorate_contracts::{Input, LogIndex, NodeId, Output, Process, Recovered, Time};
 use quorate_raft::{Body, Config, Message, Raft, Reply, Request};
 
-/// A leader; the two others have at once whatever it sends.
+/// A leader whose two followers acknowledge everything immediately.
 struct Leader {
     raft: Raft,
     now: Time,
-    /// Its disk makes nothing durable.
+    /// Whether the leader's disk hangs.
     hangs: bool,
     refuses: bool,
-    /// Who was asked to lead instead.
+    /// The target of the leadership transfer.
     successor: Option<NodeId>,
 }
 
@@ -80,8 +80,8 @@ impl Leader {
     }
 }
 
-/// RAFT-13: the others commit what a leader proposes, whether its own disk has it or not. What that disk lacks stays in memory: so
-/// it takes only so much, and has one of the others lead.
+/// RAFT-13: entries can commit without the leader's disk, but stay in its memory until they are durable there. A leader
+/// with a hung disk therefore limits proposals and transfers leadership.
 #[test]
 fn a_leader_whose_disk_hangs_takes_only_so_much_and_hands_over() {
     let mut leader = Leader::new();

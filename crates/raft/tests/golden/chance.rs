@@ -1,6 +1,7 @@
-//! Chance on the scripts' cluster: any message next, lost or doubled, any clock, crashes, slow disks, disks that lose what
-//! was durable, snapshots, transfers, changes of members and reads, and after each step what must hold. The simulator (`sim`) does more, with replicas and
-//! disks that tear; this is small, close to the core, and where a failing seed reads like a script.
+//! Randomized tests on the golden scripts' cluster, with invariants checked after every step. They mix message
+//! reordering, loss and duplication, clock skew, crashes, slow disks, data loss, snapshots, transfers, membership
+//! changes and reads. The simulator (`sim`) also covers replicas and torn writes. These tests are smaller, and a
+//! failing seed prints a readable trace.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,8 +16,9 @@ const SERVERS: u64 = 6;
 const SEEDS: u64 = 300;
 const STEPS: u64 = 2_500;
 
-/// RAFT-2, RAFT-7, RAFT-12, RAFT-16, RAFT-21, RAFT-22, RAFT-23: one leader a term, what is committed stays, no read misses what
-/// was committed before it, whatever happens, also to one disk at a time, and also to groups that sleep; and once nothing happens any more, a leader is found and all agree.
+/// RAFT-2, RAFT-7, RAFT-12, RAFT-16, RAFT-21, RAFT-22, RAFT-23: each term has at most one leader, committed entries
+/// survive and reads are never stale. This holds with hibernation and with one damaged disk at a time. Once the faults
+/// stop, the cluster elects a leader and converges.
 #[test]
 fn chance_breaks_nothing() {
     let mut seen = Seen::default();
@@ -29,13 +31,13 @@ fn chance_breaks_nothing() {
         run.calm();
         seen.add(&run);
     }
-    // A run in which nothing happens proves nothing.
+    // Guard against runs that pass because too little happened.
     let few = Seen { elections: 2, entries: 30, reads: 10, changes: 2, spoilt: 0 };
     assert!(seen.at_least(&few, SEEDS), "too little happened: {seen:?}");
     assert!(seen.spoilt > SEEDS, "too little was spoilt: {seen:?}");
 }
 
-/// What happened in all runs.
+/// Event counts across all runs.
 #[derive(Debug, Default)]
 struct Seen {
     elections: u64,
@@ -68,7 +70,7 @@ struct Run {
     cluster: Cluster,
     leaders: BTreeMap<Term, NodeId>,
     committed: Vec<EntryId>,
-    /// What was committed when a read was asked for.
+    /// The commit index at the time of each read.
     reads: BTreeMap<RequestId, LogIndex>,
     reads_answered: u64,
     /// How often a disk lost something.
@@ -121,7 +123,7 @@ impl Run {
         self.cluster.work_locally();
     }
 
-    /// One that leads, if any does.
+    /// A random leader, or any server if there is none.
     fn a_leader(&mut self) -> NodeId {
         let leads = |id: &NodeId| self.cluster.raft(*id).is_ok_and(quorate_raft::Raft::is_leader);
         let leaders: Vec<NodeId> = self.cluster.up().into_iter().filter(leads).collect();
@@ -181,7 +183,7 @@ impl Run {
         }
     }
 
-    /// The disk of a server that is down loses some of what was durable, if no other one lacks anything.
+    /// Damages the disk of a stopped server, provided that all other disks are intact.
     fn spoil(&mut self, id: NodeId) {
         let disks = self.cluster.nodes.iter().filter(|(other, _)| **other != id);
         if !disks.into_iter().all(|(_, node)| node.disk.is_whole()) {
@@ -205,7 +207,7 @@ impl Run {
         }
     }
 
-    /// Somebody is added, promoted or removed, or all at once.
+    /// Adds, promotes and removes random servers.
     fn change_members(&mut self, id: NodeId) {
         let Ok(raft) = self.cluster.raft(id) else { return };
         let current = raft.membership().clone();
@@ -276,7 +278,7 @@ impl Run {
         assert!(covered, "{}", self.story(&format!("{id} commits {commit} that nobody had seen")));
     }
 
-    /// Nothing fails any more: a leader is found, and its members agree.
+    /// Stops all faults and checks that the cluster elects a leader and converges.
     fn calm(&mut self) {
         for id in self.cluster.nodes.keys().copied().collect::<Vec<_>>() {
             self.cluster.node_mut(id).expect("it exists").disk.held = false;
@@ -284,7 +286,7 @@ impl Run {
                 self.cluster.restart(id);
             }
         }
-        // Clocks differ by then; only what passes counts. Every connection was lost at some time.
+        // The clocks have diverged, but only elapsed time matters. Report every connection as lost once.
         let all = self.cluster.up();
         for (id, member) in all.iter().flat_map(|id| all.iter().map(move |member| (*id, *member))) {
             self.cluster.step(id, Input::MemberLost { member });
@@ -302,7 +304,7 @@ impl Run {
         panic!("{}", self.story("no agreement after a minute of quiet"));
     }
 
-    /// Somebody lacks something, and so few vote that they cannot do without.
+    /// Whether a log is damaged and there are too few voters to elect a leader without it.
     fn cannot_be_mended(&self) -> bool {
         let up = self.cluster.up();
         let rafts = || up.iter().filter_map(|id| self.cluster.raft(*id).ok());

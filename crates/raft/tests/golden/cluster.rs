@@ -1,4 +1,4 @@
-//! A cluster of a script: servers with disks and clocks of their own, and the messages between them.
+//! The cluster that a script drives: servers with their own disks and clocks, and the messages between them.
 //!
 //! Nothing happens by itself. A server's clock moves only when a script says so; a message
 //! arrives when the script delivers it.
@@ -15,14 +15,14 @@ use quorate_raft::{ChangeOutcome, Config, Lease, Limits, Message, Raft, Reply, R
 use crate::disk::Disk;
 use crate::event::{self, View};
 
-/// What a server found on its disk before the story begins.
+/// The initial contents of a server's disk.
 #[derive(Clone, Default)]
 pub(crate) struct Given {
     pub(crate) hard_state: HardState,
     pub(crate) terms: Vec<u64>,
 }
 
-/// What the servers of a script are made with.
+/// The configuration of a script's servers.
 #[derive(Clone)]
 pub(crate) struct Setting {
     pub(crate) voters: Vec<NodeId>,
@@ -57,9 +57,9 @@ pub(crate) struct Node {
     gate: Gate<(NodeId, Message)>,
     pub(crate) clock: Time,
     lives: u64,
-    /// Which server of this id it is.
+    /// The server's incarnation.
     pub(crate) life: Incarnation,
-    /// What the disk will answer.
+    /// Pending disk completions.
     disk_news: VecDeque<Input<Raft>>,
 }
 
@@ -76,24 +76,24 @@ pub(crate) struct Cluster {
     pub(crate) setting: Setting,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) in_flight: VecDeque<InFlight>,
-    /// Held back by the script until they arrive, late.
+    /// Messages that the script has delayed.
     pub(crate) delayed: Vec<InFlight>,
     /// Links on which messages are lost.
     pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
-    /// Messages that were delivered since the count was last told, by name.
+    /// Messages delivered since the last `count` command, by name.
     pub(crate) delivered: BTreeMap<&'static str, u64>,
-    /// Changes of members that came about.
+    /// The number of completed membership changes.
     pub(crate) changes_done: u64,
     /// Reads that may be served, with their indexes.
     pub(crate) reads_ready: Vec<(RequestId, LogIndex)>,
     pub(crate) output: Vec<String>,
 }
 
-/// Rounds after which a cluster that never comes to rest is a bug.
+/// A cluster that is not idle after this many rounds has a bug.
 const ROUNDS_MAX: usize = 10_000;
 
 impl Cluster {
-    /// New servers with what was given to them.
+    /// Starts the servers with their initial disk contents.
     pub(crate) fn start(setting: Setting, servers: &[NodeId]) -> Self {
         let mut cluster = Self { setting, ..Self::default() };
         for id in servers {
@@ -102,7 +102,7 @@ impl Cluster {
         cluster
     }
 
-    /// A new server joins the story.
+    /// Adds and starts a server.
     pub(crate) fn add(&mut self, id: NodeId) {
         let given = self.setting.given.get(&id).cloned().unwrap_or_default();
         let node = Node {
@@ -138,10 +138,10 @@ impl Cluster {
         self.nodes.iter().filter(|(_, node)| node.raft.is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// A server starts from its disk.
+    /// Starts a server from its disk.
     pub(crate) fn restart(&mut self, id: NodeId) {
         let life = self.nodes.get(&id).map_or(Incarnation::FOUNDER, |node| node.life);
-        // Who came later knows of nobody.
+        // A replacement server starts without a membership.
         let founders = self.setting.voters.iter().filter(|_| life == Incarnation::FOUNDER);
         let mut config = Config::new(id, founders.copied());
         config.life = life;
@@ -158,7 +158,7 @@ impl Cluster {
         self.step(id, Input::Wake);
     }
 
-    /// A server dies with what it had not synced.
+    /// Crashes a server, discarding its unsynced writes.
     pub(crate) fn crash(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node_mut(id)?;
         node.raft = None;
@@ -168,7 +168,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// One step of a server; tells what changed.
+    /// Steps a server and prints the changes.
     pub(crate) fn step(&mut self, id: NodeId, input: Input<Raft>) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let Some(raft) = node.raft.as_mut() else { return };
@@ -253,7 +253,7 @@ impl Cluster {
         }
     }
 
-    /// A client of a server asks.
+    /// Submits a client request to a server.
     pub(crate) fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
         self.raft(id)?;
         self.step(id, Input::Requested(request));
@@ -261,7 +261,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Everything that needs no message: wake-ups that are due, and the disks.
+    /// Runs due wake-ups and disk operations without delivering messages.
     pub(crate) fn work_locally(&mut self) -> bool {
         let mut worked = false;
         for id in self.up() {
@@ -303,8 +303,7 @@ impl Cluster {
         true
     }
 
-    /// One trip of the network: everything that is on its way now arrives or is lost. Returns whether
-    /// anything was.
+    /// Delivers or drops all in-flight messages. Returns whether there were any.
     pub(crate) fn deliver(&mut self) -> bool {
         self.work_locally();
         let batch = std::mem::take(&mut self.in_flight);
@@ -328,7 +327,7 @@ impl Cluster {
         }
     }
 
-    /// Until nothing is on its way any more; no time passes.
+    /// Delivers messages until none remain, without advancing time.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         for _ in 0..ROUNDS_MAX {
             let worked = self.work_locally();
@@ -339,7 +338,7 @@ impl Cluster {
         Err("the cluster never comes to rest".to_string())
     }
 
-    /// Time passes for these servers alike; timers fire in order.
+    /// Advances the clocks of these servers together, firing timers in order.
     pub(crate) fn wait(&mut self, duration: Duration, whose: &[NodeId]) -> Result<(), String> {
         let mut left = duration;
         loop {
@@ -360,7 +359,7 @@ impl Cluster {
         }
     }
 
-    /// A server takes a snapshot up to a committed entry, with some content.
+    /// Makes a server take a snapshot with the given content, up to a committed entry.
     pub(crate) fn take_snapshot(
         &mut self,
         id: NodeId,

@@ -1,4 +1,4 @@
-//! The commands of a script. `nI` is a server; what is in brackets may be left out.
+//! The script commands. `nI` is a server, and arguments in brackets are optional.
 //!
 //! ```text
 //! set NAME=NUMBER ...         before `cluster`: bounds (append_bytes, window_messages, trailing_entries, ...)
@@ -59,7 +59,7 @@ pub(crate) struct Runner {
 type Done = Result<(), String>;
 
 impl Runner {
-    /// What was told since the last time.
+    /// Takes the output since the last call.
     pub(crate) fn take_output(&mut self) -> Vec<String> {
         std::mem::take(&mut self.cluster.output)
     }
@@ -180,7 +180,7 @@ impl Runner {
     fn reset(&mut self) -> Done {
         let output = self.take_output();
         self.cluster = Cluster::start(self.setting.clone(), &self.servers);
-        // What was told before stays told; a start tells nothing.
+        // Keep the earlier output and discard the startup output.
         self.cluster.output = output;
         Ok(())
     }
@@ -204,8 +204,8 @@ impl Runner {
         Ok(())
     }
 
-    /// The others have heard no leader for the shortest election timeout, so that they protect none;
-    /// their own timers do not end.
+    /// Makes `id` campaign. First advances the other clocks until those servers stop protecting the leader, but not
+    /// until their own timers fire.
     fn campaign(&mut self, id: NodeId) -> Done {
         let patience = self.cluster.setting.timing.election_min;
         for (other, node) in &mut self.cluster.nodes {
@@ -251,7 +251,7 @@ fn change(cluster: &mut Cluster, id: NodeId, rest: &[&str]) -> Done {
     cluster.request(id, Request::ChangeMembers(Members { voters, learners }))
 }
 
-/// They arrive together: one batch.
+/// Submits the reads as one batch.
 fn read(cluster: &mut Cluster, id: NodeId, numbers: &[&str]) -> Done {
     cluster.raft(id)?;
     for number in numbers {
@@ -365,7 +365,7 @@ fn restart(cluster: &mut Cluster, id: NodeId) -> Done {
     Ok(())
 }
 
-/// What was durable does not read any more.
+/// Damages durable data on a stopped server's disk.
 fn spoil(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
     let id = node(rest, 0)?;
     if cluster.raft(id).is_ok() {

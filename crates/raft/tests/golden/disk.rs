@@ -1,4 +1,4 @@
-//! The disk of one server in a script: what was synced stays, and a sync may be held back.
+//! A scripted server's disk. Synced data survives crashes, and a script can stall syncs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,19 +15,19 @@ pub(crate) struct Disk {
     mark: WriteMark,
     base: EntryId,
     entries: BTreeMap<LogIndex, Entry>,
-    /// Entries whose data does not read any more.
+    /// Entries with a corrupt payload.
     damaged: BTreeSet<LogIndex>,
-    /// Entries up to here were lost, with all that was known of them.
+    /// Entries up to this index were lost, including their ids.
     lost: Option<LogIndex>,
     pending: VecDeque<(WriteMark, Record)>,
-    /// Nothing becomes durable until it is released.
+    /// Whether syncs are stalled.
     pub(crate) held: bool,
     snapshot: Option<(SnapshotMeta, Bytes)>,
     unfinished: Option<(SnapshotMeta, Vec<u8>)>,
 }
 
 impl Disk {
-    /// A disk on which a log with these terms was written before the story begins.
+    /// Creates a disk whose log has one entry for each of `terms`.
     pub(crate) fn with_log(hard_state: HardState, terms: &[u64]) -> Self {
         let mut disk = Self { hard_state, ..Self::default() };
         for (index, term) in (1..).map(LogIndex).zip(terms) {
@@ -41,7 +41,7 @@ impl Disk {
         self.pending.push_back((mark, record));
     }
 
-    /// Makes durable what was written; the newest mark, if there is one.
+    /// Makes pending writes durable and returns the newest mark, if any.
     pub(crate) fn sync(&mut self) -> Option<WriteMark> {
         let mark = self.pending.back()?.0;
         while let Some((mark, record)) = self.pending.pop_front() {
@@ -69,7 +69,7 @@ impl Disk {
         self.entries.extend(record.entries.into_iter().map(|entry| (entry.id.index, entry)));
     }
 
-    /// The data of these entries rots; what they are is still known.
+    /// Corrupts the payloads of these entries but keeps their ids.
     pub(crate) fn rot(&mut self, first: LogIndex, last: LogIndex) {
         self.damaged.extend(self.entries.range(first..=last).map(|(index, _)| *index));
     }
@@ -79,27 +79,27 @@ impl Disk {
         self.damaged.is_empty() && self.lost.is_none()
     }
 
-    /// All from an entry on is gone, and that something is gone is known.
+    /// Drops the entries from `first` onwards, in a way that recovery detects.
     pub(crate) fn forget(&mut self, first: LogIndex) {
         let gone = self.entries.split_off(&first);
         self.damaged.split_off(&first);
         self.lost = self.lost.max(gone.last_key_value().map(|(index, _)| *index));
     }
 
-    /// ... or is not known.
+    /// Like `forget`, but recovery does not detect the loss.
     pub(crate) fn revert(&mut self, first: LogIndex) {
         let lost = self.lost;
         self.forget(first);
         self.lost = lost;
     }
 
-    /// What was not synced is gone.
+    /// Discards unsynced writes.
     pub(crate) fn crash(&mut self) {
         self.pending.clear();
         self.unfinished = None;
     }
 
-    /// Up to so many bytes of entries from an index on, among them those that are only written.
+    /// Reads the entries in `from..=to`, up to about `bytes_max`.
     pub(crate) fn read(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let fitting = self.entries.range(from..=to).take_while(|(index, entry)| {
@@ -110,7 +110,7 @@ impl Disk {
         fitting.map(|(_, entry)| entry.clone()).collect()
     }
 
-    /// Work on the snapshot file, done at once.
+    /// Performs a snapshot operation immediately.
     pub(crate) fn snapshot(&mut self, work: SnapshotOutput) -> Option<SnapshotInput> {
         match work {
             SnapshotOutput::Begin { meta } => {
@@ -140,7 +140,7 @@ impl Disk {
         }
     }
 
-    /// A snapshot may be durable before the entries that it covers: it stands for them.
+    /// Lets the snapshot replace the entries it covers, because it may have become durable before them.
     fn let_snapshot_win(&mut self) {
         let Some((SnapshotMeta { last, .. }, _)) = &self.snapshot else { return };
         let held = self.entries.get(&last.index).is_some_and(|entry| entry.id == *last);
@@ -161,7 +161,7 @@ impl Disk {
         self.entries.last_key_value().map_or(self.base.index, |(index, _)| *index)
     }
 
-    /// What a server finds when it starts, with at most so many entries in memory.
+    /// Recovers the server's state, with at most `tail` entries in memory.
     pub(crate) fn recover(&mut self, tail: usize) -> Recovered {
         self.let_snapshot_win();
         let all: Vec<&Entry> = self.entries.values().collect();

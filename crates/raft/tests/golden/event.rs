@@ -1,4 +1,4 @@
-//! What is worth telling of one step: what changed in a server, and what it sends.
+//! Formats state changes and messages for script output.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use quorate_contracts::{
 };
 use quorate_raft::{Body, Membership, Message, Raft, RoleName};
 
-/// Longer batches are told by their first and last entry.
+/// Longer batches are abbreviated to their first and last entry.
 const ENTRIES_TOLD: usize = 8;
 
-/// What a server looks like from outside.
+/// A server's observable state.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct View {
     pub(crate) role: RoleName,
@@ -22,12 +22,12 @@ pub(crate) struct View {
 impl View {
     pub(crate) fn of(raft: &Raft) -> Self {
         let (role, term) = (raft.role(), raft.term());
-        // A leader that names itself says nothing new.
+        // Omit the leader if it is this server.
         let leader = raft.leader().filter(|leader| *leader != raft.node());
         Self { role, term, leader, commit: raft.commit() }
     }
 
-    /// Whether both have the same office.
+    /// Whether role, term and leader are the same.
     pub(crate) fn same_office(&self, other: &Self) -> bool {
         (self.role, self.term, self.leader) == (other.role, other.term, other.leader)
     }
@@ -48,7 +48,8 @@ impl fmt::Display for View {
     }
 }
 
-/// `removes 2 and after, appends 2@2 noop`, or nothing, if a record is only of term and vote.
+/// Formats a record, such as `removes 2 and after, appends 2@2 noop`. Returns `None` if it holds only the term and
+/// vote.
 pub(crate) fn of_record(record: &Record) -> Option<String> {
     let base = record.base.map(|base| format!("log begins after {base}"));
     let truncated = record.truncate_from.map(|from| format!("removes {from} and after"));
@@ -80,7 +81,8 @@ fn entry(entry: &Entry) -> String {
     format!("{} {what}", entry.id)
 }
 
-/// `voters n1 n2/1, outgoing n3, learners n4`: after the stroke stands which server of that id votes, where it is no founder.
+/// Formats a membership, such as `voters n1 n2/1, outgoing n3, learners n4`. The number after the slash is the
+/// incarnation, omitted for founders.
 pub(crate) fn membership(group: &Membership) -> String {
     let sets =
         [("voters", &group.voters), ("outgoing", &group.outgoing), ("learners", &group.learners)];
@@ -95,7 +97,7 @@ pub(crate) fn membership(group: &Membership) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-/// A vote is told when it is given.
+/// Formats a vote. Returns `None` for other messages.
 pub(crate) fn of_vote(to: NodeId, message: &Message) -> Option<String> {
     let Body::Vote { pre_vote, granted } = message.body else { return None };
     let (what, answer) =

@@ -1,12 +1,10 @@
-//! Golden scripts: stories of a small cluster that a person can read (`tests/scripts/*.txt`).
+//! Golden scripts: readable scenarios for a small cluster (`tests/scripts/*.txt`).
 //!
-//! A script is a text of commands, each paragraph followed by what happened because of them. What is printed
-//! comes from typed events, never from log lines. `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft --test
-//! golden` accepts new output; accept it only when you can explain the difference. The commands
-//! are listed at the head of `commands.rs`.
+//! A script consists of paragraphs of commands, each followed by its expected output. The output comes from typed
+//! events, never from log lines. `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft --test golden` accepts new output;
+//! use it only if you can explain the difference. The commands are listed at the top of `commands.rs`.
 //!
-//! Not here: chance. Nothing is lost, late or slow unless a script says so; the simulator (`sim`) does
-//! the rest.
+//! Faults happen only when a script asks for them. The simulator (`sim`) covers random faults.
 
 mod chance;
 mod cluster;
@@ -52,7 +50,7 @@ fn scripts() -> Vec<PathBuf> {
     paths
 }
 
-/// The script with the output that it has here.
+/// Runs a script and returns its text with the actual output.
 fn play(name: &str, text: &str) -> String {
     let mut script = Script::parse(text);
     let mut runner = Runner::default();

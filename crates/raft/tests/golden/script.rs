@@ -18,10 +18,10 @@ pub(crate) struct Script {
     pub(crate) paragraphs: Vec<Paragraph>,
 }
 
-/// Some commands, and what came of them.
+/// A group of commands and their output.
 #[derive(Default)]
 pub(crate) struct Paragraph {
-    /// Comments and commands as they stand in the file.
+    /// The comment and command lines, verbatim.
     lines: Vec<String>,
     /// The commands alone, with their line numbers.
     pub(crate) commands: Vec<(usize, String)>,
@@ -29,7 +29,7 @@ pub(crate) struct Paragraph {
 }
 
 impl Script {
-    /// Reads a text; never fails, since every line is a command, a comment or output.
+    /// Parses a script. This cannot fail, because every line is a command, a comment or output.
     pub(crate) fn parse(text: &str) -> Self {
         let mut paragraphs = vec![Paragraph::default()];
         let mut in_output = false;
