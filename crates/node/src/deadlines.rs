@@ -1,21 +1,21 @@
-//! When each of many groups wants to be woken, in one structure: finding who is due costs what is due,
-//! however many groups there are.
+//! A timer queue for many groups. The cost of polling depends on the number of expired timers, not the number of
+//! groups.
 //!
-//! A deadline that moves away, as an election timeout does with each heartbeat, costs nothing: the old
-//! alarm stays, and when it rings the group is only looked at again.
+//! Postponing a deadline, as each heartbeat does to an election timeout, does not touch the queue. The old alarm stays
+//! and is rescheduled when it fires.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use quorate_contracts::Time;
 
-/// A group's place among those of its node.
+/// A group's index within its node.
 pub(crate) type Slot = usize;
 
 /// The deadlines of a node's groups.
 ///
-/// Invariant: a group with a deadline has an alarm that is not later; `alarm` is the one that counts,
-/// and any other in `queue` is stale.
+/// Invariant: a group with a deadline has an alarm at or before it. Entries in `queue` that differ from the group's
+/// `alarm` are stale.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     groups: Vec<Deadline>,
@@ -29,7 +29,7 @@ struct Deadline {
 }
 
 impl Deadlines {
-    /// Sets a group's deadline anew.
+    /// Sets or clears a group's deadline.
     pub(crate) fn set(&mut self, slot: Slot, wanted: Option<Time>) {
         if self.groups.len() <= slot {
             self.groups.resize(slot + 1, Deadline::default());
@@ -44,7 +44,7 @@ impl Deadlines {
         }
     }
 
-    /// When to look again at the latest.
+    /// Drops stale alarms and returns the time of the earliest remaining one.
     pub(crate) fn next(&mut self) -> Option<Time> {
         while let Some(Reverse((at, slot))) = self.queue.peek().copied() {
             if self.groups[slot].alarm == Some(at) {
@@ -55,8 +55,7 @@ impl Deadlines {
         None
     }
 
-    /// Takes out the groups that are due, in the order of their deadlines. Each has no deadline until it
-    /// is set again.
+    /// Collects the groups that are due, in deadline order, and clears their deadlines.
     pub(crate) fn take_due(&mut self, now: Time, due: &mut Vec<Slot>) {
         while let Some(Reverse((at, slot))) = self.queue.peek().copied()
             && at <= now

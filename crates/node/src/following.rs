@@ -1,62 +1,62 @@
-//! How a node follows the list of members: it remembers the newest list, looks how far its groups have come with it, and has the
-//! list confirmed before each further step. What the next step of a group is, `roster` decides.
+//! Tracks the newest roster and the groups' progress towards it, and requests confirmation of the roster before each
+//! step. The `roster` crate chooses the steps.
 
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 use quorate_roster::{Roster, RosterVersion, Standing};
 
-/// While something is left to do, the list is confirmed this often, and each leader takes a step.
+/// The interval between steps during a membership change.
 const STEP: Duration = Duration::from_millis(50);
-/// The same once the list is older than [`SOON`]: most likely a member was added and does not come.
+/// The slower interval after [`SOON`], by which time a new member has probably failed to start.
 const LATE_STEP: Duration = Duration::from_secs(1);
-/// As long as a list is younger than this, its changes are taken to be under way, and are followed quickly.
+/// How long a new roster is followed at the fast interval.
 const SOON: Duration = Duration::from_secs(10);
-/// Once the groups are as the list says, they are looked at again this often: a node whose log lagged, or that was cut off, may have
-/// taken an older membership for the one of the list.
+/// The interval between checks after a change completes. A lagging or partitioned node may have mistaken an older
+/// membership for the final one.
 const REVIEW: Duration = Duration::from_secs(1);
-/// After this time a node that is not on the list, and knows no leader of any group, counts as having left: the others may have
-/// finished and forgotten it, so that it has nobody to ask.
+/// After this time, a removed node that knows no leader considers its removal complete. The other nodes may have
+/// finished and stopped contacting it.
 const PARTING: Duration = Duration::from_secs(5);
 
-/// What a list is beside the one that was known.
+/// How a received roster compares with the known one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Taken {
-    /// The same, or an older one.
+    /// It is identical or older.
     Known,
-    /// The same members, of which a little more is known.
+    /// It has the same version, with more member details.
     Amended,
-    /// Other members.
+    /// It has a newer version.
     Newer,
 }
 
-/// What must be done after a look at how far the groups have come.
+/// The actions required after a progress check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Due {
-    /// The list must be confirmed: each leader then takes a step.
+    /// Confirm the roster, so that each leader can take a step.
     pub confirm: bool,
-    /// The groups are as the list says, and their clients must hear of it.
+    /// Notify the groups' fronts that the roster has taken effect.
     pub tell: bool,
 }
 
-/// The newest list of members that a node knows, and how far the node is with it.
+/// A node's newest roster and its progress towards it.
 #[derive(Clone, Debug)]
 pub struct Following {
     node: NodeId,
     roster: Roster,
-    /// Since when the node has had this list.
+    /// When the node received this roster.
     taken_at: Time,
     standing: Standing,
-    /// The version that the groups' clients were told of.
+    /// The last version reported to the groups' fronts.
     told: RosterVersion,
-    /// When to look again, and to take a further step if one is left; never as long as nothing was changed.
+    /// The time of the next progress check. `None` if the roster has never changed.
     look_at: Option<Time>,
 }
 
 impl Following {
-    /// Begins with the list of the configuration, or with a later one that was remembered.
+    /// Starts with the configured roster or a later, saved one.
     pub fn new(node: NodeId, roster: Roster) -> Self {
-        // A node that stopped in the middle of a change looks how far it came, and goes on.
+        // A node that restarted during a change checks its progress and resumes.
         let (standing, look_at) = match roster.version {
             RosterVersion(0) => (Standing::Complete, None),
             _ => (Standing::Unsettled, Some(Time::ZERO)),
@@ -70,32 +70,32 @@ impl Following {
         self.node
     }
 
-    /// The newest list.
+    /// The newest roster.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    /// How far the groups had come at the last look.
+    /// The groups' progress at the last check.
     pub fn standing(&self) -> Standing {
         self.standing
     }
 
-    /// Whether this node is on the list.
+    /// Whether this node is in the roster.
     pub fn is_member(&self) -> bool {
         self.roster.members.contains_key(&self.node)
     }
 
-    /// Whether to look how far the groups are: always while they have further steps to take, and now and then afterwards.
+    /// Whether a progress check is due. It always is during a change, and periodically afterwards.
     pub fn is_due(&self, now: Time) -> bool {
         self.look_at.is_some_and(|at| at <= now || self.standing != Standing::Complete)
     }
 
-    /// When to look again at the latest.
+    /// The time of the next progress check.
     pub fn deadline(&self) -> Option<Time> {
         self.look_at
     }
 
-    /// Takes a list, unless a newer one is known.
+    /// Adopts a roster unless a newer one is known.
     pub fn take(&mut self, now: Time, roster: Roster) -> Taken {
         if roster.version < self.roster.version || roster == self.roster {
             return Taken::Known;
@@ -111,7 +111,8 @@ impl Following {
         Taken::Newer
     }
 
-    /// Notes how far the groups have come with the list, and whether this node knows a leader of any.
+    /// Records the groups' progress and returns the actions that are due. `is_led` is whether any group has a known
+    /// leader.
     pub fn reached(&mut self, now: Time, standing: Standing, is_led: bool) -> Due {
         let parted = !is_led && !self.is_member() && self.taken_at + PARTING <= now;
         self.standing = if parted { Standing::Complete } else { standing };
@@ -155,7 +156,7 @@ mod tests {
         assert_eq!(following.roster().version, RosterVersion(4));
     }
 
-    /// RAFT-22: until every group has the members of the list, the list is confirmed again and again; the clients are told once.
+    /// RAFT-22: the roster is confirmed repeatedly until all groups match it. Clients are notified once.
     #[test]
     fn the_list_is_confirmed_until_the_groups_are_as_it_says() {
         let mut following = Following::new(NodeId(1), list(0, &[1]));
@@ -169,7 +170,7 @@ mod tests {
         assert!(!following.is_due(at(80)));
     }
 
-    /// A lagging node saw the members of the list in an older membership; the newer one came afterwards.
+    /// A lagging node first sees an older membership that happens to match the roster.
     #[test]
     fn a_group_that_was_taken_for_complete_too_early_is_found_out() {
         let mut following = Following::new(NodeId(1), list(3, &[1, 2]));
@@ -179,7 +180,7 @@ mod tests {
         assert!(following.is_due(at(1_010)));
     }
 
-    /// The others may have finished and forgotten this node: it has nobody to ask.
+    /// The other nodes may have finished the change and stopped contacting this one.
     #[test]
     fn a_node_that_left_and_hears_no_leader_is_done() {
         let mut following = Following::new(NodeId(1), list(1, &[1, 2]));

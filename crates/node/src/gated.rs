@@ -1,31 +1,32 @@
-//! A process behind its durability gate: the one place that carries out what any [`Process`] wants.
+//! Runs any [`Process`] behind a durability gate and executes its outputs.
 
 use quorate_contracts::{
     Gate, Input, LogIndex, NodeId, Output, Process, SnapshotOutput, Time, When, WriteMark,
 };
 
-/// The ways out of a process. Whoever drives a protocol implements this once, whatever the protocol is.
+/// The sink for a process's outputs. A driver implements it once for all protocols.
 pub trait Outlet<P: Process> {
     /// Writes a record. [`Gated::persisted`] must be called once it is durable.
     fn persist(&mut self, process: &P, mark: WriteMark, record: P::Record);
 
-    /// The process has made a message. It leaves with [`send`](Self::send), perhaps later. For checks and traces only.
+    /// Called when the process emits a message, which [`send`](Self::send) may receive later. For checks and traces
+    /// only.
     fn made(&mut self, _process: &P, _when: When, _message: &P::Message) {}
 
-    /// Sends a message to a member. It may be lost. `when` says what it waited for.
+    /// Sends a message to a member, without a delivery guarantee. `when` is the condition that it waited for.
     fn send(&mut self, when: When, to: NodeId, message: P::Message);
 
-    /// Answers a client of this server. `when` says what the answer waited for.
+    /// Replies to a local client. `when` is the condition that the reply waited for.
     fn reply(&mut self, when: When, reply: P::Reply);
 
-    /// Reads entries that are no longer in memory, as [`Output::ReadLog`] says.
+    /// Reads evicted entries from disk. See [`Output::ReadLog`].
     fn read_log(&mut self, from: LogIndex, to: LogIndex, bytes_max: usize);
 
-    /// Works on a snapshot file.
+    /// Performs a snapshot file operation.
     fn snapshot(&mut self, work: SnapshotOutput);
 }
 
-/// What may have to wait for a write.
+/// An output that may have to wait for a disk write.
 enum Leaving<P: Process> {
     Send(NodeId, P::Message),
     Reply(P::Reply),
@@ -44,12 +45,12 @@ impl<P: Process> Leaving<P> {
 pub struct Gated<P: Process> {
     process: P,
     gate: Gate<Leaving<P>>,
-    /// Empty between steps; kept for its memory.
+    /// A reusable buffer, empty between steps.
     out: Vec<Output<P>>,
 }
 
 impl<P: Process> Gated<P> {
-    /// A process that was recovered from a disk on which everything up to `durable` is durable.
+    /// Wraps a recovered process whose writes are durable up to `durable`.
     pub fn new(process: P, durable: WriteMark) -> Self {
         let mut gate = Gate::default();
         gate.open(durable, |_, _| {});
@@ -61,7 +62,7 @@ impl<P: Process> Gated<P> {
         &self.process
     }
 
-    /// Gives the process one input, and carries out what it wants.
+    /// Steps the process and executes its outputs.
     pub fn step(&mut self, now: Time, input: Input<P>, outlet: &mut impl Outlet<P>) {
         let mut out = std::mem::take(&mut self.out);
         self.process.step(now, input, &mut out);
@@ -71,7 +72,7 @@ impl<P: Process> Gated<P> {
         self.out = out;
     }
 
-    /// Everything up to `mark` is durable: what waited for it leaves, and then the process is told.
+    /// Releases the outputs that waited for `mark`, then notifies the process.
     pub fn persisted(&mut self, now: Time, mark: WriteMark, outlet: &mut impl Outlet<P>) {
         self.gate.open(mark, |held, leaving| leaving.leave(When::Durable(held), outlet));
         self.step(now, Input::Persisted { mark }, outlet);

@@ -1,5 +1,4 @@
-//! One Raft group as its node hosts it: a replica behind its gate, and the front that stands between its service and
-//! the service's clients.
+//! A hosted Raft group: a replica behind its durability gate, and the front that connects its service to clients.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,62 +16,63 @@ use quorate_roster::{Act, Roster, Seats, Standing, View, next_act, standing};
 
 use crate::gated::{Gated, Outlet};
 
-/// Places that an empty list of requests keeps. One that grows anew in each round takes and frees large pieces of memory, and the allocator
-/// then goes through all small ones.
+/// The capacity that the request buffer keeps between rounds. Regrowing it each round would allocate and free large
+/// blocks, which makes the allocator scan all its small ones.
 const KEPT: usize = 1024;
 
-/// The world around a node, as far as its groups act on it: `server` has sockets and files behind it, `sim` virtual ones.
+/// The I/O available to a node's groups. `server` implements it with real sockets and files, and `sim` with virtual
+/// ones.
 pub trait Environment {
     /// Writes a group's record to the log. The group must be told once it is durable.
     fn persist(&mut self, group: GroupId, mark: WriteMark, record: Record);
 
-    /// Reads a group's entries back, as `contracts::Output::ReadLog` says.
+    /// Reads a group's entries from disk. See `contracts::Output::ReadLog`.
     fn read_log(&mut self, group: GroupId, from: LogIndex, to: LogIndex, bytes_max: usize);
 
-    /// Works on a group's snapshot files.
+    /// Performs an operation on a group's snapshot files.
     fn snapshot(&mut self, group: GroupId, work: SnapshotOutput);
 
-    /// Sends a group's message to a member. It may be lost. `when` says what it waited for.
+    /// Sends a group's message to a member, without a delivery guarantee. `when` is the condition that it waited for.
     fn send<M: Wire>(&mut self, group: GroupId, when: When, to: NodeId, message: ReplicaMessage<M>);
 
-    /// A reply is about to leave for a client of this node.
+    /// Called before a reply is sent to a local client.
     fn replied(&mut self, group: GroupId, when: When);
 }
 
-/// What stands between a group's service and its clients.
+/// The adapter between a group's service and its client connections.
 pub trait Front<S: Service> {
     /// Adds the requests that came since the last call.
     fn requests(&mut self, requests: &mut Vec<S::Request>);
 
-    /// A reply may leave now.
+    /// Accepts a reply that is ready to be sent.
     fn reply(&mut self, reply: S::Reply);
 
-    /// Replies of the round leave.
+    /// Sends the replies of this round.
     fn flush(&mut self) {}
 
-    /// The replica has caught up with its cluster: clients may come. Told once.
+    /// Called once, when the replica has caught up and can serve clients.
     fn open(&mut self) {}
 
-    /// What the driver alone knows and the service must be told about every second.
+    /// Host information for the service, polled about once a second.
     fn facts(&self, _replica: &Replica<S>, _uptime: Duration) -> Option<S::Request> {
         None
     }
 
-    /// There is another list of members, and the groups are as it says.
+    /// Called when a new roster has taken effect in the groups.
     fn members(&mut self, _roster: &Roster) {}
 
-    /// Nothing more may be read from clients.
+    /// Stops reading from clients.
     fn drain(&mut self) {}
 
-    /// Whether clients wait for answers.
+    /// Whether any client is waiting for a reply.
     fn is_busy(&self, _replica: &Replica<S>) -> bool {
         false
     }
 }
 
-/// Watches a group at work, for checks, traces and status pages. It changes nothing about the group.
+/// A passive observer of a group, for checks, traces and status pages.
 pub trait Probe<S: Service, E> {
-    /// A message of another member was read, and the replica is about to be told.
+    /// Called before the replica receives a member's message.
     fn received(
         &mut self,
         _replica: &Replica<S>,
@@ -82,13 +82,13 @@ pub trait Probe<S: Service, E> {
     ) {
     }
 
-    /// Clients' requests were taken from the front.
+    /// Called when client requests are collected from the front.
     fn requested(&mut self) {}
 
-    /// The replica is about to take an input.
+    /// Called before each step of the replica.
     fn stepping(&mut self) {}
 
-    /// A record is about to be given to the log.
+    /// Called before a record is passed to the log.
     fn persists(
         &mut self,
         _replica: &Replica<S>,
@@ -98,7 +98,7 @@ pub trait Probe<S: Service, E> {
     ) {
     }
 
-    /// A message was made. It leaves once its `when` allows it.
+    /// Called when the replica emits a message, before it passes the durability gate.
     fn made(
         &mut self,
         _replica: &Replica<S>,
@@ -108,90 +108,90 @@ pub trait Probe<S: Service, E> {
     ) {
     }
 
-    /// Everything up to `mark` is durable; what waited for it is about to leave.
+    /// Called when `mark` becomes durable, before the waiting outputs are released.
     fn durable(&mut self, _mark: WriteMark, _environment: &mut E) {}
 
-    /// There is news of a snapshot file, and the replica is about to be told.
+    /// Called before the replica receives a snapshot event.
     fn snapshot(&mut self, _news: &SnapshotInput) {}
 
-    /// A transfer of leadership ended.
+    /// Called when a leadership transfer ends.
     fn transferred(&mut self, _outcome: TransferOutcome, _environment: &mut E) {}
 
-    /// A change of members ended.
+    /// Called when a membership change ends.
     fn members_changed(&mut self, _outcome: &ChangeOutcome, _environment: &mut E) {}
 
-    /// The replica has taken an input, and its outputs were carried out.
+    /// Called after a step's outputs have been executed.
     fn stepped(&mut self, _now: Time, _replica: &Replica<S>, _environment: &mut E) {}
 
-    /// Replies of the round have left.
+    /// Called after the round's replies have been sent.
     fn flushed(&mut self) {}
 }
 
-/// What a group is told, whatever its service is.
+/// An input to a group that is independent of its service.
 pub enum Event {
-    /// Its deadline has come.
+    /// The group's deadline has passed.
     Wake,
     /// A second has passed.
     Second {
         /// The time of day, in milliseconds since 1970.
         unix_ms: i64,
-        /// For how long the node has been up.
+        /// The node's uptime.
         uptime: Duration,
     },
-    /// Its clients have asked something.
+    /// Client requests are waiting at the front.
     Requests,
     /// The connection to a member was lost.
     MemberLost(NodeId),
-    /// Its writes are durable up to here.
+    /// The group's writes are durable up to this mark.
     Persisted(WriteMark),
-    /// Entries that it asked for.
+    /// A log read has completed.
     Read {
-        /// As asked.
+        /// The first index requested.
         from: LogIndex,
         /// Contiguous entries.
         entries: Vec<Entry>,
     },
-    /// News of its snapshot files.
+    /// A snapshot operation has completed.
     Snapshot(SnapshotInput),
-    /// A snapshot of the state as it is now is wanted.
+    /// Take a snapshot of the current state.
     TakeSnapshot,
-    /// The disk has so much room for the log from here on.
+    /// The available disk space has changed.
     Room(Room),
-    /// Too much of the log is held for this group: its entries up to this one should go.
+    /// The group pins too much of the shared log and should release old entries.
     LetGo {
-        /// The last of them.
+        /// The last entry to release.
         through: LogIndex,
     },
     /// The disk failed.
     DiskFailed(String),
-    /// This node must hand leadership over, if it leads: to that voter, or to the best one.
+    /// If this node is the leader, transfer leadership to the given voter or the most up-to-date one.
     Transfer(Option<NodeId>),
-    /// The group must have these members, if this node leads it.
+    /// If this node is the leader, change the membership.
     ChangeMembers(Members),
-    /// The node is about to stop: another one should lead.
+    /// Transfer leadership before a graceful shutdown.
     HandOver,
-    /// There is another list of members, and the groups are as it says.
+    /// A new roster has taken effect in the groups.
     Members(Rc<Roster>),
-    /// Nothing new may be taken from clients.
+    /// Stop accepting client requests.
     Drain,
-    /// The group has not begun: these members are to know that it is here.
+    /// Tell these members that this node awaits the group's bootstrap.
     Announce(Vec<NodeId>),
-    /// The group begins with these members, unless it has begun.
+    /// Bootstrap the group with these members, unless it has already started.
     Bootstrap(Membership),
 }
 
-/// Something that a node hosts: a group, or whatever else shares the log, the connections and the timers of its groups.
+/// A group or other component that shares a node's log, connections and timers.
 pub trait Hosted<E> {
-    /// Which one it is.
+    /// The group's id.
     fn id(&self) -> GroupId;
 
-    /// When to wake it.
+    /// The time of the next wake-up.
     fn deadline(&self) -> Option<Time>;
 
-    /// Tells it something, and carries out what it wants.
+    /// Handles an event and executes the resulting outputs.
     fn step(&mut self, now: Time, event: Event, environment: &mut E);
 
-    /// Gives it a member's message. One that cannot be read changes nothing.
+    /// Handles a member's message. A malformed message has no effect.
     fn received(
         &mut self,
         now: Time,
@@ -200,16 +200,16 @@ pub trait Hosted<E> {
         environment: &mut E,
     ) -> Result<(), Malformed>;
 
-    /// The end of a round: replies to clients leave.
+    /// Sends client replies at the end of a round.
     fn flush(&mut self) {}
 
-    /// How far it has come with a list of members.
+    /// The group's progress towards the roster.
     fn standing(&self, _wanted: &Roster) -> Standing {
         Standing::Complete
     }
 
-    /// Whether those who are not on the list may leave the cluster, for all that this group needs them. A server that lacks a part
-    /// of the log may take an older membership for this one.
+    /// Whether this group is done with the members that the roster removes. A lagging server cannot tell, because it
+    /// may see an older membership.
     fn is_through(&self, _wanted: &Roster) -> bool {
         true
     }
@@ -219,28 +219,27 @@ pub trait Hosted<E> {
         false
     }
 
-    /// Takes the next step towards a list of members, if this node leads the group. The list must be the newest that there is;
-    /// `may_part` says whether members may leave the group yet.
+    /// Takes the next step towards the roster if this node leads the group. `wanted` must be the newest roster, and
+    /// `may_part` allows removing members.
     fn follow(&mut self, _now: Time, _wanted: &Roster, _may_part: bool, _environment: &mut E) {}
 
-    /// Whether the group is younger than the cluster, and has not begun as far as this node knows.
+    /// Whether the group was added to an existing cluster and still awaits its bootstrap on this node.
     fn is_waiting(&self) -> bool {
         false
     }
 
-    /// Whether all these members said lately that they host the group too.
+    /// Whether all these members recently announced that they host the group.
     fn is_known_by(&self, _now: Time, _others: &[NodeId]) -> bool {
         false
     }
 
-    /// The group's members, if this node leads it, and they are those of the list and stay so. Nobody else gets the log: who left
-    /// a moment ago is still told so.
+    /// The group's membership, if this node is the leader and the committed membership matches the roster. `None` while
+    /// a removed member still receives entries.
     fn leads_all_of(&self, _roster: &Roster) -> Option<Membership> {
         None
     }
 
-    /// Whether something is not done that the node must wait for before it stops: leadership that is being handed
-    /// over, or requests that were taken and are not answered.
+    /// Whether shutdown must wait for a leadership transfer or for unanswered requests.
     fn is_busy(&self) -> bool {
         false
     }
@@ -278,33 +277,33 @@ impl<S: Service, F, P> Group<S, F, P> {
         self.replica.process()
     }
 
-    /// What stands before its service.
+    /// The group's front.
     pub fn front(&self) -> &F {
         &self.front
     }
 
-    /// The same, to be changed; and the replica, to be looked at.
+    /// Mutable access to the front, together with the replica.
     pub fn front_mut(&mut self) -> (&mut F, &Replica<S>) {
         (&mut self.front, self.replica.process())
     }
 
-    /// What watches it.
+    /// The group's probe.
     pub fn probe(&self) -> &P {
         &self.probe
     }
 
-    /// The same, to be changed.
+    /// Mutable access to the probe.
     pub fn probe_mut(&mut self) -> &mut P {
         &mut self.probe
     }
 
-    /// Which member has which part.
+    /// The current voters and learners.
     fn seats(&self) -> Seats {
         let membership = self.replica().raft().membership();
         Seats { voters: membership.voters.clone(), learners: membership.learners.clone() }
     }
 
-    /// Gives the replica one input, and carries out what it wants.
+    /// Steps the replica and executes its outputs.
     pub fn input<E: Environment>(
         &mut self,
         now: Time,
@@ -340,7 +339,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         (replica, Ways { id: *id, front, probe, is_handing_over, environment })
     }
 
-    /// What follows from a step.
+    /// Notifies the probe after a step, and opens the front once the replica is serving.
     fn settle<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
         F: Front<S>,
@@ -354,7 +353,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         }
     }
 
-    /// The front's requests go to the replica.
+    /// Passes the front's requests to the replica.
     fn take_requests<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
         F: Front<S>,
@@ -382,7 +381,7 @@ impl<S: Service, F, P> Group<S, F, P> {
     }
 }
 
-/// The ways out of a group's replica.
+/// Routes a replica's outputs to the front, probe and environment.
 struct Ways<'a, F, P, E> {
     id: GroupId,
     front: &'a mut F,
@@ -510,7 +509,7 @@ where
         if Hosted::<E>::is_waiting(self) {
             return Standing::Complete;
         }
-        // What is not committed may be undone.
+        // An uncommitted membership can still be rolled back.
         let settled = self.replica().raft().has_settled_membership();
         if settled { standing(&self.seats(), wanted) } else { Standing::Unsettled }
     }

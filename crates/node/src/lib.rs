@@ -1,5 +1,5 @@
-//! The driver of a node's groups, for the real world and the simulated one: what `server` runs with sockets, files and a clock is
-//! what `sim` runs with virtual ones.
+//! Drives a node's groups. `server` runs this code with real sockets, files and time, and `sim` runs it with virtual
+//! ones.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -16,10 +16,9 @@
 //!                                            └─ who is due? ◀─ Deadlines
 //! ```
 //!
-//! Invariant: what depends on a write leaves after the write is durable, and in the order in which it was made
-//! (`contracts::Gate`).
+//! Invariant: outputs that depend on a write are released in order, after the write is durable (`contracts::Gate`).
 //!
-//! Not here: sockets, files, the clock; what a service's requests look like; the order in which a driver reads its inputs.
+//! The caller provides sockets, files and the clock, defines each service's requests, and chooses the order of inputs.
 
 mod deadlines;
 mod following;

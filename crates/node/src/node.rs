@@ -1,4 +1,4 @@
-//! The groups of a node: which of them is told what, who is due, and how they follow the list of members together.
+//! Routes events to a node's groups, runs their timers and coordinates their membership changes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,27 +12,27 @@ use crate::deadlines::{Deadlines, Slot};
 use crate::following::{Following, Taken};
 use crate::group::{Event, Hosted};
 
-/// Hosts groups that share one log, one connection to each member and one structure of deadlines (RAFT-23). `G` is what the
-/// driver knows of a group; all of them implement [`Hosted`].
+/// Hosts groups that share one log, one connection per member and one timer queue (RAFT-23). `G` is the driver's group
+/// type, which implements [`Hosted`].
 ///
-/// The driver keeps the rules of `contracts::Process`: what has arrived is stepped first, then [`wake_due`](Self::wake_due)
-/// until nobody is due, then the log is written and messages leave.
+/// The driver must follow the rules of `contracts::Process`: deliver pending inputs, call [`wake_due`](Self::wake_due)
+/// until no group is due, then write the log and send messages.
 pub struct Node<G: ?Sized> {
     groups: Vec<Box<G>>,
     slots: BTreeMap<GroupId, Slot>,
     deadlines: Deadlines,
-    /// Groups that were stepped since the last flush, some of them several times ...
+    /// The groups stepped since the last flush, possibly with duplicates.
     touched: Vec<Slot>,
-    /// ... and how many of those have had their deadlines noted since.
+    /// The number of entries in `touched` whose deadlines have been recorded.
     noted: usize,
     due: Vec<Slot>,
     following: Following,
-    /// When to announce groups that have not begun; never if there are none.
+    /// When to announce the groups that await their bootstrap, if any.
     pub(crate) announce_at: Option<Time>,
 }
 
 impl<G: ?Sized> Node<G> {
-    /// A node that hosts these groups, and follows this list of members.
+    /// Creates a node with these groups and this roster.
     pub fn new<E>(groups: Vec<Box<G>>, following: Following) -> Self
     where
         G: Hosted<E>,
@@ -55,24 +55,24 @@ impl<G: ?Sized> Node<G> {
         self.groups.iter().map(|group| &**group)
     }
 
-    /// One of them.
+    /// Looks up a group.
     pub fn group(&self, id: GroupId) -> Option<&G> {
         self.slots.get(&id).map(|slot| &*self.groups[*slot])
     }
 
-    /// One of them, to be told something that only the driver knows of.
+    /// Mutable access to a group, for driver-specific input.
     pub fn group_mut(&mut self, id: GroupId) -> Option<&mut G> {
         let slot = *self.slots.get(&id)?;
         self.touch(slot);
         Some(&mut *self.groups[slot])
     }
 
-    /// The list of members, as this node knows it.
+    /// This node's roster and its progress towards it.
     pub fn following(&self) -> &Following {
         &self.following
     }
 
-    /// Tells a group something. One that is not here is left out.
+    /// Delivers an event to a group. Events for unknown groups are ignored.
     pub fn step<E>(&mut self, now: Time, group: GroupId, event: Event, environment: &mut E)
     where
         G: Hosted<E>,
@@ -82,7 +82,7 @@ impl<G: ?Sized> Node<G> {
         }
     }
 
-    /// Tells all groups the same.
+    /// Delivers an event to every group.
     pub fn step_all<E>(&mut self, now: Time, event: impl Fn() -> Event, environment: &mut E)
     where
         G: Hosted<E>,
@@ -98,7 +98,7 @@ impl<G: ?Sized> Node<G> {
         self.groups[slot].step(now, event, environment);
     }
 
-    /// Gives a group the message of another member. One for a group that is not here changes nothing.
+    /// Delivers a member's message to a group. Messages for unknown groups are ignored.
     pub fn receive<E>(
         &mut self,
         now: Time,
@@ -114,7 +114,7 @@ impl<G: ?Sized> Node<G> {
         self.groups[slot].received(now, from, body, environment)
     }
 
-    /// Tells the groups what the log has to say to them.
+    /// Routes a storage event to the affected groups.
     pub fn tell<E>(&mut self, now: Time, event: StorageEvent, environment: &mut E)
     where
         G: Hosted<E>,
@@ -145,8 +145,8 @@ impl<G: ?Sized> Node<G> {
         self.deadlines.next().into_iter().chain(others.into_iter().flatten()).min()
     }
 
-    /// Wakes each group that is due, once. Returns whether any was: work that waited for the end of a batch is due at once, so the
-    /// driver asks again until nobody is due.
+    /// Wakes each due group once and returns whether there were any. Batched work becomes due immediately, so the
+    /// driver must repeat the call until it returns false.
     pub fn wake_due<E>(&mut self, now: Time, environment: &mut E) -> bool
     where
         G: Hosted<E>,
@@ -160,7 +160,7 @@ impl<G: ?Sized> Node<G> {
         any
     }
 
-    /// The end of a round: replies to clients leave.
+    /// Sends client replies at the end of a round.
     pub fn flush<E>(&mut self)
     where
         G: Hosted<E>,
@@ -186,13 +186,13 @@ impl<G: ?Sized> Node<G> {
         self.noted = self.touched.len();
     }
 
-    /// Takes a list of members, unless a newer one is known.
+    /// Adopts a roster unless a newer one is known.
     pub fn take_roster(&mut self, now: Time, roster: Roster) -> Taken {
         self.following.take(now, roster)
     }
 
-    /// Each group that this node leads takes its next step towards this list, which is the newest there is. Members leave the
-    /// system group last, because it holds the list.
+    /// Moves each group that this node leads one step towards `roster`, which must be the newest. Members leave the
+    /// system group last, because it stores the roster.
     pub fn take_step<E>(&mut self, now: Time, roster: &Roster, environment: &mut E)
     where
         G: Hosted<E>,
@@ -208,22 +208,22 @@ impl<G: ?Sized> Node<G> {
         }
     }
 
-    /// How far all groups have come with the list of members.
+    /// The progress of the slowest group towards the roster.
     pub fn standing<E>(&self) -> Standing
     where
         G: Hosted<E>,
     {
         let roster = self.following.roster();
         let groups = self.groups.iter().map(|group| match group.standing(roster) {
-            // What looks complete here may be an older membership.
+            // A lagging replica may see an older membership that happens to match.
             Standing::Complete if !group.is_through(roster) => Standing::Settled,
             standing => standing,
         });
         groups.min().unwrap_or(Standing::Complete)
     }
 
-    /// Looks how far the groups have come with the list of members. Returns whether the list must be confirmed by the system group;
-    /// [`take_step`](Self::take_step) is for the answer.
+    /// Checks the groups' progress and returns whether the system group must confirm the roster. Pass the confirmed
+    /// roster to [`take_step`](Self::take_step).
     pub fn follow<E>(&mut self, now: Time, environment: &mut E) -> bool
     where
         G: Hosted<E>,

@@ -1,8 +1,8 @@
-//! How a Raft group begins in a cluster that is older than the group.
+//! Adds a Raft group to an existing cluster.
 //!
-//! A new build is installed on one member after another. Each node that has it announces its groups that have not begun. Once the leader of the
-//! system group has heard an announcement from every other member, it proposes an entry that names the group's first members: those of the system
-//! group. `raft::bootstrap` describes a group before that entry.
+//! During a rolling upgrade, each upgraded node announces the groups that await their bootstrap. Once the system
+//! group's leader has an announcement from every other member, it proposes an entry that gives the new group the system
+//! group's members. `raft::bootstrap` describes a group's behaviour before that entry.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use quorate_roster::{Change, Edit, Younger};
 use crate::group::{Event, Hosted};
 use crate::node::Node;
 
-/// How often the other members are told of groups that have not begun.
+/// The interval between announcements.
 const ANNOUNCE: Duration = Duration::from_secs(1);
 
 impl<G: ?Sized> Node<G> {
-    /// Whether groups that have not begun are to be announced.
+    /// Whether an announcement is due.
     pub fn is_announcing(&self, now: Time) -> bool {
         self.announce_at.is_some_and(|at| at <= now)
     }
 
-    /// Announces groups that have not begun. Returns the change with which they begin, if this node leads the system group and all
-    /// members know them.
+    /// Announces the groups that await their bootstrap. Returns the change that starts them, if this node leads the
+    /// system group and all members support them.
     pub fn announce<E>(&mut self, now: Time, environment: &mut E) -> Option<Change>
     where
         G: Hosted<E>,
@@ -45,7 +45,7 @@ impl<G: ?Sized> Node<G> {
         Some(Change { from, edit: Edit::Bootstrap { groups, members } })
     }
 
-    /// Groups have begun, each with the members that are given.
+    /// Bootstraps each of these groups with its initial members.
     pub fn begin<E>(&mut self, now: Time, younger: &Younger, environment: &mut E)
     where
         G: Hosted<E>,

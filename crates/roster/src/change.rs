@@ -1,4 +1,4 @@
-//! What may be asked of the list, and what comes of it.
+//! Roster changes and the state machine that applies them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -14,86 +14,87 @@ use crate::list::{
     List, Roster, RosterVersion, decode_list, decode_published, encode_list, encode_published,
 };
 
-/// Members that a cluster may have: every voter takes part in every write.
+/// The maximum cluster size. Every voter takes part in every write.
 const MEMBERS_MAX: usize = 64;
 
-/// A change that somebody wants.
+/// A requested roster change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// The list that it is meant for; `None` is whichever there is.
+    /// The expected roster version. `None` matches any version.
     pub from: Option<RosterVersion>,
     /// What to change.
     pub edit: Edit,
 }
 
-/// What is to be different.
+/// A modification of the roster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Edit {
-    /// These leave, then these come; who is there already is described anew.
+    /// Removes `leaving`, then adds or updates `joining`.
     Merge {
-        /// Who comes.
+        /// The members to add or update.
         joining: List,
-        /// Who leaves; one that is not there is no mistake.
+        /// The members to remove. Unknown ids are ignored.
         leaving: BTreeSet<NodeId>,
     },
-    /// These and no others.
+    /// Replaces all members.
     Replace(List),
-    /// A member tells what services are to publish of it.
+    /// Updates the details that services publish about a member.
     Publish {
-        /// Who.
+        /// The member to update.
         member: NodeId,
-        /// Text by service; other services' stay.
+        /// The new text for each service. Other services' entries are kept.
         published: BTreeMap<String, String>,
-        /// Whether that makes another list. If not it is the same one, a little more of it known.
+        /// Whether the update creates a new roster version.
         another: bool,
     },
-    /// Raft groups that are younger than the cluster begin. Only for members that all know this edit and these groups.
+    /// Starts new Raft groups in an existing cluster. All members must support this edit and these groups.
     Bootstrap {
-        /// Which.
+        /// The groups to start.
         groups: Vec<GroupId>,
-        /// Their first members, as `raft` writes them.
+        /// Their initial membership, as encoded by `raft`.
         members: Bytes,
     },
 }
 
-/// Raft groups that are younger than the cluster, each with the members that it began with.
+/// The groups added after the cluster was created, with their initial members.
 pub type Younger = BTreeMap<GroupId, Bytes>;
 
-/// Why the list stays as it is.
+/// The reason why a roster change failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum NotChanged {
-    /// It is another list by now.
+    /// The roster does not have the expected version.
     #[error("the list of members has another version by now")]
     OtherVersion,
-    /// Nobody would vote, an address would be there twice, or there would be too many; or who tells of itself is not there.
+    /// The result would have no voter, a duplicate address or too many members, or the publishing member does not
+    /// exist.
     #[error("a list needs a voter, one address for each member, and at most {MEMBERS_MAX} members")]
     Meaningless,
-    /// A member would have an address that means something on its own host only.
+    /// A member's address would not be usable from other hosts.
     #[error("a member needs an address under which the others find it, not 0.0.0.0")]
     NoAddress,
-    /// A majority of the new voters is not there, or is too far behind. What was begun was taken back.
+    /// A majority of the new voters is unreachable or too far behind. The change was rolled back.
     #[error("a majority of the new voters cannot be reached, or lacks too much")]
     NoQuorum,
-    /// Another change is on its way.
+    /// Another change is in progress.
     #[error("another change of members is under way")]
     InProgress,
-    /// The members that would decide cannot be reached: it may have happened or not.
+    /// No quorum responded, so the change may or may not have taken effect.
     #[error("no majority of the members answers: it may have happened")]
     Unknown,
 }
 
-/// A change on its way through the log. The same one may come twice: `by` and `nonce` tell.
+/// A change as stored in the log. `by` and `nonce` identify duplicates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Command {
     pub(crate) by: NodeId,
     pub(crate) nonce: RequestId,
-    /// The members by the proposer's configuration: where the list begins.
+    /// The proposer's configured members, used as the initial roster.
     pub(crate) base: List,
     pub(crate) change: Change,
 }
 
-/// The data of an entry that makes these the members, whoever was before: for a cluster that lost its majority for good. Everywhere
-/// else a change goes through [`Registrar`](crate::Registrar).
+/// Encodes an entry that unconditionally replaces the members, to recover from a permanent loss of quorum. All other
+/// changes go through [`Registrar`](crate::Registrar).
 pub fn replacement(by: NodeId, nonce: RequestId, members: &List) -> Bytes {
     let change = Change { from: None, edit: Edit::Replace(members.clone()) };
     let command = Command { by, nonce, base: members.clone(), change };
@@ -165,24 +166,24 @@ impl Wire for Command {
     }
 }
 
-/// The list, replicated. Empty until the first change.
+/// The replicated roster, empty until the first change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Registry {
     roster: Option<Roster>,
-    /// Whose change it was, so that it is recognised when it comes again.
+    /// The origin of the last change, for duplicate detection.
     last: Option<(NodeId, RequestId)>,
     younger: Younger,
-    /// What a snapshot that is being taken holds.
+    /// The content of the snapshot in progress.
     aside: Option<Bytes>,
 }
 
 impl Registry {
-    /// The list, if anything was ever changed.
+    /// The roster, or `None` before the first change.
     pub fn roster(&self) -> Option<&Roster> {
         self.roster.as_ref()
     }
 
-    /// Groups that began after the cluster did.
+    /// The groups added after the cluster was created.
     pub fn younger(&self) -> &Younger {
         &self.younger
     }
@@ -215,7 +216,7 @@ impl Registry {
     }
 }
 
-/// The list with this difference, if it makes sense.
+/// Applies an edit, or returns `None` if the result is invalid.
 fn edited(mut members: List, edit: Edit) -> Option<List> {
     match edit {
         Edit::Replace(list) => members = list,
@@ -226,7 +227,7 @@ fn edited(mut members: List, edit: Edit) -> Option<List> {
         Edit::Publish { member, published, .. } => {
             members.get_mut(&member)?.published.extend(published);
         }
-        // It is about groups, not about who belongs to the cluster.
+        // Bootstrapping a group does not change the members.
         Edit::Bootstrap { .. } => {}
     }
     makes_sense(&members).then_some(members)
@@ -285,7 +286,7 @@ impl StateMachine for Registry {
 
 impl Wire for Registry {
     fn encode(&self, out: &mut WireWriter) {
-        // Version 1 ends with the list. Builds that know no other one read it as long as no group is younger than the cluster.
+        // Version 1 ends after the roster. Use it until a group is added, so that older builds can read the snapshot.
         out.u8(if self.younger.is_empty() { 1 } else { 2 });
         let (by, nonce) = self.last.unwrap_or_default();
         out.u64(by.0);
@@ -332,7 +333,7 @@ mod tests {
         list(&[(1, true), (2, true), (3, true)])
     }
 
-    /// A change by number `nonce`, as entry `at`.
+    /// Applies a change with this nonce at index `at`.
     fn apply(
         registry: &mut Registry,
         (at, nonce): (u64, u64),
@@ -350,8 +351,8 @@ mod tests {
         Edit::Merge { joining: list(joining), leaving }
     }
 
-    /// ZK-18: a change begins with the configured list, makes a new version, and is refused for a version that is
-    /// not there any more.
+    /// ZK-18: changes start from the configured roster, and each creates a new version. A change for an outdated
+    /// version is refused.
     #[test]
     fn each_change_makes_a_version() {
         let mut registry = Registry::default();
@@ -368,7 +369,7 @@ mod tests {
         assert_eq!(expected.voters(), BTreeSet::from([NodeId(2)]));
     }
 
-    /// A proposal that was made again takes effect once.
+    /// A repeated proposal takes effect once.
     #[test]
     fn the_same_change_twice_is_one() {
         let mut registry = Registry::default();
@@ -378,8 +379,7 @@ mod tests {
         assert_eq!(apply(&mut registry, (10, 2), None, join()), Ok(10));
     }
 
-    /// What a member tells of itself is added to what is known of it; whether that makes another list is for it to say. One that
-    /// is not there has nothing to tell.
+    /// Published details are merged into a member's entry, with or without a new version. A non-member cannot publish.
     #[test]
     fn a_member_tells_what_is_published_of_it() {
         let mut registry = Registry::default();
@@ -398,7 +398,8 @@ mod tests {
         assert_eq!(told, ["etcd at 4", "zookeeper at 4"]);
     }
 
-    /// RAFT-22: whoever comes first says with whom a group begins, and only with the list at hand. The list stays as it is.
+    /// RAFT-22: the first bootstrap with the current roster version sets a group's initial members. The roster is
+    /// unchanged.
     #[test]
     fn a_younger_group_begins_once() {
         let mut registry = Registry::default();

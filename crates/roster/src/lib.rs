@@ -1,5 +1,5 @@
-//! Who belongs to the cluster. Members belong to the node, not to a service: one small group, `system`, holds the list,
-//! and every group of every node follows it.
+//! Cluster membership, shared by all services. The small `system` group stores the list of members, the *roster*, and
+//! every group on every node follows it.
 //!
 //! ```text
 //!  reconfig, member add ──Change──▶ system group ──▶ Roster, the same on every node
@@ -7,10 +7,10 @@
 //!  each group's leader: Raft's members ◀── next_act ─────┘   learners first, then joint consensus
 //! ```
 //!
-//! The system group also says with whom a group begins that is younger than the cluster ([`Edit::Bootstrap`]).
+//! The system group also records the initial members of groups added to an existing cluster ([`Edit::Bootstrap`]).
 //!
-//! As long as nothing was ever changed the list is what the configuration says, and the group holds nothing. Who crashes
-//! in the middle goes on afterwards: the list says what is to be, Raft's members say what is, and the rest follows.
+//! Until the first change, the roster comes from the configuration and the group stores nothing. Changes resume after a
+//! crash, because each step is derived from the desired state (the roster) and the actual state (Raft's membership).
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -19,7 +19,7 @@
 //! | `registrar` | the service in front of it: proposes, and tells of each new list |
 //! | `plan` | the next act of one group's leader towards the list |
 //!
-//! Not here: sockets and Raft itself; what a service publishes of a member is text to this crate.
+//! This crate contains no networking or Raft code, and treats published member details as opaque text.
 
 mod change;
 mod list;

@@ -1,43 +1,43 @@
-//! Members, and the list of them.
+//! Members and the versioned roster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{Malformed, NodeId, Wire, WireReader, WireWriter};
 
-/// Which list it is: each change makes a higher one. 0 is the list of the configuration.
+/// A roster's version, which increases with each change. Version 0 is the configured roster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct RosterVersion(pub u64);
 
 /// A member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Member {
-    /// Whether it is to vote. One that does not is sent everything, and serves clients.
+    /// Whether the member should vote. A non-voter still receives the log and serves clients.
     pub votes: bool,
-    /// Where the other members find it: `host:port`.
+    /// The peer address, as `host:port`.
     pub address: String,
-    /// What services tell their clients of it, by service.
+    /// The details that each service publishes about the member.
     pub published: BTreeMap<String, String>,
 }
 
 /// All members.
 pub type List = BTreeMap<NodeId, Member>;
 
-/// The list of the members, as of a version.
+/// A versioned list of the cluster's members.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Roster {
-    /// Which one.
+    /// The roster's version.
     pub version: RosterVersion,
-    /// Who belongs to the cluster.
+    /// The cluster's members.
     pub members: List,
 }
 
 impl Roster {
-    /// Those that are to vote.
+    /// The members that should vote.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.those(true)
     }
 
-    /// Those that are not.
+    /// The members that should not vote.
     pub fn observers(&self) -> BTreeSet<NodeId> {
         self.those(false)
     }

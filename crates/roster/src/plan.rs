@@ -1,17 +1,16 @@
-//! The next act of one group's leader towards the list.
+//! Plans a group leader's next step towards the roster.
 //!
 //! ```text
 //!  newcomers learn ──▶ a majority of the new voters has caught up ──▶ one that stays leads ──▶ joint consensus ──▶ laggards,
 //!                                                                                                  one by one as they come
 //! ```
 //!
-//! New voters begin as learners, so that no majority ever waits for a server that holds nothing. The old voters stay until a
-//! majority of the new ones has caught up; then all changes in one joint step, but for new voters that still lack
-//! something, which follow.
+//! New voters start as learners, so a quorum never waits for an empty server. The old voters stay until a majority of
+//! the new ones has caught up. One joint change then switches over, and lagging voters are promoted later.
 //!
-//! A leader that leaves hands over first: whoever removes a member stays to tell it so, and to be asked. For the same reason
-//! nobody leaves the group that holds the list before all others are through: a leader acts on a list only that this
-//! group has confirmed to it, and could not go on without.
+//! A departing leader transfers leadership first, so that the leader that removes a member remains available to inform
+//! it. Members leave the system group only after all other groups are done, because a leader acts only on a roster that
+//! the system group has confirmed to it.
 
 use std::collections::BTreeSet;
 
@@ -19,29 +18,29 @@ use quorate_contracts::NodeId;
 
 use crate::Roster;
 
-/// Who has which part in a group: what Raft calls its members.
+/// The voters and learners of a Raft group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Seats {
-    /// Those whose majority decides.
+    /// The members that count towards a quorum.
     pub voters: BTreeSet<NodeId>,
-    /// Those that get the log and do not vote.
+    /// The members that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
 }
 
-/// How far a group has come.
+/// A group's progress towards the roster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Standing {
-    /// Some still have a part that is not theirs.
+    /// Some members still have to be added, removed or demoted.
     Unsettled,
-    /// New voters lack something, and so many of them that those before them still decide.
+    /// The promoted voters are not yet a majority of the desired ones.
     Waiting,
-    /// Only voters that lack something are not yet what they are to be.
+    /// Only a minority of lagging voters remains to be promoted.
     Settled,
-    /// All is as the list says.
+    /// The group matches the roster.
     Complete,
 }
 
-/// How far a group with these members has come.
+/// The progress of a group with these members towards the roster.
 pub fn standing(now: &Seats, wanted: &Roster) -> Standing {
     let (voters, observers) = (wanted.voters(), wanted.observers());
     let late: BTreeSet<NodeId> = voters.difference(&now.voters).copied().collect();
@@ -57,36 +56,36 @@ pub fn standing(now: &Seats, wanted: &Roster) -> Standing {
     }
 }
 
-/// What the leader of a group is to do.
+/// An action for a group's leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Act {
-    /// Ask for these members.
+    /// Change the membership.
     Change(Seats),
-    /// Have that voter lead.
+    /// Transfer leadership to this voter.
     HandOver(NodeId),
 }
 
-/// What the leader of a group sees.
+/// The inputs for planning a leader's next step.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// Who leads.
+    /// The group's leader.
     pub leader: NodeId,
-    /// The members as they are.
+    /// The current members.
     pub now: &'a Seats,
-    /// The members as they are to be.
+    /// The desired members.
     pub wanted: &'a Roster,
     /// Whether members may leave the group yet.
     pub may_part: bool,
-    /// Whether the group sleeps, so that its leader hears of nobody.
+    /// Whether the group is hibernating, so that its leader gets no responses.
     pub asleep: bool,
 }
 
-/// What the leader of a group is to do next; `None` if there is nothing to do, or nothing but to wait. `has_caught_up` says
-/// of another member whether it is there and lacks little.
+/// The leader's next action, or `None` if it is done or must wait. `has_caught_up` reports whether another member is
+/// reachable and nearly up to date.
 pub fn next_act(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<Act> {
     let View { now, wanted, .. } = view;
     let act = step_towards(view, has_caught_up);
-    // Being asked for more than can be had yet wakes a group.
+    // Request the final membership early to wake a hibernating group.
     let wake = view.asleep && view.may_part && standing(now, wanted) != Standing::Complete;
     let all = || Act::Change(Seats { voters: wanted.voters(), learners: wanted.observers() });
     act.or_else(|| wake.then(all))
@@ -142,8 +141,7 @@ mod tests {
         Roster { version: RosterVersion(1), members }
     }
 
-    /// A name, who leads, the members now and as they are to be, those who have caught up, whether members may leave, and
-    /// what is to be done.
+    /// A test case: name, leader, current members, desired members, caught-up members, `may_part` and expected action.
     type Case = (&'static str, u64, Seats, Roster, &'static [u64], bool, Option<Act>);
 
     fn change(voters: &[u64], learners: &[u64]) -> Option<Act> {
@@ -159,7 +157,7 @@ mod tests {
         }
     }
 
-    /// ZK-18: what is asked for, step by step, when those in `ready` have caught up.
+    /// ZK-18: each step depends on which members have caught up.
     #[test]
     fn newcomers_learn_first_and_leavers_go_last() {
         let three = || seats(&[1, 2, 3], &[]);
@@ -208,8 +206,8 @@ mod tests {
         ]);
     }
 
-    /// ZK-18, RAFT-22: whoever removes a member stays: a leader that leaves hands over, and lets others in before it does
-    /// where nobody who stays votes yet.
+    /// ZK-18, RAFT-22: a departing leader transfers leadership first. If no current voter stays, it promotes new voters
+    /// before that.
     #[test]
     fn a_leader_that_leaves_hands_over_first() {
         let replaced = || seats(&[1, 2, 3], &[4, 5, 6]);
@@ -267,7 +265,7 @@ mod tests {
         ]);
     }
 
-    /// ZK-18: as long as members may not leave a group, others join it, and those who are to leave stay.
+    /// ZK-18: while removals are not allowed, new members join and departing members stay.
     #[test]
     fn nobody_leaves_before_the_other_groups_are_through() {
         let now = || seats(&[1, 2, 3], &[4, 9]);

@@ -1,4 +1,4 @@
-//! The service in front of the list: proposes changes, and tells the node of each new list.
+//! The system group's service, which proposes changes and notifies the node of each new roster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,46 +11,46 @@ use quorate_contracts::{
 use crate::change::{Change, Command, NotChanged, Registry, Younger};
 use crate::list::{List, Roster};
 
-/// Names a question of this node.
+/// Identifies a change request from this node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket(pub u64);
 
-/// What this node asks.
+/// A request from the node to the registrar.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RegistrarRequest {
     /// Change the list.
     Change {
-        /// Comes back.
+        /// Echoed in the reply.
         ticket: Ticket,
         /// What to change.
         change: Change,
     },
-    /// Tell the list as it is now everywhere: a leader that acts on an older one could undo what was done.
+    /// Read the roster linearizably. A leader that acted on a stale roster could undo a change.
     Confirm,
 }
 
-/// What it is told.
+/// A reply or notification from the registrar.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RegistrarReply {
-    /// What came of a change.
+    /// The result of a change.
     Changed {
-        /// As asked.
+        /// Echoed from the request.
         ticket: Ticket,
-        /// The list that it made, or why there is none.
+        /// The new roster, or the reason for the failure.
         outcome: Result<Roster, NotChanged>,
     },
-    /// There is another list.
+    /// The roster has changed.
     News(Roster),
-    /// Groups have begun that are younger than the cluster: all of them, also those that were told of before.
+    /// A group was added. Lists all added groups, including those reported earlier.
     Younger(Younger),
-    /// The list, and no change was acknowledged to anybody before [`RegistrarRequest::Confirm`] that it lacks; none
-    /// if nothing was ever changed.
+    /// The roster, including every change acknowledged before [`RegistrarRequest::Confirm`]. `None` before the first
+    /// change.
     Confirmed(Option<Roster>),
 }
 
-/// A proposal that nobody answered is made again after this ...
+/// The retry interval for an unanswered proposal.
 const AGAIN: Duration = Duration::from_millis(500);
-/// ... and is given up after this: it may still take effect.
+/// The timeout for a proposal. It may still take effect afterwards.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A change that was proposed.
@@ -62,7 +62,7 @@ struct Pending {
     until: Time,
 }
 
-/// Registrars of two nodes tell each other nothing.
+/// An empty message type, because registrars exchange no messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Silence {}
 
@@ -80,19 +80,19 @@ impl Wire for Silence {
 #[derive(Debug)]
 pub struct Registrar {
     node: NodeId,
-    /// The members by this node's configuration.
+    /// The members in this node's configuration.
     base: List,
     next: RequestId,
     pending: BTreeMap<RequestId, Pending>,
     told: Option<Roster>,
-    /// Groups younger than the cluster that the node was told of.
+    /// The number of added groups already reported to the node.
     told_younger: usize,
 }
 
 type Outputs = Vec<ServiceOutput<Registrar>>;
 
 impl Registrar {
-    /// `first` is where request ids begin; its upper 32 bits are random.
+    /// `first` is the first request id. Its upper 32 bits are random.
     pub fn new(node: NodeId, base: List, first: RequestId) -> Self {
         Self { node, base, next: first, pending: BTreeMap::new(), told: None, told_younger: 0 }
     }
@@ -146,14 +146,14 @@ impl Registrar {
         }
     }
 
-    /// Tells the node what it has not heard yet.
+    /// Notifies the node of a new roster or new groups.
     fn tell_news(&mut self, registry: &Registry, out: &mut Outputs) {
         if registry.roster() != self.told.as_ref() {
             self.told = registry.roster().cloned();
             let news = self.told.clone().map(RegistrarReply::News);
             out.extend(news.map(ServiceOutput::Reply));
         }
-        // They only become more.
+        // Groups are never removed, so comparing the count is enough.
         if registry.younger().len() != self.told_younger {
             self.told_younger = registry.younger().len();
             let younger = RegistrarReply::Younger(registry.younger().clone());
@@ -183,7 +183,7 @@ impl Service for Registrar {
         match input {
             ServiceInput::Wake => self.wake(now, out),
             ServiceInput::Requested(request) => self.requested(now, request, out),
-            // The list first: who hears what came of a change finds it in force.
+            // Report the roster first, so that it is in effect when the caller gets the result.
             ServiceInput::Applied { id, outcome, .. } => {
                 self.tell_news(registry, out);
                 self.applied(id, outcome, out);
@@ -193,7 +193,7 @@ impl Service for Registrar {
                 let confirmed = RegistrarReply::Confirmed(registry.roster().cloned());
                 out.push(ServiceOutput::Reply(confirmed));
             }
-            // It is proposed again, or asked again, by itself.
+            // Refused proposals and reads are retried on a timer.
             ServiceInput::Refused { .. }
             | ServiceInput::ReadRefused { .. }
             | ServiceInput::WallClock { .. }
@@ -217,7 +217,7 @@ mod tests {
         Change { from: None, edit: Edit::Merge { joining, leaving: [].into() } }
     }
 
-    /// One node, and what it proposed and said.
+    /// A single node's registrar and state machine.
     struct Scene {
         registrar: Registrar,
         registry: Registry,
@@ -269,7 +269,7 @@ mod tests {
         }
     }
 
-    /// The new list is told before what came of the change; a lost proposal is made again, and counts once.
+    /// The new roster is reported before the result. A lost proposal is retried and takes effect once.
     #[test]
     fn a_change_is_told_when_it_is_in_force() {
         let mut scene = Scene::new();
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(scene.pass(PATIENCE), (vec![], vec![]));
     }
 
-    /// Where nobody answers, the node hears that it may have happened.
+    /// An unanswered change times out with an unknown outcome.
     #[test]
     fn without_a_majority_the_outcome_is_unknown() {
         let mut scene = Scene::new();

@@ -1,6 +1,5 @@
-//! All groups of a cluster follow one list, whatever the order in which their leaders act, and whoever leads which: groups as
-//! pieces on a board, without Raft. A leader acts only on a list that the group which holds it has confirmed, and that
-//! confirms to its own members only.
+//! Tests that all groups converge on the roster, for any leaders and any order of steps, in a model without Raft. A
+//! leader acts only on a confirmed roster, and the system group confirms it only to its own members.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,7 @@ use quorate_roster::{
     Act, List, Member, Roster, RosterVersion, Seats, Standing, View, next_act, standing,
 };
 
-/// Who leads a group, and who belongs to it.
+/// A group's leader and members.
 #[derive(Clone, Debug)]
 struct Piece {
     leader: NodeId,
@@ -21,7 +20,7 @@ struct Board {
     groups: Vec<Piece>,
     wanted: Roster,
     random: Random,
-    /// Whether those who leave the group that holds the list wait for the others.
+    /// Whether the system group delays removals until the other groups are done.
     holder_waits: bool,
 }
 
@@ -49,7 +48,7 @@ impl Board {
         }
     }
 
-    /// A number below this one.
+    /// A random number less than `below`.
     fn pick(&mut self, below: usize) -> usize {
         self.random.below(below as u64) as usize
     }
@@ -63,7 +62,7 @@ impl Board {
         groups.map(|group| standing(&self.groups[group].seats, &self.wanted)).min().expect("groups")
     }
 
-    /// A leader takes a step, if it can; those whom it may let vote have caught up or have not.
+    /// Lets a leader take a step while a random member lags.
     fn step(&mut self, group: usize) {
         let (holder, Piece { leader, seats }) =
             (&self.groups[HOLDER].seats, self.groups[group].clone());
@@ -88,7 +87,7 @@ impl Board {
         }
     }
 
-    /// How far all have come after a good while. Now and then a group elects somebody else.
+    /// Runs many steps with occasional elections and returns the overall progress.
     fn play(&mut self) -> Standing {
         for _ in 0..400 {
             let group = self.pick(self.groups.len());
@@ -101,7 +100,7 @@ impl Board {
     }
 }
 
-/// Voters before and after: grown, shrunk without any two, replaced but for one, replaced.
+/// The voters before and after growing, shrinking, and partly or fully replacing the cluster.
 const CHANGES: [(&[u64], &[u64]); 5] = [
     (&[1, 2, 3], &[1, 2, 3, 4, 5]),
     (&[1, 2, 3, 4, 5], &[3, 4, 5]),
@@ -110,7 +109,7 @@ const CHANGES: [(&[u64], &[u64]); 5] = [
     (&[1], &[2, 3, 4]),
 ];
 
-/// ZK-18, RAFT-22: every group follows in the end, and no leader ever removes itself.
+/// ZK-18, RAFT-22: every group eventually converges, and no leader removes itself.
 #[test]
 fn every_group_follows_whoever_leads_it() {
     for (before, after) in CHANGES {
@@ -121,14 +120,14 @@ fn every_group_follows_whoever_leads_it() {
     }
 }
 
-/// The contrast: where members leave the group that holds the list before the others are through, a leader of another group
-/// may be cut off from the list, and its group never follows.
+/// Counterexample: if members leave the system group too early, another group's leader can lose access to the roster
+/// and never converge.
 #[test]
 fn a_holder_that_does_not_wait_strands_other_groups() {
     let stranded = (0..200).filter(|seed| {
         let mut board =
             Board { holder_waits: false, ..Board::new(&[1, 2, 3, 4, 5], &[3, 4, 5], *seed) };
-        // Nobody else is elected meanwhile.
+        // No elections happen during these steps.
         (0..400).for_each(|i| board.step(if i < 20 { HOLDER } else { i % 3 }));
         board.standing(HOLDER..3) == Standing::Unsettled
     });

@@ -1,4 +1,4 @@
-//! The called side: runs a call once, keeps its answer until the caller has it, and answers duplicates with it.
+//! The callee runs each call once, and caches the answer for duplicates until the caller acknowledges it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ use quorate_contracts::NodeId;
 use crate::message::{Answer, Call, CallerId, Life, Outcome, Sequence, Verdict};
 use crate::{BODY_BYTES_MAX, CALLS_MAX};
 
-/// Lives of one member that are told apart: late messages of those that are over are recognised.
+/// The number of caller incarnations remembered per member, to recognize messages from before a restart.
 const LIVES_MAX: usize = 16;
 
 /// A call that is being run.
@@ -19,59 +19,59 @@ pub struct Ticket {
     sequence: Sequence,
 }
 
-/// What is to be done with a call that arrived.
+/// The action to take for an incoming call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Taken {
-    /// Run it, and tell of the outcome with [`Callee::finished`].
+    /// Run the call and report the outcome with [`Callee::finished`].
     Run {
-        /// Which.
+        /// Identifies the call.
         ticket: Ticket,
-        /// What is asked.
+        /// The request payload.
         body: Bytes,
         /// How long the caller waits, in milliseconds.
         patience_ms: u32,
     },
     /// Send this answer.
     Answer(Answer),
-    /// Nothing: it runs already, or nobody waits for it any more.
+    /// Ignore the call: it is already running, or the caller has stopped waiting.
     Nothing,
 }
 
 /// The called side of a process.
 ///
-/// Invariant: at most [`CALLS_MAX`] calls of each member are known, whatever it sends.
+/// Invariant: at most [`CALLS_MAX`] calls are tracked per member, even if it misbehaves.
 #[derive(Debug)]
 pub struct Callee {
     life: Life,
     members: BTreeMap<NodeId, Known>,
 }
 
-/// What is known of one member's calls.
+/// The state of one member's calls.
 #[derive(Debug)]
 struct Known {
-    /// The newest life that has called.
+    /// The newest incarnation that has made a call.
     caller: CallerId,
-    /// The member's lives, in the order in which they were first heard of.
+    /// The member's incarnations, in order of first contact.
     ///
-    /// Whoever names this process's life was told of it, and so was heard of before. Hence a call of a life that is over is of one
-    /// that was heard of before the newest, even if no call of it came in time; and a first word that comes so late is followed
-    /// by no call.
+    /// A caller must contact this process to learn its `Life` before it can make a real call. A delayed call therefore
+    /// always comes from an incarnation listed before its successor. If the first contact itself arrives after the
+    /// caller has died, no call follows it.
     lives: VecDeque<CallerId>,
     /// The caller has settled every call before this one.
     unacknowledged: Sequence,
     calls: BTreeMap<Sequence, Option<Outcome>>,
-    /// The last call that was refused. Whatever up to there is not known yet is refused as well: a late copy of a refused
-    /// call must not be run.
+    /// The last refused call. Unknown calls up to this one are refused too, so that a late copy of a refused call never
+    /// runs.
     refused: Sequence,
 }
 
 impl Callee {
-    /// A process that has run nothing yet.
+    /// Creates a callee with no calls.
     pub fn new(life: Life) -> Self {
         Self { life, members: BTreeMap::new() }
     }
 
-    /// A member calls.
+    /// Handles a call from a member.
     pub fn received(&mut self, from: NodeId, call: Call) -> Taken {
         let known = self.members.entry(from).or_insert_with(|| Known::new(call.caller));
         if call.life != self.life {
@@ -86,7 +86,7 @@ impl Callee {
         known.take(from, call)
     }
 
-    /// A call was run. The answer to send, unless nobody waits for it any more.
+    /// Records a call's outcome. Returns the answer to send, unless the caller has stopped waiting.
     pub fn finished(&mut self, ticket: Ticket, outcome: Outcome) -> Option<(NodeId, Answer)> {
         let Ticket { from, caller, sequence } = ticket;
         let known = self.members.get_mut(&from).filter(|known| known.caller == caller)?;
@@ -101,7 +101,7 @@ impl Callee {
         Some((from, Answer { caller, sequence, verdict: Verdict::Run(outcome) }))
     }
 
-    /// Calls that are known: running, or answered and not acknowledged.
+    /// The number of calls that are running or have an unacknowledged answer.
     pub fn known(&self) -> usize {
         self.members.values().map(|known| known.calls.len()).sum()
     }
@@ -129,7 +129,7 @@ impl Known {
         }
     }
 
-    /// Whether the call is of the member's newest life; a newer one takes the place of the one before.
+    /// Switches to `caller` if it is a newer incarnation. Returns whether it is the current one afterwards.
     fn is_of(&mut self, caller: CallerId) -> bool {
         if self.caller == caller {
             return true;
@@ -143,7 +143,8 @@ impl Known {
         is_newer
     }
 
-    /// What was settled need not be kept. What still runs is forgotten as well: its number is not taken again.
+    /// Forgets the calls that the caller has settled, even running ones. Their sequence numbers are never accepted
+    /// again.
     fn settle(&mut self, unacknowledged: Sequence) {
         if unacknowledged > self.unacknowledged {
             self.unacknowledged = unacknowledged;
@@ -162,7 +163,7 @@ impl Known {
                 Taken::Answer(Answer { caller, sequence, verdict })
             }
             Some(None) => Taken::Nothing,
-            // Callers keep to the limit; who does not is not served beyond it.
+            // Enforce the limit even if the caller ignores it.
             None if sequence <= self.refused || self.calls.len() >= CALLS_MAX => {
                 self.refused = self.refused.max(sequence);
                 Taken::Answer(Answer { caller, sequence, verdict: Verdict::Refused })

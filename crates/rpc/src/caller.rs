@@ -1,4 +1,4 @@
-//! The calling side: numbers calls, sends them again until they are answered, gives up at their deadlines.
+//! The caller numbers calls and retransmits them until they are answered or time out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,52 +9,52 @@ use quorate_contracts::{NodeId, Time};
 use crate::message::{Answer, Call, CallerId, Life, Message, Outcome, Sequence, Verdict};
 use crate::{BODY_BYTES_MAX, CALLS_MAX};
 
-/// A call that is not answered is sent again after this silence.
+/// The retransmission interval.
 const SEND_AGAIN: Duration = Duration::from_millis(250);
 
-/// A call of this caller.
+/// Identifies an outgoing call.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct CallId {
-    /// Who was called.
+    /// The callee.
     pub to: NodeId,
-    /// Its number there.
+    /// The sequence number for that callee.
     pub sequence: Sequence,
 }
 
-/// What may be done with a call whose fate is unknown, because the callee restarted.
+/// The retry policy for a call whose callee has restarted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Repeat {
-    /// Nothing: it may have been run.
+    /// Do not retry, because the call may have run.
     AtMostOnce,
-    /// Running it twice is as good as once: it is sent to the new life.
+    /// Retry on the restarted callee, because running the call twice is harmless.
     Idempotent,
 }
 
-/// Why a call came to nothing (RPC-1).
+/// The reason why a call failed (RPC-1).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// It was refused here: too many calls wait for that member, or it is too large. Nothing happened.
+    /// Refused locally because the call is too large or too many are pending. It did not run.
     Refused(&'static str),
-    /// The member refused it: it has too many calls of this process at hand. Nothing happened.
+    /// Refused by the callee because too many calls are pending. It did not run.
     RefusedThere,
-    /// The member could not be reached in time. Nothing happened.
+    /// The callee could not be reached in time. The call did not run.
     NotReached,
-    /// It was not answered in time. It may have happened, or may happen yet.
+    /// No answer arrived in time. The call may have run, or may still run.
     TimedOut,
-    /// The member restarted before it answered. It may have happened.
+    /// The callee restarted before answering. The call may have run.
     Restarted,
-    /// The member ran it, and this came of it.
+    /// The call ran and returned this error.
     Failed(String),
 }
 
 impl Failure {
-    /// Whether it may have happened.
+    /// Whether it is unknown if the call ran.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::TimedOut | Self::Restarted)
     }
 }
 
-/// A call that is settled.
+/// A completed call and its result.
 pub type Done = (CallId, Result<Bytes, Failure>);
 
 /// The calling side of a process.
@@ -64,7 +64,7 @@ pub struct Caller {
     members: BTreeMap<NodeId, Member>,
 }
 
-/// A member, as its caller knows it.
+/// The caller's state for one callee.
 #[derive(Debug)]
 struct Member {
     life: Life,
@@ -78,9 +78,9 @@ struct Waiting {
     repeat: Repeat,
     give_up_at: Time,
     send_again_at: Time,
-    /// How often it left for a life that was known.
+    /// How often the call was sent to a known incarnation.
     sent: u32,
-    /// ... and that life is over: it may have run it.
+    /// Whether an earlier incarnation of the callee may have run the call.
     outlived: bool,
 }
 
@@ -90,7 +90,7 @@ impl Caller {
         Self { id, members: BTreeMap::new() }
     }
 
-    /// Calls a member. The first message is in `out`.
+    /// Starts a call and appends its first message to `out`.
     pub fn call(
         &mut self,
         now: Time,
@@ -104,7 +104,7 @@ impl Caller {
         if body.len() > BODY_BYTES_MAX {
             return Err(Failure::Refused("the call is too large"));
         }
-        // The callee counts from the oldest unsettled call on: a gap counts as well.
+        // The limit applies to the range from the oldest unsettled call, including gaps.
         if member.next.0 - member.unacknowledged().0 >= CALLS_MAX as u64 {
             return Err(Failure::Refused("too many calls wait for that member"));
         }
@@ -118,8 +118,7 @@ impl Caller {
         Ok(CallId { to, sequence })
     }
 
-    /// A call that this caller put out did not leave, since there is no connection: as far as this message goes, nothing can have
-    /// happened.
+    /// Records that a message was dropped for lack of a connection, so that this attempt cannot have run.
     pub fn not_sent(&mut self, to: NodeId, call: &Call) {
         let member = self.members.get_mut(&to).filter(|_| call.life != Life::UNKNOWN);
         if let Some(waiting) = member.and_then(|member| member.waiting.get_mut(&call.sequence)) {
@@ -127,7 +126,7 @@ impl Caller {
         }
     }
 
-    /// Nobody waits for a call any more: what it held is free, here and, with the next call, there.
+    /// Cancels a call. Its local state is freed immediately, and the callee's with the next call.
     pub fn cancel(&mut self, call: CallId) {
         if let Some(member) = self.members.get_mut(&call.to) {
             member.waiting.remove(&call.sequence);
@@ -140,7 +139,7 @@ impl Caller {
         waiting.map(|waiting| waiting.give_up_at.min(waiting.send_again_at)).min()
     }
 
-    /// Gives up what is late, and sends again what may be lost.
+    /// Fails expired calls and retransmits unanswered ones.
     pub fn wake(&mut self, now: Time, out: &mut Vec<(NodeId, Message)>, done: &mut Vec<Done>) {
         for (to, member) in &mut self.members {
             let late = member.waiting.extract_if(.., |_, waiting| waiting.give_up_at <= now);
@@ -153,7 +152,7 @@ impl Caller {
         }
     }
 
-    /// A member answered.
+    /// Handles an answer from a member.
     pub fn received(
         &mut self,
         now: Time,
@@ -167,7 +166,7 @@ impl Caller {
         };
         let call = CallId { to: from, sequence: answer.sequence };
         match answer.verdict {
-            // An answer to an earlier life is as good: it was run once.
+            // An answer from an earlier incarnation is valid too, because the call ran once.
             Verdict::Run(outcome) => {
                 if member.waiting.remove(&answer.sequence).is_some() {
                     done.push((call, result(outcome)));
@@ -204,10 +203,10 @@ impl Member {
         self.waiting.first_key_value().map_or(self.next, |(first, _)| *first)
     }
 
-    /// The member told which life it is in. What was sent to the one before may have been run by it.
+    /// Records the callee's new incarnation. The previous one may have run the calls sent to it.
     ///
-    /// A delayed message may tell of a life that is over: then the next answer corrects it, and at worst a call's fate
-    /// is called unknown that is not.
+    /// A delayed message may name an old incarnation, which the next answer corrects. At worst, a call's outcome is
+    /// needlessly reported as unknown.
     fn now_lives(&mut self, now: Time, node: NodeId, life: Life, done: &mut Vec<Done>) {
         if self.life == life {
             return;

@@ -1,6 +1,6 @@
-//! Remote procedure calls between members, as two pure values: a [`Caller`] and a [`Callee`]. They speak in
-//! messages that may be lost, doubled, delayed and reordered; a driver carries these over the members'
-//! connections, which are framed, checksummed and closed to strangers.
+//! Sans-IO remote procedure calls between members, with a [`Caller`] and a [`Callee`]. Their messages may be lost,
+//! duplicated, delayed or reordered. A driver carries them over the members' connections, which are framed, checksummed
+//! and closed to non-members.
 //!
 //! | spec | here |
 //! | --- | --- |
@@ -8,11 +8,12 @@
 //! | RPC-2: at least once, for calls declared idempotent | `caller`, [`Repeat`] |
 //! | RPC-3: at most once, with kept replies | `callee` |
 //!
-//! **At most once, also when the callee restarts.** What was run before a restart is forgotten by it, so a call names the
-//! life of the process that it is for, and any other one refuses it. A caller that does not know the life
-//! asks with life 0, which is never run. So a call that was never sent with a life has not happened, for certain.
+//! **At most once, even across callee restarts.** A restarted callee forgets which calls it ran. Each call therefore
+//! names the incarnation ([`Life`]) that may run it, and any other incarnation refuses it. A caller that does not know
+//! the incarnation sends 0, which always gets refused. A call that was only sent with 0 has certainly not run.
 //!
-//! Not here: exactly once (RPC-4), which needs a duplicate table in replicated state; sockets, clocks, what calls mean.
+//! Exactly-once delivery (RPC-4) needs a duplicate table in replicated state and is outside this crate, as are sockets,
+//! clocks and the meaning of calls.
 
 mod callee;
 mod caller;
@@ -22,7 +23,7 @@ pub use callee::{Callee, Taken, Ticket};
 pub use caller::{CallId, Caller, Done, Failure, Repeat};
 pub use message::{Answer, Call, CallerId, Life, Message, Outcome, Sequence, Verdict};
 
-/// Calls of one caller to one callee that are not settled yet; both sides keep to it.
+/// The maximum number of unsettled calls from one caller to one callee. Both sides enforce it.
 pub const CALLS_MAX: usize = 64;
 /// The largest body of a call or an answer, in bytes.
 pub const BODY_BYTES_MAX: usize = 1 << 20;

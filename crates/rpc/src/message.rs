@@ -1,15 +1,15 @@
-//! What callers and callees tell each other.
+//! The messages between callers and callees.
 
 use bytes::Bytes;
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
 use crate::BODY_BYTES_MAX;
 
-/// A calling process in one of its lives; drawn at its start, never 0.
+/// The incarnation of a calling process: a nonzero number chosen randomly at startup.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct CallerId(pub u64);
 
-/// A called process in one of its lives; drawn at its start, never 0.
+/// The incarnation of a called process: a nonzero number chosen randomly at startup.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Life(pub u64);
 
@@ -25,52 +25,52 @@ pub struct Sequence(pub u64);
 /// A call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Call {
-    /// Who calls.
+    /// The caller's incarnation.
     pub caller: CallerId,
-    /// The life of the callee that is to run it.
+    /// The callee incarnation that may run the call.
     pub life: Life,
     /// Its number.
     pub sequence: Sequence,
     /// The caller has settled every call before this one: their answers need not be kept.
     pub unacknowledged: Sequence,
-    /// How long the caller still waits, in milliseconds.
+    /// The caller's remaining timeout in milliseconds.
     pub patience_ms: u32,
-    /// What is asked.
+    /// The request payload.
     pub body: Bytes,
 }
 
 /// An answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer {
-    /// To whom.
+    /// The caller's incarnation.
     pub caller: CallerId,
-    /// To which call.
+    /// The call's sequence number.
     pub sequence: Sequence,
-    /// What became of it.
+    /// The result of the call.
     pub verdict: Verdict,
 }
 
-/// What became of a call, as the callee tells it.
+/// The callee's response to a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// It was run.
+    /// The call ran.
     Run(Outcome),
-    /// It was not run: it is for another life than this one.
+    /// The call did not run because it named a different incarnation.
     OtherLife(Life),
-    /// It was not run, and never will be: too many calls of this caller are at hand.
+    /// The call will never run, because the caller has too many pending calls.
     Refused,
 }
 
-/// What came of running a call.
+/// The result of running a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// What was asked for.
+    /// The response payload.
     Done(Bytes),
-    /// An error of the application, in words.
+    /// An application error message.
     Failed(String),
 }
 
-/// Either.
+/// A call or an answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
     /// To a callee.

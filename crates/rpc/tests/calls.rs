@@ -1,4 +1,4 @@
-//! What becomes of calls, one by one and over a network that loses, doubles, delays and reorders.
+//! Tests call outcomes, both step by step and over a network that loses, duplicates, delays and reorders messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn at(millis: u64) -> Time {
     Time::from_millis(millis)
 }
 
-/// Both sides, with what travels in hand.
+/// A caller, a callee and the messages between them.
 struct Pair {
     caller: Caller,
     callee: Callee,
@@ -37,7 +37,7 @@ impl Pair {
         self.caller.call(at(millis), CALLEE, body, repeat, PATIENCE, &mut self.out)
     }
 
-    /// The callee gets the last message sent.
+    /// Delivers the last sent message to the callee.
     fn deliver(&mut self) -> Taken {
         match self.out.last().cloned() {
             Some((CALLEE, Message::Call(call))) => self.callee.received(CALLER, call),
@@ -50,7 +50,7 @@ impl Pair {
         self.caller.received(at(millis), CALLEE, answer, &mut self.out, &mut self.done);
     }
 
-    /// A first call, after which the life is known; it is running.
+    /// Starts a first call and exchanges messages until it is running.
     fn running(&mut self) -> (CallId, Ticket) {
         let call = self.call(0, Repeat::AtMostOnce).unwrap();
         let introduced = self.deliver();
@@ -66,8 +66,8 @@ fn reply() -> Outcome {
     Outcome::Done(Bytes::from_static(b"!"))
 }
 
-/// RPC-3: a duplicate that comes while the first is running waits with it; one that comes later gets the kept answer;
-/// once the caller says that it has the answer, it is gone.
+/// RPC-3: a duplicate is ignored while the call runs, and gets the cached answer afterwards. The answer is dropped once
+/// the caller acknowledges it.
 #[test]
 fn a_duplicate_is_answered_with_the_kept_reply() {
     let mut pair = Pair::new();
@@ -88,7 +88,7 @@ fn a_duplicate_is_answered_with_the_kept_reply() {
     assert_eq!(pair.deliver(), Taken::Nothing, "a late copy of a settled call is not run");
 }
 
-/// RPC-1: the caller learns which of the ways it went.
+/// RPC-1: the caller can distinguish every kind of failure.
 #[test]
 fn what_became_of_a_call_is_told_apart() {
     let mut pair = Pair::new();
@@ -107,7 +107,7 @@ fn what_became_of_a_call_is_told_apart() {
     pair.answered(2, &Taken::Answer(answer));
     assert_eq!(pair.done.pop(), Some((failed, Err(Failure::Failed("no".into())))));
 
-    // The life is known, and there is no connection: nothing left.
+    // The incarnation is known, but there is no connection, so nothing was sent.
     let mut pair = Pair::new();
     pair.running();
     let call = pair.call(3, Repeat::AtMostOnce).unwrap();
@@ -123,8 +123,8 @@ fn what_became_of_a_call_is_told_apart() {
     assert!(matches!(pair.call(0, Repeat::AtMostOnce), Err(Failure::Refused(_))));
 }
 
-/// RPC-1, RPC-3: a callee with too much at hand says so, rather than let its caller wait and wonder; and what it refused it does
-/// not run either when a copy comes late and there is room.
+/// RPC-1, RPC-3: an overloaded callee refuses calls explicitly. A late copy of a refused call never runs, even if there
+/// is capacity by then.
 #[test]
 fn a_refused_call_has_not_happened() {
     let mut pair = Pair::new();
@@ -154,7 +154,7 @@ fn a_refused_call_has_not_happened() {
     assert!(told == (call, Err(Failure::RefusedThere)) && !Failure::RefusedThere.is_unknown());
 }
 
-/// RPC-1: who refuses it now cannot speak for the life before, which may have run it.
+/// RPC-1: a refusal after a restart does not prove that the previous incarnation never ran the call.
 #[test]
 fn a_refusal_after_a_restart_does_not_tell_that_nothing_happened() {
     let mut pair = Pair::new();
@@ -171,7 +171,7 @@ fn a_refusal_after_a_restart_does_not_tell_that_nothing_happened() {
     assert_eq!(pair.done, [(call, Err(Failure::Restarted))]);
 }
 
-/// RPC-2, RPC-3: a callee that restarted runs again only what may be run twice.
+/// RPC-2, RPC-3: a restarted callee reruns only idempotent calls.
 #[test]
 fn a_restart_makes_a_call_unknown_unless_it_is_idempotent() {
     for (repeat, runs_again) in [(Repeat::AtMostOnce, false), (Repeat::Idempotent, true)] {
@@ -192,8 +192,8 @@ fn a_restart_makes_a_call_unknown_unless_it_is_idempotent() {
     }
 }
 
-/// RPC-6: every call ends; a cancelled one frees what it held on both sides; a caller that does not keep to the limit
-/// makes nothing grow.
+/// RPC-6: every call terminates, cancellation frees state on both sides, and a misbehaving caller cannot exceed the
+/// limit.
 #[test]
 fn nothing_is_held_for_ever() {
     let mut pair = Pair::new();
@@ -212,8 +212,8 @@ fn nothing_is_held_for_ever() {
     assert!(pair.callee.known() <= CALLS_MAX);
 }
 
-/// RPC-3, RPC-5: a call of a caller's earlier life that comes late is not run, also if it is the first that comes of that life. The
-/// living one is served as before.
+/// RPC-3, RPC-5: a late call from a caller's previous incarnation never runs, even if it was that incarnation's first.
+/// The current incarnation is unaffected.
 #[test]
 fn a_late_call_of_an_earlier_life_neither_runs_nor_silences_the_living_one() {
     for came_in_time in [true, false] {
@@ -241,15 +241,15 @@ struct World {
     lossy: bool,
     pair: Pair,
     life: u64,
-    /// The caller's.
+    /// The caller's incarnation.
     caller_life: u64,
-    /// When each copy of a message arrives, whichever way it goes.
+    /// In-flight messages in both directions, with their arrival times.
     travelling: Vec<(u64, NodeId, Bytes)>,
     running: Vec<(u64, Ticket, Bytes)>,
     runs: BTreeMap<Bytes, u32>,
-    /// What was asked, in all lives of the caller.
+    /// The calls of all caller incarnations.
     asked: BTreeMap<Bytes, Repeat>,
-    /// The calls of its present life.
+    /// The calls of the current incarnation.
     calls: BTreeMap<CallId, Bytes>,
     settled: BTreeSet<CallId>,
     /// Calls that were answered.
@@ -279,7 +279,7 @@ impl World {
         }
     }
 
-    /// Copies of a message leave: none, one or two, each with a delay of its own.
+    /// Sends zero, one or two copies of a message, each with its own delay.
     fn send(&mut self, to: NodeId, message: &Message) {
         let copies = match self.random.below(10) {
             0..=2 if self.lossy => 0,
@@ -346,7 +346,7 @@ impl World {
         self.running.clear();
     }
 
-    /// Its calls travel on, and nobody waits for them any more.
+    /// Restarts the caller while its calls remain in flight.
     fn restart_caller(&mut self) {
         self.caller_life += 1;
         self.pair.caller = Caller::new(CallerId(self.caller_life));
@@ -371,7 +371,7 @@ impl World {
         self.check();
     }
 
-    /// What the caller was told agrees with what was run.
+    /// Checks the caller's results against the calls that actually ran.
     fn check(&mut self) {
         self.kept_most = self.kept_most.max(self.pair.callee.known());
         for (body, runs) in &self.runs {
@@ -396,8 +396,8 @@ impl World {
     }
 }
 
-/// RPC-5: with messages lost, doubled, delayed and reordered both ways, and either side restarting, at most once stays at
-/// most once, every call is settled, and what the caller is told is so. Once the network is well, calls are answered.
+/// RPC-5: despite network faults and restarts on either side, at-most-once holds and every call ends with an accurate
+/// result. Calls succeed once the network recovers.
 #[test]
 fn a_bad_network_breaks_none_of_it() {
     for seed in 0..100 {
@@ -417,7 +417,7 @@ fn a_bad_network_breaks_none_of_it() {
             world.step();
         }
         assert_eq!(world.pair.caller.deadline(), None, "seed {seed}: a call is never settled");
-        // The first call may be for a life of the callee that is over.
+        // The first call may still name an old incarnation of the callee.
         for _ in 0..2 {
             world.answered = 0;
             world.call();
@@ -429,7 +429,7 @@ fn a_bad_network_breaks_none_of_it() {
     }
 }
 
-/// RPC-7: what does not read is an error, whatever it is.
+/// RPC-7: malformed input causes an error, never a panic.
 #[test]
 fn hostile_bytes_are_refused() {
     let mut random = Random::new(1);

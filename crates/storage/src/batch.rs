@@ -1,4 +1,4 @@
-//! A batch: what one write carries, of all groups.
+//! The format of a batch, which holds the records of all groups in one write.
 //!
 //! ```text
 //! header   magic 4 | meta bytes 4 | data bytes 8 | number 8 | durable 8 | all groups 1 | zeros 23 | CRC of meta 4 | CRC 4
@@ -7,17 +7,17 @@
 //! data     the entries' data, one after the other; zeros to a multiple of 64
 //! ```
 //!
-//! `durable` is the newest batch that was durable when this one was written: proof, if that one does not
-//! read, that it once did. A *mark* (a header of its own kind, with the state of every group) gives the same
-//! proof for the last batch of an idle log; the next batch is written over it.
+//! `durable` is the newest batch that was durable when this one was written. If that batch is later unreadable, this
+//! proves damage rather than a torn write. A *mark*, a special header with every group's state, gives the same proof
+//! for the last batch of an idle log. The next batch overwrites the mark.
 //!
-//! Each record repeats term and vote, and names the entry that it follows: after a batch whose
-//! headers are lost, the next record of a group tells whether it lost anything. Groups that are seldom written would not tell for
-//! long: every now and then a batch (`all groups` is 1) begins with the state of every group.
+//! Each record repeats the term and vote and names the preceding entry. If a batch's headers are lost, a group's next
+//! record shows whether it lost anything. To cover quiet groups, a periodic batch (`all groups` is 1) starts with every
+//! group's state.
 //!
-//! Headers begin at multiples of 64, so that no sector boundary cuts one. The entries' headers are checked apart
-//! from their data: a bad body with a good header is known for what it is. An entry's checksum is the one it
-//! was born with; nothing is computed twice.
+//! Headers are aligned to 64 bytes, so they never span sectors. Entry headers and payloads have separate checksums, so
+//! an entry with a corrupt payload can still be identified. The payload checksum is computed once, when the entry is
+//! created.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -25,7 +25,7 @@ use quorate_contracts::{
     WireWriter, WriteMark,
 };
 
-/// The header's size, and what batches are padded to.
+/// The header size and batch alignment.
 pub(crate) const HEADER_BYTES: usize = 64;
 const BATCH_MAGIC: u32 = 0x5142_4348;
 const MARK_MAGIC: u32 = 0x514d_524b;
@@ -37,19 +37,19 @@ const HAS_BASE: u8 = 1;
 const HAS_AFTER: u8 = 2;
 const HAS_LOST: u8 = 4;
 
-/// A record of one group, as it is on the disk.
+/// The on-disk form of a group's record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GroupRecord {
     pub(crate) group: GroupId,
     pub(crate) mark: WriteMark,
     /// The group's term and vote, changed or not.
     pub(crate) hard_state: HardState,
-    /// The log begins after this entry from here on.
+    /// The log's new base.
     pub(crate) base: Option<EntryId>,
-    /// The log goes on after this entry: what is behind it is removed, then `entries` follow. Without it,
-    /// `entries` are whole copies of some that the log holds already.
+    /// Truncates the log after this entry before appending `entries`. If `None`, `entries` are repaired copies of
+    /// existing entries.
     pub(crate) after: Option<EntryId>,
-    /// Up to where entries may have been lost with their headers; `Some(None)`: they are back.
+    /// The highest index that may have been lost with its header. `Some(None)` means that the loss is repaired.
     pub(crate) lost: Option<Option<LogIndex>>,
     pub(crate) entries: Vec<Entry>,
 }
@@ -61,24 +61,24 @@ impl GroupRecord {
     }
 }
 
-/// What stands at the head of some bytes.
+/// The kind of a header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Records.
+    /// An ordinary batch of records.
     Batch,
-    /// The state of every group, and records behind it.
+    /// Every group's state, followed by records.
     Overview,
-    /// Nothing new: how far the log is durable, and how every group stands.
+    /// An idle marker with the last durable batch number and every group's state.
     Mark,
 }
 
-/// What a header says.
+/// A decoded batch header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
     pub(crate) kind: Kind,
     meta_bytes: u32,
     data_bytes: u64,
-    /// The batch's number; a mark has that of the batch that comes next.
+    /// The batch number. A mark uses the number of the next batch.
     pub(crate) number: u64,
     /// The newest batch that was durable when this was written.
     pub(crate) durable: u64,
@@ -132,7 +132,7 @@ pub(crate) fn padded(bytes: u64) -> u64 {
     bytes.checked_next_multiple_of(HEADER_BYTES as u64).unwrap_or(u64::MAX)
 }
 
-/// Whether a header could begin here: a cheap look before the checksum.
+/// Checks the magic number, as a cheap test before the checksum.
 pub(crate) fn begins_like_one(bytes: &[u8]) -> bool {
     bytes.starts_with(&BATCH_MAGIC.to_be_bytes()) || bytes.starts_with(&MARK_MAGIC.to_be_bytes())
 }
@@ -188,17 +188,17 @@ fn encode_meta(record: &GroupRecord, out: &mut WireWriter) {
     }
 }
 
-/// What is in a batch.
+/// The decoded content of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Decoded {
     pub(crate) records: Vec<GroupRecord>,
-    /// No group is left out.
+    /// Whether the batch includes every group's state.
     pub(crate) all_groups: bool,
-    /// Entries whose headers are good and whose data is not.
+    /// Entries with a valid header and a corrupt payload.
     pub(crate) bad_bodies: Vec<(GroupId, EntryId)>,
 }
 
-/// Reads a whole batch, whose header was read before. Every byte is checked.
+/// Decodes a batch whose header has been read, verifying every byte.
 pub(crate) fn decode(batch: &Bytes, header: &Header, seed: u32) -> Result<Decoded, Malformed> {
     if (batch.len() as u64) < header.batch_bytes() {
         return Err(Malformed("it is cut short"));
@@ -295,7 +295,7 @@ mod tests {
         encode(Kind::Batch, &sample(), 12, 77)
     }
 
-    /// What a reader takes for good.
+    /// Decodes a batch, or returns `None` if any part is damaged.
     fn read(bytes: &Bytes) -> Option<Vec<GroupRecord>> {
         let header = Header::read(bytes, 77)?;
         let decoded = decode(bytes, &header, 77).ok()?;
@@ -320,7 +320,7 @@ mod tests {
         }
     }
 
-    /// RAFT-16: a batch that was cut at any byte is not taken for a whole one.
+    /// RAFT-16: truncation at any byte is detected.
     #[test]
     fn a_cut_batch_is_not_read() {
         let good = encoded();
@@ -340,7 +340,7 @@ mod tests {
         assert_eq!(decoded.bad_bodies, [(GroupId(1), EntryId::new(LogIndex(7), Term(3)))]);
     }
 
-    /// Bytes of another segment or of another life of the directory never come to life.
+    /// Leftover data from another segment or directory incarnation is never accepted.
     #[test]
     fn a_batch_of_another_segment_is_not_read() {
         assert_eq!(Header::read(&encoded(), 78), None);

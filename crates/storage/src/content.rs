@@ -1,4 +1,4 @@
-//! The content of a snapshot file, piece by piece: for whoever reads a large one without having it in memory.
+//! A streaming reader for snapshot files, so that large ones need not fit in memory.
 
 use std::io::{self, Read};
 
@@ -8,25 +8,26 @@ use quorate_contracts::{ClusterId, GroupId, Incarnation, NodeId, SnapshotMeta};
 use crate::Identity;
 use crate::snapshot::{PIECE_HEADER_BYTES, end_frame, read_header, read_piece};
 
-/// Magic, cluster, group, index, term, and the bytes of the membership.
+/// The size of the magic, cluster, group, index, term and membership length fields.
 const FIXED_HEADER_BYTES: usize = 44;
-/// No membership is larger.
+/// The maximum size of an encoded membership.
 const MEMBERSHIP_BYTES_MAX: usize = 1 << 16;
-/// No piece is larger: nodes write a quarter of a MiB at a time.
+/// The maximum chunk size accepted. Nodes write chunks of 256 KiB.
 const PIECE_BYTES_MAX: usize = 64 << 20;
 
-/// What a state machine wrote, every byte checked before it is given. That it ends is known only when its end was read.
+/// Reads a state machine's snapshot data, verifying each chunk before returning it. End of file is reported only after
+/// a valid trailer.
 #[derive(Debug)]
 pub struct SnapshotContent<R> {
     file: R,
     piece: Bytes,
-    /// Bytes of the pieces so far.
+    /// The content bytes read so far.
     total: u64,
     ended: bool,
 }
 
 impl<R: Read> SnapshotContent<R> {
-    /// Reads the header: whose state, and what it stands for.
+    /// Reads the header and returns the group, the metadata and a reader for the content.
     pub fn open(mut file: R) -> io::Result<(GroupId, SnapshotMeta, Self)> {
         let mut header = vec![0; FIXED_HEADER_BYTES];
         file.read_exact(&mut header)?;
@@ -45,7 +46,7 @@ impl<R: Read> SnapshotContent<R> {
         Ok((group, meta, Self { file, piece: Bytes::new(), total: 0, ended: false }))
     }
 
-    /// The next piece, or the end.
+    /// Reads the next chunk or the trailer.
     fn advance(&mut self) -> io::Result<()> {
         let mut frame = vec![0; PIECE_HEADER_BYTES as usize];
         self.file.read_exact(&mut frame)?;
@@ -53,7 +54,7 @@ impl<R: Read> SnapshotContent<R> {
         if bytes > PIECE_BYTES_MAX {
             return Err(damaged("a piece has an impossible length"));
         }
-        // The end has the total where pieces have their bytes.
+        // The trailer holds the total size in place of chunk data.
         frame.resize(frame.len() + if bytes == 0 { 8 } else { bytes }, 0);
         self.file.read_exact(&mut frame[PIECE_HEADER_BYTES as usize..])?;
         if bytes == 0 {

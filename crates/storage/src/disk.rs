@@ -1,65 +1,63 @@
-//! What the storage asks of a disk.
+//! The disk interface that storage uses.
 
 use std::io::{self, Read};
 
 use bytes::Bytes;
 
-/// A directory of files. Blocking reads serve recovery, tools and the loading of a snapshot; everything
-/// else that happens while the node runs is submitted, and completes later.
+/// A directory of files. Recovery, tools and snapshot loading use blocking reads. All other operations are submitted
+/// and complete asynchronously.
 pub trait Disk {
     /// All files, in no particular order. Blocks.
     fn list(&self) -> io::Result<Vec<FileInfo>>;
 
-    /// Makes sure that what is read of a file from here on, and the names of all files, will outlive the power. A process that died
-    /// may have left writes that were never synced, or whose sync failed: the system shows them all the same. Blocks.
+    /// Makes a file's visible content and all file names durable. After a process crash, the page cache can show writes
+    /// that were never synced or whose sync failed. Blocks.
     fn settle(&self, name: &str) -> io::Result<()>;
 
-    /// How many bytes more may be taken, as far as is known. Does not block.
+    /// The last known free space in bytes. Does not block.
     fn free_bytes(&self) -> io::Result<u64>;
 
     /// Reads up to `length` bytes at `offset`; fewer only at the end of the file. Blocks.
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
 
-    /// Reads a file from `offset` on, as it is now, piece by piece: whether it is renamed or removed later makes
-    /// no difference. Blocks.
+    /// Opens a file for streaming from `offset`. The reader keeps working if the file is renamed or removed. Blocks.
     fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>>;
 
-    /// Begins an operation. Operations on one file are carried out in the order of submission, others
-    /// in any.
+    /// Starts an operation. Operations on the same file run in submission order, and others may be reordered.
     fn submit(&mut self, ticket: Ticket, operation: Operation);
 }
 
 /// A file of the directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileInfo {
-    /// Its name.
+    /// The old name.
     pub name: String,
     /// Its size in bytes.
     pub bytes: u64,
 }
 
-/// Names a submitted operation.
+/// Identifies a submitted operation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket(pub u64);
 
-/// Something to be done to a file.
+/// An asynchronous file operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// Makes a file of this size, in place of one of that name. If it fails, no file of that name is left. With a size, its
-    /// name is durable too, and one that was there before keeps its space, and may keep its content.
+    /// Creates or replaces a file. On failure, no file with this name remains. With a nonzero size, the name is made
+    /// durable, and an existing file keeps its space and possibly its content.
     Create {
         /// The file.
         name: String,
-        /// Its size; space for all of it is reserved.
+        /// The size to preallocate.
         bytes: u64,
     },
-    /// Writes; with `sync`, it completes only once the data (fdatasync) is durable.
+    /// Writes data. With `sync`, the write completes only after `fdatasync`.
     Write {
         /// The file.
         name: String,
-        /// Where.
+        /// The offset in the file.
         offset: u64,
-        /// What.
+        /// The data to write.
         data: Bytes,
         /// Whether to wait until it is durable.
         sync: bool,
@@ -68,29 +66,27 @@ pub enum Operation {
     Read {
         /// The file.
         name: String,
-        /// Where.
+        /// The offset in the file.
         offset: u64,
-        /// How much.
+        /// The number of bytes to read.
         length: usize,
     },
-    /// Gives a file another name, durably (the directory is synced), in place of one of that name. The old name is not
-    /// used again.
+    /// Renames a file, replacing any existing target, and syncs the directory. The old name is not reused.
     Rename {
         /// Its name.
         from: String,
-        /// Its new one.
+        /// The new name.
         to: String,
     },
-    /// Gives back what a file has behind its first `bytes`, which nobody needs. It is no error if that cannot be done; not
-    /// durable: after a crash it may be as long as before.
+    /// Truncates a file to free unused space. This is best effort and not durable, so a crash may undo it.
     Trim {
         /// The file.
         name: String,
-        /// What it is to keep.
+        /// The number of bytes to keep.
         bytes: u64,
     },
-    /// Removes a file; one that is not there is no error. Not durable: after a crash it may be back. Of a segment, the
-    /// last that is done with that name.
+    /// Removes a file if it exists. This is not durable, so a crash may undo it. A removed segment's name is never used
+    /// again.
     Remove {
         /// The file.
         name: String,
@@ -98,7 +94,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The file that it is about; of a rename, the one that is renamed.
+    /// The affected file, or the source of a rename.
     pub fn file(&self) -> &str {
         let (Self::Create { name, .. }
         | Self::Write { name, .. }
@@ -109,8 +105,8 @@ impl Operation {
         name
     }
 
-    /// Whether it only lets go a file, or a part of one, that the log is done with. That may take long, and a disk may carry it
-    /// out beside the log, after what was submitted before it.
+    /// Whether the operation only releases space that the log is done with. That can be slow, so a disk may run it in
+    /// the background after earlier operations.
     pub fn lets_go(&self) -> bool {
         match self {
             Self::Remove { .. } | Self::Trim { .. } => true,
@@ -119,23 +115,23 @@ impl Operation {
         }
     }
 
-    /// Whether the log need not wait for it: work on snapshots, and making the next segment ready. A disk
-    /// may carry these out beside the others.
+    /// Whether the operation can run in parallel with log writes. This applies to snapshot I/O and segment
+    /// preallocation.
     pub fn is_aside(&self) -> bool {
         matches!(self, Self::Create { .. }) || self.file().starts_with("snapshot-")
     }
 }
 
-/// What came of an operation.
+/// The result of an operation.
 #[derive(Debug)]
 pub struct Completion {
-    /// Which one.
+    /// The operation's ticket.
     pub ticket: Ticket,
-    /// The bytes of a read; else nothing.
+    /// The data of a read. Empty for other operations.
     pub result: io::Result<Bytes>,
 }
 
-/// Whether an operation failed only because the disk, or this user's part of it, is full.
+/// Whether an error means that the disk is full or the user's quota is exhausted.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

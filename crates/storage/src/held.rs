@@ -1,15 +1,14 @@
-//! What the log holds back on the disk, and for whose sake.
+//! Tracks retained segments and the groups that pin them.
 //!
-//! All groups share the segments, so one entry that a group still needs keeps everything that was written since, whoever
-//! wrote it. A busy group frees segments by itself, since its snapshots come with its own writes. A quiet one would keep the
-//! log for ever: so a group that keeps too much is told to give its old entries up ([`StorageEvent::LetGo`]).
+//! All groups share the segments, so one live entry pins everything written after it. A busy group frees segments
+//! through its regular snapshots, but a quiet group could pin the log forever. A group that pins too much is therefore
+//! asked to release its old entries ([`StorageEvent::LetGo`]).
 //!
-//! Too much is more than the size of the group's snapshot, which it has to write again for that, and more than a few segments:
-//! a group with a large state that nobody writes to need not write it out for every few segments of the others' log.
+//! The threshold is a few segments or the size of the group's snapshot, whichever is larger. Other groups' traffic then
+//! does not force a large, idle group to rewrite its snapshot constantly.
 //!
-//! A segment is written to in one life of the process only, so a node that dies often leaves segments with little in
-//! them. Space at their end where nothing was ever written is given back; nothing that was written is touched, be it
-//! a torn batch: whether it was one is not always certain.
+//! Each restart starts a new segment, so frequent crashes leave mostly empty segments. Their unwritten tails are
+//! truncated. Written data is always kept, even an apparently torn batch, because it might be damage instead.
 
 use std::collections::BTreeMap;
 
@@ -19,17 +18,17 @@ use crate::index::GroupIndex;
 use crate::reuse::{Spare, is_slack};
 use crate::{Disk, Operation, Storage, StorageEvent, segment};
 
-/// So many segments may be held for the sake of any group.
+/// The number of segments that any group may pin.
 const HELD_SEGMENTS: u64 = 4;
-/// A segment counts as this part of a full one at least: each is a file to be opened, and to be read at the start.
+/// A segment counts as at least `1 / SEGMENT_PART` of a full one, because each file must be opened and read at startup.
 const SEGMENT_PART: u64 = 16;
 
-/// What a segment takes on the disk.
+/// A segment's disk usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Footprint {
-    /// Where what was written to it ends.
+    /// The end of the written data.
     pub(crate) written: u64,
-    /// Its size.
+    /// The file size.
     pub(crate) bytes: u64,
 }
 
@@ -44,12 +43,12 @@ impl Held {
         Self { footprints }
     }
 
-    /// A segment is full: the next one is begun.
+    /// Records a finished segment.
     pub(crate) fn leave(&mut self, segment: u64, footprint: Footprint) {
         self.footprints.insert(segment, footprint);
     }
 
-    /// The segments before this one go.
+    /// Removes and returns the segments before `oldest`.
     pub(crate) fn remove_before(&mut self, oldest: u64) -> Vec<Spare> {
         let stay = self.footprints.split_off(&oldest);
         let gone = std::mem::replace(&mut self.footprints, stay);
@@ -58,8 +57,8 @@ impl Held {
             .collect()
     }
 
-    /// The segments that are much longer than what was written to them, and the bytes to which the caller must cut each. They
-    /// count as cut from here on.
+    /// Returns the segments with much unused space and their new sizes. Records them as truncated, so the caller must
+    /// truncate the files.
     pub(crate) fn trim(&mut self) -> Vec<(u64, u64)> {
         let mut longer = Vec::new();
         for (segment, footprint) in &mut self.footprints {
@@ -71,7 +70,8 @@ impl Held {
         longer
     }
 
-    /// The oldest segment that may stay if all before `current` together may have `bytes_max`. Each counts as `least` bytes or more.
+    /// The oldest segment to keep if the segments before `current` may total `bytes_max`. Each counts as at least
+    /// `least` bytes.
     fn oldest_within(&self, current: u64, bytes_max: u64, least: u64) -> u64 {
         let (mut held, mut oldest) = (0, current);
         for (segment, footprint) in self.footprints.iter().rev() {
@@ -86,7 +86,7 @@ impl Held {
 }
 
 impl<D: Disk> Storage<D> {
-    /// Gives back the space at the end of segments that will not be written to any more.
+    /// Frees the unused space at the end of finished segments.
     pub(crate) fn trim_segments(&mut self) {
         let longer = self.held.trim();
         if !longer.is_empty() {
@@ -97,7 +97,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Tells the groups for which too much of the log is held.
+    /// Asks groups that pin too much of the log to release entries.
     pub(crate) fn tell_who_holds(&self, out: &mut Vec<StorageEvent>) {
         for (group, index) in self.groups() {
             if let Some(through) = self.holds_through(*group, index) {
@@ -106,7 +106,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// If a group keeps too much of the log: the last of its entries that should go, so that it keeps only half of what it may.
+    /// If a group pins too much of the log, returns the last entry it must release to get down to half its allowance.
     fn holds_through(&self, group: GroupId, index: &GroupIndex) -> Option<LogIndex> {
         let segment_bytes = self.options.segment_bytes;
         let within = |bytes_max| {

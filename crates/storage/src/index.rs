@@ -1,4 +1,4 @@
-//! One group's log as the disk has it: which entries there are, and where.
+//! The index of one group's entries and their locations on disk.
 //!
 //! ```text
 //!    base        anchor                 last
@@ -6,8 +6,8 @@
 //!  snapshot   never described
 //! ```
 //!
-//! Invariants: `base <= anchor <= last`; `term_starts` knows the term of every index in `(anchor, last]`. The
-//! two differ only while recovery reads segments that begin in the middle of a log.
+//! Invariants: `base <= anchor <= last`, and `term_starts` covers every index in `(anchor, last]`. `base` and `anchor`
+//! differ only while recovery reads segments that start in the middle of a log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -19,16 +19,16 @@ use quorate_contracts::{
 
 use crate::batch::GroupRecord;
 
-/// Where a batch is.
+/// The location of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Location {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
-    /// As many bytes as the batch takes, or a few more.
+    /// An upper bound on the batch's size.
     pub(crate) bytes: u64,
 }
 
-/// One group as the log has it.
+/// A group's state in the shared log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupIndex {
     pub(crate) hard_state: HardState,
@@ -36,28 +36,28 @@ pub(crate) struct GroupIndex {
     pub(crate) base: EntryId,
     anchor: EntryId,
     pub(crate) last: EntryId,
-    /// The first entry of each run of one term.
+    /// The first entry of each term.
     pub(crate) term_starts: Vec<EntryId>,
-    /// By first index: the last index that is valid there, and where.
+    /// Maps the first index of each run of entries to its last valid index and location.
     runs: BTreeMap<LogIndex, (LogIndex, Location)>,
     /// Membership entries.
     pub(crate) memberships: BTreeMap<LogIndex, Bytes>,
-    /// Entries whose headers are good and whose data is not.
+    /// Entries with a valid header and a corrupt payload.
     pub(crate) damaged: BTreeSet<LogIndex>,
-    /// Up to where entries may have been lost with their headers.
+    /// The highest index that may have been lost with its header.
     pub(crate) lost: Option<LogIndex>,
 }
 
 impl GroupIndex {
-    /// What to write for a record of Raft's: with term and vote, and the entry that it follows.
+    /// Converts a Raft record to its on-disk form, adding the term, vote and preceding entry.
     pub(crate) fn describe(&self, group: GroupId, mark: WriteMark, record: Record) -> GroupRecord {
         let Record { hard_state, base, truncate_from, entries, confirmed, lost } = record;
         let first = entries.first().map(|entry| entry.id.index);
         let appended = first.filter(|first| *first > self.last.index);
         let after = truncate_from.or(appended).map(|from| self.before(from, base));
         let hard_state = hard_state.unwrap_or(self.hard_state);
-        // Said again with every record: one that goes on after the last entry left here shows that nothing else is
-        // missing, to whoever does not know what was lost before.
+        // Repeat the loss in every record. Otherwise a record that continues the shortened log would convince recovery
+        // that nothing is missing.
         let lost = if confirmed { Some(None) } else { self.lost.max(lost).map(Some) };
         GroupRecord { group, mark, hard_state, base, after, lost, entries }
     }
@@ -73,7 +73,7 @@ impl GroupIndex {
         }
     }
 
-    /// Its state, for the head of a segment and for marks.
+    /// The group's state, as written in marks and at the start of a segment.
     pub(crate) fn state(&self, group: GroupId) -> GroupRecord {
         GroupRecord {
             group,
@@ -86,7 +86,7 @@ impl GroupIndex {
         }
     }
 
-    /// Takes up a record that a batch at `location` holds.
+    /// Indexes a record from the batch at `location`.
     pub(crate) fn take(&mut self, record: &GroupRecord, location: Location) {
         self.take_state(record);
         if let Some(base) = record.base {
@@ -107,19 +107,19 @@ impl GroupIndex {
         }
     }
 
-    /// Takes up what a record says besides the log.
+    /// Applies a record's mark, hard state and loss, but not its entries.
     pub(crate) fn take_state(&mut self, record: &GroupRecord) {
         self.mark = self.mark.max(record.mark);
         self.hard_state = record.hard_state;
         self.lost = record.lost.unwrap_or(self.lost);
     }
 
-    /// Whether a record shows that nothing before it is missing here.
+    /// Whether the record continues the indexed log without a gap.
     pub(crate) fn is_followed_by(&self, record: &GroupRecord) -> bool {
         record.after.is_some_and(|after| record.base == Some(after) || self.holds(after))
     }
 
-    /// A batch before this record is lost, and what it did to the log is not known: the log stays behind.
+    /// Handles a record that follows a lost batch. Its entries cannot be linked to the log and count as lost.
     pub(crate) fn fall_behind(&mut self, record: &GroupRecord) {
         self.take_state(record);
         if let Some(base) = record.base {
@@ -129,7 +129,7 @@ impl GroupIndex {
                 self.restart_after(base);
             }
         }
-        // Copies of entries that the log held say nothing of how far it reached.
+        // Repaired copies do not show where the log ended.
         let last = record.after.map(|after| record.entries.last().map_or(after, |entry| entry.id));
         self.lost = self.lost.max(last.map(|id| id.index));
     }
@@ -137,7 +137,7 @@ impl GroupIndex {
     fn take_entry(&mut self, entry: &Entry) {
         self.damaged.remove(&entry.id.index);
         if entry.kind == EntryKind::Membership {
-            // The segment's bytes are not to be kept for the sake of a few.
+            // Copy the data so that it does not pin the whole read buffer.
             self.memberships.insert(entry.id.index, Bytes::copy_from_slice(&entry.data));
         }
         if entry.id.index > self.last.index {
@@ -148,7 +148,7 @@ impl GroupIndex {
         }
     }
 
-    /// The log begins after `base`; what lies beyond is kept.
+    /// Discards the entries up to `base` and keeps the rest.
     pub(crate) fn rebase(&mut self, base: EntryId) {
         let next = base.index.next();
         if self.last.index <= base.index {
@@ -171,13 +171,13 @@ impl GroupIndex {
         self.damaged = self.damaged.split_off(&next);
     }
 
-    /// Nothing of the log is kept: it begins after `base`.
+    /// Discards all entries and restarts the log after `base`.
     pub(crate) fn restart_after(&mut self, base: EntryId) {
         self.base = base;
         self.go_on_after(base);
     }
 
-    /// Nothing is known of the entries up to `anchor`, which is the last one.
+    /// Forgets all entries and treats `anchor` as the last one.
     pub(crate) fn go_on_after(&mut self, anchor: EntryId) {
         self.runs.clear();
         self.term_starts.clear();
@@ -186,7 +186,7 @@ impl GroupIndex {
         (self.anchor, self.last) = (anchor, anchor);
     }
 
-    /// What is behind `last` is removed.
+    /// Removes the entries after `last`.
     fn cut_after(&mut self, last: EntryId) {
         if last.index > self.last.index || last.index <= self.anchor.index {
             return self.go_on_after(last);
@@ -203,7 +203,7 @@ impl GroupIndex {
         self.last = last;
     }
 
-    /// Forgets where the entries `[from, to]` were: they have just been written elsewhere, too.
+    /// Forgets the old locations of the entries `[from, to]`, which have been rewritten.
     fn make_room(&mut self, from: LogIndex, to: LogIndex) {
         let overlap =
             |(first, (last, _)): &(LogIndex, (LogIndex, Location))| *first <= to && *last >= from;
@@ -233,23 +233,23 @@ impl GroupIndex {
         Some(EntryId::new(index, self.term_starts[after - 1].term))
     }
 
-    /// Whether everything that was vouched for is there.
+    /// Whether no entry is damaged or lost.
     pub(crate) fn is_whole(&self) -> bool {
         self.damaged.is_empty() && self.lost.is_none()
     }
 
-    /// Whether the log holds this very entry, or begins right after it.
+    /// Whether `id` is in the log or is its base.
     pub(crate) fn holds(&self, id: EntryId) -> bool {
         self.id_at(id.index) == Some(id)
     }
 
-    /// The entries between the base and this one were never described: a segment is missing.
+    /// The entry before the first indexed one. If it is later than the base, a segment is missing.
     pub(crate) fn anchor(&self) -> EntryId {
         self.anchor
     }
 
-    /// Where the entries from `index` on are, as far as one read of so many bytes brings them: the last index that is valid in each
-    /// batch, and where that is. At least the first, if there is such an entry.
+    /// The batches from `index` onwards that fit in one read of `bytes_max`, each with its last valid index. Includes
+    /// at least one batch if the entry exists.
     pub(crate) fn find(&self, index: LogIndex, bytes_max: u64) -> Vec<(LogIndex, Location)> {
         let run = self.runs.range(..=index).next_back().map(|(_, run)| *run);
         let Some(first) = run.filter(|(last, _)| *last >= index && index > self.base.index) else {
@@ -270,13 +270,13 @@ impl GroupIndex {
         found
     }
 
-    /// The run that ends at `index` or holds it: its first index, and where it is.
+    /// The first index and location of the last run that starts at or before `index`.
     pub(crate) fn run_before(&self, index: LogIndex) -> Option<(LogIndex, Location)> {
         let (first, (_, location)) = self.runs.range(..=index).next_back()?;
         Some(((*first).max(self.base.index.next()), *location))
     }
 
-    /// The last of the entries still needed that are in a segment before this one.
+    /// The last live entry stored in a segment before `segment`.
     pub(crate) fn last_before(&self, segment: u64) -> Option<LogIndex> {
         let older = self.runs.values().filter(|(_, location)| location.segment < segment);
         older.map(|(last, _)| *last).max()
@@ -288,7 +288,8 @@ impl GroupIndex {
     }
 }
 
-/// The entries of a record that lie in `[from, to]`, without a gap, up to a size but at least one.
+/// The contiguous entries in `[from, to]`, limited to `bytes_max`. The first entry is returned even if it exceeds the
+/// limit.
 pub(crate) fn select(
     entries: Vec<Entry>,
     from: LogIndex,
@@ -327,8 +328,7 @@ mod tests {
         index.describe(GROUP, WriteMark(1), record)
     }
 
-    /// RAFT-16: behind a lost batch there are only whole copies of older entries. They do not tell how far the log had
-    /// reached: it may have been further.
+    /// RAFT-16: repaired copies after a lost batch do not show where the log ended.
     #[test]
     fn copies_do_not_tell_what_was_lost() {
         let mut index = GroupIndex::default();
@@ -343,8 +343,7 @@ mod tests {
         assert_eq!(index.lost, Some(LogIndex(12)));
     }
 
-    /// RAFT-16: a node that lost entries goes on writing, and dies. What it had lost is told by each of the records since,
-    /// so that one of them is enough; until a leader's log stands for it.
+    /// RAFT-16: every record repeats a loss until a leader repairs it, so any one record preserves it across a crash.
     #[test]
     fn what_is_lost_is_told_until_it_is_back() {
         let mut index = GroupIndex::default();

@@ -1,5 +1,5 @@
-//! What a directory holds, for people: reads everything, changes nothing, and goes on where it can when something
-//! is damaged.
+//! Read-only inspection of a data directory, for operators. It reads every file and continues past damage where
+//! possible.
 
 use quorate_contracts::{EntryId, GroupId, HardState, LogIndex, WriteMark};
 
@@ -8,32 +8,32 @@ use crate::recovery::{ANY_SNAPSHOT, Scan};
 use crate::walk::{Damage, Extent, Step, walk};
 use crate::{Disk, FileInfo, Identity, OpenError, segment, snapshot};
 
-/// What a directory holds.
+/// A report on a data directory.
 #[derive(Clone, Debug, Default)]
 pub struct Inspection {
     /// The segments that the log needs, oldest first.
     pub segments: Vec<SegmentReport>,
-    /// How each group stands by the log.
+    /// Each group's state according to the log.
     pub groups: Vec<GroupReport>,
     /// The finished snapshots.
     pub snapshots: Vec<SnapshotReport>,
-    /// Files that the next start removes or takes over.
+    /// Files that the next start removes or reuses.
     pub leftovers: Vec<String>,
-    /// What is damaged or missing.
+    /// Damaged or missing data.
     pub problems: Vec<Problem>,
-    /// What a node that starts with it would do.
+    /// Whether a node could start from this directory.
     pub start: Start,
 }
 
-/// What a node that starts with a directory would do.
+/// The predicted result of starting a node from a directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Start {
-    /// Everything that it ever vouched for is there.
+    /// All acknowledged data is intact.
     #[default]
     Whole,
-    /// It starts, and gets from the other members what is lost; alone, it refuses.
+    /// The node starts and repairs its data from other members. Without other members, it refuses to start.
     Mends,
-    /// It refuses to start.
+    /// The node refuses to start, for this reason.
     Refuses(String),
 }
 
@@ -46,15 +46,15 @@ pub struct SegmentReport {
     pub first_batch: u64,
     /// The oldest segment that was needed when it was begun.
     pub oldest_needed: u64,
-    /// Batches that read.
+    /// The number of readable batches.
     pub batches: u64,
-    /// Entries in them, of all groups.
+    /// The number of entries in those batches, across all groups.
     pub entries: u64,
-    /// Where the last of them ends.
+    /// The end offset of the last readable batch.
     pub used_bytes: u64,
-    /// The log was idle, and noted up to which batch it is durable.
+    /// The last durable batch according to an idle mark, if there is one.
     pub durable_batch: Option<u64>,
-    /// What a crash tore at its end. It was acknowledged to nobody.
+    /// A torn write at the end of the segment, which was never acknowledged.
     pub torn: Option<TornReport>,
 }
 
@@ -70,7 +70,7 @@ pub struct TornReport {
 /// A group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupReport {
-    /// Which one.
+    /// The group's id.
     pub group: GroupId,
     /// Its newest term and vote.
     pub hard_state: HardState,
@@ -80,11 +80,11 @@ pub struct GroupReport {
     pub base: EntryId,
     /// Its last entry.
     pub last: EntryId,
-    /// Where members change.
+    /// The indexes of membership entries.
     pub memberships: Vec<LogIndex>,
-    /// Entries whose headers are good and whose data is not.
+    /// Entries with a valid header and a corrupt payload.
     pub damaged: Vec<EntryId>,
-    /// Up to where entries may have been lost with their headers.
+    /// The highest index that may have been lost with its header.
     pub lost: Option<LogIndex>,
 }
 
@@ -93,7 +93,7 @@ pub struct GroupReport {
 pub struct SnapshotReport {
     /// Its file.
     pub file: String,
-    /// Of which group.
+    /// The group's id.
     pub group: GroupId,
     /// The last entry it covers.
     pub last: EntryId,
@@ -104,15 +104,15 @@ pub struct SnapshotReport {
 /// Something damaged or missing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// The file, if it is about one.
+    /// The affected file, if any.
     pub file: Option<String>,
-    /// Where in it, if that is known.
+    /// The offset in the file, if known.
     pub byte: Option<u64>,
     /// What is wrong.
     pub what: String,
 }
 
-/// Reads all of a directory.
+/// Inspects every file in a data directory.
 pub fn inspect<D: Disk>(disk: &D, identity: &Identity) -> Result<Inspection, OpenError> {
     let files = disk.list()?;
     let (mut found, mut scan) = (Inspection::default(), Scan::default());
@@ -122,7 +122,7 @@ pub fn inspect<D: Disk>(disk: &D, identity: &Identity) -> Result<Inspection, Ope
     });
     let mut judged = scan.clone();
     found.start = start(disk, identity, &files, &walked, &mut judged);
-    // Damaged snapshots are looked at one by one below; those that are missing are not among the files.
+    // Damaged snapshots are reported below. Missing ones have no file, so report them here.
     let missing = judged.damage.into_iter().filter(|damage| damage.file.ends_with(ANY_SNAPSHOT));
     found.problems.extend(missing.map(Problem::from));
     match walked {
@@ -135,7 +135,7 @@ pub fn inspect<D: Disk>(disk: &D, identity: &Identity) -> Result<Inspection, Ope
     Ok(found)
 }
 
-/// What recovery makes of what was read.
+/// Predicts the result of recovery from the scan.
 fn start<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -179,7 +179,7 @@ impl Inspection {
                 segment.used_bytes = location.offset + location.bytes;
             }
             Step::Mark { durable, .. } => segment.durable_batch = Some(*durable),
-            // A tear is told once the next segment, or the end, shows that it was one.
+            // A torn write is reported only after the next segment or the end of the log confirms it.
             Step::Torn { offset, what } => {
                 segment.torn = Some(TornReport { byte: *offset, what: what.clone() });
             }

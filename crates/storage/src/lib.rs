@@ -1,4 +1,4 @@
-//! What survives a crash: one durable log shared by all Raft groups of a node, and their snapshots.
+//! Durable storage: one write-ahead log shared by all Raft groups of a node, and their snapshots.
 //!
 //! ```text
 //!   persist ─▶ queue ─flush─▶ one batch ─▶ Disk: one write + one fdatasync ─▶ Persisted for all
@@ -6,16 +6,16 @@
 //!                      └── what queued meanwhile is the next batch ◀────────────┘
 //! ```
 //!
-//! [`Storage`] is sans-IO: it submits [`Operation`]s to a [`Disk`] and is told their [`Completion`]s.
-//! The disk format is drawn in `docs/storage.md`.
+//! [`Storage`] is sans-IO: it submits [`Operation`]s to a [`Disk`] and receives their [`Completion`]s.
+//! `docs/storage.md` describes the disk format.
 //!
-//! Invariants: a batch is begun only after the one before it is durable, and says so; a batch that does not
-//! read is a torn tail only if nothing written later says that it was durable, and damage otherwise. Each
-//! segment begins with the state (term, vote, base, last entry) of every group, so that any older one may go
-//! once its entries may. Nothing is written to space that was not reserved, and nothing that failed is tried again. A segment
-//! is written to in one life of the process only; its file may become a later one.
+//! Invariants: a batch starts only after the previous one is durable, and records that fact. An unreadable batch is
+//! damaged if a later write shows that it was durable, and is a torn tail otherwise. Each segment starts with every
+//! group's term, vote, base and last entry, so older segments are needed only for their entries. The log writes only to
+//! preallocated space and never retries a failed write. Each restart starts a new segment, although old files can be
+//! recycled.
 //!
-//! Not here: files, threads and clocks; repairing damage from other members.
+//! This crate uses no files, threads or clocks directly. Repair from other members is in `raft`.
 
 mod batch;
 mod content;

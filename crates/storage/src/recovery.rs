@@ -1,9 +1,9 @@
-//! Opening a directory: where each group stands, from the log and the snapshots beside it (RAFT-16, RAFT-17).
+//! Recovers each group's state from the log and snapshots in a data directory (RAFT-16, RAFT-17).
 //!
-//! What a crash tore is left out. Damaged data of entries whose headers are good is told, entry by entry; so is that
-//! entries may have been lost with their headers (protocol-aware recovery, FAST '18): the other members
-//! still hold them, as they do a snapshot that is damaged or gone. Refused, with file, byte and what is wrong, is what
-//! nobody else can give back: whose data it is, term and vote, and the members where no snapshot tells them.
+//! Torn writes are discarded. Corrupt entries, lost entries and damaged or missing snapshots are reported, so that
+//! other members can restore them (protocol-aware recovery, FAST '18). Recovery fails, naming the file, offset and
+//! cause, if the damage affects data that no other member can restore: the directory's identity, a term and vote, or a
+//! membership that no snapshot covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,7 +24,7 @@ pub enum OpenError {
     /// The files cannot be read.
     #[error("cannot read the data directory: {0}")]
     Io(#[source] io::Error),
-    /// The newest segment is not there.
+    /// The newest segment is missing.
     #[error("segment {file} is missing, though it was written")]
     MissingSegment {
         /// Its name.
@@ -38,7 +38,7 @@ pub enum OpenError {
         /// What is wrong with it.
         what: &'static str,
     },
-    /// Something that was durable does not read any more.
+    /// Data that was durable is unreadable.
     #[error("{file}, byte {byte}: {what}; later writes say that it was durable")]
     Damaged {
         /// The segment.
@@ -48,39 +48,38 @@ pub enum OpenError {
         /// What is wrong with it.
         what: String,
     },
-    /// A snapshot under its finished name is not whole, and there is no other member to send it again.
+    /// A finished snapshot is damaged, and there is no other member to resend it.
     #[error("{file}, byte {byte}: {what}")]
     DamagedSnapshot {
         /// The file.
         file: String,
-        /// Where.
+        /// The offset of the damage.
         byte: u64,
         /// What is wrong with it.
         what: String,
     },
-    /// The log begins later than the newest snapshot ends, and there is no other member to send that again.
+    /// No snapshot covers the start of the log, and there is no other member to resend one.
     #[error("{file}: {what}")]
     MissingSnapshot {
-        /// The name that it must have had, as far as that is known.
+        /// A pattern for the missing file's name.
         file: String,
         /// What is missing.
         what: String,
     },
-    /// Entries that the log must hold are nowhere.
+    /// Entries are missing at the start of the log.
     #[error("group {group}: the log begins after entry {base}, but the next one found is {found}")]
     Gap {
         /// The group.
         group: GroupId,
         /// Where the log begins.
         base: LogIndex,
-        /// What was found instead of the next entry.
+        /// The first index found.
         found: LogIndex,
     },
 }
 
 impl<D: Disk> Storage<D> {
-    /// Opens a directory: reads all of the log once, checks every byte of it, and hands back where each
-    /// group stands.
+    /// Opens a data directory, verifies the whole log in one pass and returns each group's recovered state.
     pub fn open(
         disk: D,
         identity: Identity,
@@ -110,7 +109,7 @@ impl<D: Disk> Storage<D> {
     }
 }
 
-/// Whatever is found is vouched for from here on. Of the log, only the newest segment can hold what is not durable.
+/// Syncs the newest segment, because recovered data is treated as durable. Older segments are already synced.
 fn settle_newest<D: Disk>(disk: &D, files: &[FileInfo]) -> Result<(), OpenError> {
     let Some(newest) = segment::numbers(files, segment::name).pop() else { return Ok(()) };
     disk.settle(&segment::name(newest)).map_err(OpenError::Io)
@@ -123,19 +122,19 @@ impl DamagedFile {
     }
 }
 
-/// What was read so far.
+/// The state accumulated while scanning the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scan {
     pub(crate) groups: BTreeMap<GroupId, GroupIndex>,
     pub(crate) damage: Vec<Damage>,
     /// The headers of a batch were lost.
     headers_lost: bool,
-    /// Groups of which no record since then shows whether they lost anything.
+    /// Groups for which no later record rules out lost entries.
     unsure: BTreeSet<GroupId>,
-    /// Groups of which no record since then tells term and vote.
+    /// Groups for which no later record gives the term and vote.
     untold: BTreeSet<GroupId>,
-    /// Whether every group that there may be was heard of: nobody knows which groups began in a batch whose headers are lost,
-    /// until one tells how all stand.
+    /// Whether all groups are known. A lost batch may have introduced a group, so this stays false until a batch lists
+    /// every group.
     all_named: bool,
 }
 
@@ -143,7 +142,7 @@ impl Scan {
     pub(crate) fn take(&mut self, step: Step) {
         match step {
             Step::Batch { location, decoded } | Step::Mark { location, decoded, .. } => {
-                // Builds that did not say so told all groups at the head of a segment, too.
+                // Older builds did not set the flag, but also listed all groups at the start of a segment.
                 self.all_named |= decoded.all_groups || location.offset == segment::HEADER_BYTES;
                 self.take_batch(decoded, location);
             }
@@ -192,8 +191,8 @@ impl Scan {
         }
     }
 
-    /// After the last step: refuses what nobody can mend, and brings log and snapshots together. The files that are not
-    /// needed come back.
+    /// Finishes the scan: rejects irreparable damage and reconciles the log with the snapshots. Also returns the
+    /// obsolete files.
     pub(crate) fn judge<D: Disk>(
         &mut self,
         disk: &D,
@@ -221,12 +220,12 @@ impl Scan {
             }
             check_beginning(*group, index)?;
         }
-        // Only here: what a snapshot covers concerns nobody, and it tells the members as of its end.
+        // Check this last, because a snapshot replaces any damaged membership entry that it covers.
         self.refuse_lost_members()?;
         Ok((snapshots, unneeded))
     }
 
-    /// After the last step: whoever may have lost something has.
+    /// Treats every possible loss as an actual loss.
     fn finish(&mut self) {
         for group in &self.unsure {
             let index = self.groups.entry(*group).or_default();
@@ -234,7 +233,7 @@ impl Scan {
         }
     }
 
-    /// What others could send again is lost where there are none.
+    /// Fails on damage that only another member could repair.
     fn refuse_without_others(&self) -> Result<(), OpenError> {
         let Some(Damage { file, byte, what, .. }) = self.damage.first() else { return Ok(()) };
         let what = format!("{what}; there is no other member to send it again");
@@ -248,7 +247,7 @@ impl Scan {
         })
     }
 
-    /// Who forgets a vote may give another one in the same term.
+    /// Fails if a vote may be lost, because the server could otherwise vote twice in a term.
     fn refuse_lost_votes(&self) -> Result<(), OpenError> {
         let group = match self.untold.first() {
             Some(group) => format!("group {group}"),
@@ -280,14 +279,15 @@ impl Scan {
 }
 
 impl Damage {
-    /// Why a server does not start with it.
+    /// Converts the damage to a startup error.
     fn refused(&self, why: &str) -> OpenError {
         let Self { file, byte, what, .. } = self.clone();
         OpenError::Damaged { file, byte, what: format!("{what}; {why}") }
     }
 }
 
-/// A snapshot that the log does not lead up to replaces it: the node crashed between the two.
+/// Replaces a log that does not reach its snapshot. This happens after a crash between saving the snapshot and updating
+/// the log.
 fn adopt_snapshots(groups: &mut BTreeMap<GroupId, GroupIndex>, snapshots: &Snapshots) {
     for group in snapshots.groups() {
         let index = groups.entry(group).or_default();
@@ -295,14 +295,14 @@ fn adopt_snapshots(groups: &mut BTreeMap<GroupId, GroupIndex>, snapshots: &Snaps
         if !index.holds(meta.last) && index.base.index <= meta.last.index {
             index.restart_after(meta.last);
         } else if index.damaged.first().is_some_and(|at| *at <= meta.last.index) {
-            // Nobody needs to mend what the snapshot stands for.
+            // Entries covered by the snapshot need no repair.
             index.rebase(meta.last);
         }
         index.lost = index.lost.filter(|lost| *lost > meta.last.index);
     }
 }
 
-/// How the name of a snapshot ends of which only the group is known.
+/// The file name suffix used to report a missing snapshot.
 pub(crate) const ANY_SNAPSHOT: &str = "-*.snap";
 
 fn missing_snapshot(group: GroupId, base: LogIndex, covered: LogIndex) -> Damage {
@@ -316,16 +316,15 @@ fn missing_snapshot(group: GroupId, base: LogIndex, covered: LogIndex) -> Damage
     Damage { file, byte: 0, what, headers_lost: true }
 }
 
-/// A group's state is lost, but for what a snapshot up to `covered` holds, and with it the sense of a log that begins
-/// later: the server is as one that lost all of it. It gives no vote, and gets a snapshot from a leader. What is on the
-/// disk stays there until then.
+/// Marks all entries after the snapshot at `covered` as lost, because the log cannot be applied across the gap. The
+/// server does not vote until a leader sends a snapshot. The files stay on disk until then.
 fn lose_state(index: &mut GroupIndex, covered: EntryId) {
     let last = index.last.index;
     index.restart_after(covered);
     index.lost = index.lost.max(Some(last));
 }
 
-/// The newest snapshot of a group is damaged. Returns whether the log and an older one hold everything that it stood for.
+/// Falls back from a damaged snapshot. Returns whether an older snapshot and the log can fully replace it.
 fn do_without(index: &mut GroupIndex, damaged: &DamagedFile, snapshots: &Snapshots) -> bool {
     let older = snapshots.newest(damaged.group).map_or(EntryId::ZERO, |(meta, _)| meta.last);
     let last = index.last.index;
@@ -340,8 +339,7 @@ fn do_without(index: &mut GroupIndex, damaged: &DamagedFile, snapshots: &Snapsho
     false
 }
 
-/// A log begins with a snapshot, or with its first entry: what is between there and the first entry that was found is
-/// nowhere.
+/// Fails if entries are missing between the log's base and the first entry found.
 fn check_beginning(group: GroupId, index: &GroupIndex) -> Result<(), OpenError> {
     let (base, anchor) = (index.base, index.anchor());
     if anchor.index > base.index {
@@ -372,12 +370,12 @@ fn describe(
     }
 }
 
-/// What an entry of the tail takes in memory, roughly.
+/// The approximate memory size of an entry.
 fn cost(entry: &Entry) -> usize {
     entry.data.len() + 64
 }
 
-/// The newest entries of a group, as many as fit, without a gap.
+/// Reads a group's newest contiguous entries, up to `bytes_max`.
 fn read_tail<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -396,7 +394,7 @@ fn read_tail<D: Disk>(
             if bytes > bytes_max || entry.id.index != last || entry.id.index < first {
                 break 'runs;
             }
-            // The whole batch is not to be kept for the sake of a few entries.
+            // Copy the data so that it does not pin the whole batch.
             tail.push(Entry { data: Bytes::copy_from_slice(&entry.data), ..entry });
             last = last.prev().unwrap_or_default();
         }
@@ -408,7 +406,7 @@ fn read_tail<D: Disk>(
     Ok(tail)
 }
 
-/// The entries of the record that covers `first`, whose bodies are whole.
+/// Reads the intact entries of the record that contains `first`.
 fn read_run<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -425,8 +423,7 @@ fn read_run<D: Disk>(
     })
 }
 
-/// The entries with whole bodies of the record of a group that covers `index`: the last one of the batch to do
-/// so. `None` if the batch does not read.
+/// The intact entries of the group's last record in the batch that contains `index`. `None` if the batch is unreadable.
 pub(crate) fn entries_in(
     bytes: &Bytes,
     seed: u32,

@@ -1,19 +1,20 @@
-//! Segments that nobody needs any more become the next ones.
+//! Recycles obsolete segment files.
 //!
-//! Writing over an old file changes data only, so a sync need not wait for the file system's metadata, and the space is there even
-//! on a full disk. Removing a segment, on the other hand, may hold up every sync of the disk for a tenth of a second (ext4 with
-//! `discard` tells the device of each block that was given back), and on all nodes at about the same time.
+//! Overwriting an existing file changes no allocation metadata, so syncs are faster and the space is available even on
+//! a full disk. Deleting a segment can instead stall all syncs for 100 ms, because ext4 with `discard` reports each
+//! freed block to the device. All nodes would stall at about the same time.
 //!
-//! The old content of such a file is never taken for valid: every checksum is seeded with the segment's number ([`segment::seed`]).
+//! A recycled file's old content never passes validation, because every checksum is seeded with the segment number
+//! ([`segment::seed`]).
 
 use crate::{Disk, Operation, Storage, segment};
 
-/// So many are kept: about as many as become free at once when a quiet group takes a snapshot.
+/// The maximum number of spare segments, roughly as many as a quiet group's snapshot frees at once.
 const SPARES_MAX: usize = 4;
-/// A segment is cut behind what was written to it if more than this part of it, a sixteenth, is unused.
+/// A segment is truncated if more than `1 / SLACK_PART` of it is unused.
 const SLACK_PART: u64 = 16;
 
-/// An old segment that waits to become a new one.
+/// An obsolete segment available for reuse.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Spare {
     pub(crate) number: u64,
@@ -21,13 +22,13 @@ pub(crate) struct Spare {
     pub(crate) bytes: u64,
 }
 
-/// Whether so much of a segment is unused that it is worth cutting.
+/// Whether a segment has enough unused space to be worth truncating.
 pub(crate) fn is_slack(written: u64, bytes: u64) -> bool {
     bytes.saturating_sub(written) > bytes / SLACK_PART
 }
 
 impl<D: Disk> Storage<D> {
-    /// Nobody needs this segment any more.
+    /// Keeps an obsolete segment as a spare, or deletes it.
     pub(crate) fn put_away(&mut self, spare: Spare) {
         let usual = self.options.segment_bytes;
         let alike = spare.bytes <= usual && !is_slack(spare.bytes, usual);
@@ -38,13 +39,13 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// A spare segment that holds so many bytes.
+    /// Takes a spare segment of at least `needed` bytes.
     pub(crate) fn take_spare(&mut self, needed: u64) -> Option<Spare> {
         let at = self.spares.iter().position(|spare| spare.bytes >= needed)?;
         Some(self.spares.remove(at))
     }
 
-    /// Removes the spare segments: their space is needed for something else.
+    /// Deletes the spare segments to free disk space.
     pub(crate) fn give_back_spares(&mut self) {
         for Spare { number, .. } in std::mem::take(&mut self.spares) {
             self.submit(Operation::Remove { name: segment::name(number) });

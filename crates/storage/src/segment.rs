@@ -1,4 +1,4 @@
-//! Segment files: their names, and the header that says whose they are.
+//! The names and headers of segment files.
 
 use bytes::Bytes;
 
@@ -14,13 +14,13 @@ pub(crate) fn name(number: u64) -> String {
     format!("{number:06}.log")
 }
 
-/// `000013.prepared`: the name under which that segment is made ready. It is there only if the one before it
-/// was begun, so that a lost newest segment is noticed.
+/// The name of a preallocated segment, such as `000013.prepared`. The file exists only after the previous segment was
+/// started, so it reveals the loss of the newest segment.
 pub(crate) fn prepared_name(number: u64) -> String {
     format!("{number:06}.prepared")
 }
 
-/// The numbers of the files whose name this function gives them.
+/// The sorted numbers of the files that match the naming function `name`.
 pub(crate) fn numbers(files: &[FileInfo], name: impl Fn(u64) -> String) -> Vec<u64> {
     let number = |file: &FileInfo| {
         let number = file.name.split('.').next()?.parse().ok()?;
@@ -31,8 +31,7 @@ pub(crate) fn numbers(files: &[FileInfo], name: impl Fn(u64) -> String) -> Vec<u
     numbers
 }
 
-/// Seeds the checksums of everything in a segment: bytes that another segment or another life of the
-/// directory left behind never look valid.
+/// The seed for a segment's checksums. It invalidates leftover data from other segments and directory incarnations.
 pub(crate) fn seed(identity: &Identity, number: u64) -> u32 {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&identity.incarnation.0.to_be_bytes());
@@ -43,21 +42,21 @@ pub(crate) fn seed(identity: &Identity, number: u64) -> u32 {
 /// What is wrong with a segment's header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BadHeader {
-    /// It does not read: it is damaged, or was never written.
+    /// The header is damaged or was never written.
     Unreadable(&'static str),
-    /// It reads, and is not the one that belongs here: whatever is in the file, somebody put it there.
+    /// The header is intact but belongs elsewhere, so the file was copied or moved here.
     Foreign(&'static str),
 }
 
 impl BadHeader {
-    /// In words.
+    /// A description of the problem.
     pub(crate) fn what(self) -> &'static str {
         let (Self::Unreadable(what) | Self::Foreign(what)) = self;
         what
     }
 }
 
-/// What a segment's header says.
+/// A decoded segment header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
     /// The segment's number.

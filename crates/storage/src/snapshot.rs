@@ -1,5 +1,5 @@
-//! Snapshot files: written in pieces beside the log, each with its own checksum and its own sync; one
-//! finished file a group.
+//! Snapshot files. They are written in parallel with the log, in chunks that are checksummed and synced individually.
+//! Each group keeps one finished snapshot.
 //!
 //! ```text
 //! header   magic 8 | cluster 8 | group 8 | index 8 | term 8 | membership bytes 4 | membership | CRC 4
@@ -7,7 +7,7 @@
 //! end      0 (4)   | CRC of the total 4 | total bytes 8
 //! ```
 //!
-//! Not here: when to take one, and what is in it.
+//! The caller decides when to take a snapshot and what it contains.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
@@ -26,43 +26,43 @@ use crate::{Disk, FileInfo, Identity, OpenError, Operation, Storage, StorageEven
 const MAGIC: &[u8; 8] = b"QRTESNP1";
 pub(crate) const PIECE_HEADER_BYTES: u64 = 8;
 const END_BYTES: u64 = 16;
-/// More than any header takes; memberships are small.
+/// An upper bound on the header size, including the membership.
 const HEADER_BYTES_MAX: usize = 1 << 16;
 
 /// The snapshot files of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     finished: BTreeMap<GroupId, File>,
-    /// Files that do not read, of groups that need a new one: kept until there is one.
+    /// Damaged files, kept until their group has a replacement.
     damaged: BTreeMap<GroupId, Vec<String>>,
     unfinished: BTreeMap<GroupId, File>,
-    /// How many files were begun: each has a name of its own.
+    /// A counter that gives each unfinished file a unique name.
     begun: u64,
     pending: BTreeMap<Ticket, Pending>,
-    /// Pieces that are written; told later, so that not more are written than may be in that time.
+    /// Write completions that are delayed to enforce the rate limit.
     paced: VecDeque<(Time, StorageEvent)>,
-    /// When the next piece would be told at the earliest.
+    /// The earliest time to report the next completion.
     free_at: Time,
 }
 
-/// A file: where its pieces are.
+/// A snapshot file and its chunk index.
 #[derive(Clone, Debug)]
 struct File {
     meta: SnapshotMeta,
     name: String,
-    /// For each piece, where it begins in the content and in the file, and its size.
+    /// The content offset, file offset and size of each chunk.
     pieces: Vec<(u64, u64, u32)>,
     /// Bytes of content.
     bytes: u64,
-    /// Where the next piece goes in the file.
+    /// The file offset of the next chunk.
     end: u64,
 }
 
-/// A finished file that does not read.
+/// A finished snapshot that is unreadable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct DamagedFile {
     pub(crate) group: GroupId,
-    /// The last entry that it covered, as its name says.
+    /// The snapshot's last entry, according to its file name.
     pub(crate) last: EntryId,
     pub(crate) file: String,
     pub(crate) byte: u64,
@@ -72,29 +72,29 @@ pub(crate) struct DamagedFile {
 /// What to do when an operation completes.
 #[derive(Debug)]
 enum Pending {
-    /// Something was done to this file, of which nobody needs to be told.
+    /// Report nothing.
     Begun { group: GroupId, name: String },
-    /// Tell that the file holds everything before `end`.
+    /// Report that the content is written up to `end`.
     Written { group: GroupId, name: String, end: u64, bytes: u32 },
-    /// The file's end is durable; its name is next.
+    /// The trailer is durable, so rename the file.
     Ended { group: GroupId, file: File },
-    /// It has its name.
+    /// The file is renamed, so report it as finished.
     Renamed { group: GroupId, file: File },
-    /// A piece was read for a member, which gets a part of it.
+    /// Deliver part of the chunk that was read for a member.
     Piece { group: GroupId, meta: SnapshotMeta, part: Part, to: NodeId },
-    /// A piece of a file that is to be loaded was read, to see that it is whole.
+    /// Verify a chunk of a snapshot that is about to be loaded.
     Checked { group: GroupId, name: String, piece: usize },
 }
 
-/// What a member gets of a piece. All of a piece is read, for its checksum.
+/// The part of a chunk to send to a member. The whole chunk is read to verify its checksum.
 #[derive(Debug)]
 struct Part {
-    /// Where it begins in the content.
+    /// The part's offset in the content.
     offset: u64,
-    /// Bytes of the piece before it.
+    /// The part's offset in the chunk.
     skipped: usize,
     bytes_max: usize,
-    /// Bytes of content in all.
+    /// The total size of the content.
     total: u64,
 }
 
@@ -103,7 +103,7 @@ pub fn finished_name(group: GroupId, last: EntryId) -> String {
     format!("snapshot-{}-{}-{}.snap", group.0, last.index, last.term)
 }
 
-/// What a finished snapshot's name says.
+/// Parses the file name of a finished snapshot.
 fn parse_finished_name(name: &str) -> Option<(GroupId, EntryId)> {
     let mut words = name.strip_prefix("snapshot-")?.strip_suffix(".snap")?.split('-');
     let mut number = || words.next()?.parse::<u64>().ok();
@@ -113,23 +113,23 @@ fn parse_finished_name(name: &str) -> Option<(GroupId, EntryId)> {
 }
 
 impl Snapshots {
-    /// What the newest finished snapshot of a group stands for, and its size.
+    /// The metadata and size of a group's newest finished snapshot.
     pub(crate) fn newest(&self, group: GroupId) -> Option<(SnapshotMeta, u64)> {
         self.finished.get(&group).map(|file| (file.meta.clone(), file.bytes))
     }
 
-    /// All groups that have one.
+    /// All groups that have a snapshot.
     pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.finished.keys().copied()
     }
 
-    /// When the next news is to be told.
+    /// When the next delayed completion is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.paced.front().map(|(at, _)| *at)
     }
 
-    /// Finds the newest whole snapshot of each group, which is read and checked, and the damaged ones that are newer. The
-    /// names of older and of unfinished ones come back.
+    /// Finds and verifies each group's newest intact snapshot. Also returns newer damaged snapshots and the names of
+    /// older and unfinished files.
     pub(crate) fn open<D: Disk>(
         disk: &D,
         identity: &Identity,
@@ -161,17 +161,18 @@ impl Snapshots {
         Ok((snapshots, damaged, unneeded))
     }
 
-    /// A damaged file of a group that cannot do without is kept until there is a new one.
+    /// Keeps a damaged snapshot until the group has a replacement.
     pub(crate) fn keep_damaged(&mut self, group: GroupId, name: String) {
         self.damaged.entry(group).or_default().push(name);
     }
 
-    /// The name of this file may go with what is pending for it.
+    /// Whether `name` is the group's current unfinished snapshot.
     fn is_current(&self, group: GroupId, name: &str) -> bool {
         self.unfinished.get(&group).is_some_and(|file| file.name == name)
     }
 
-    /// A file whose end is being written lacks a piece: it gets no name. Returns whether there is such a file.
+    /// Cancels the rename of a file whose trailer is being written, after a chunk has failed. Returns whether there was
+    /// such a file.
     fn stop_ending(&mut self, name: &str) -> bool {
         let ends = |pending: &&mut Pending| matches!(pending, Pending::Ended { file, .. } if file.name == name);
         let Some(pending) = self.pending.values_mut().find(ends) else { return false };
@@ -182,7 +183,7 @@ impl Snapshots {
     }
 }
 
-/// Reads the snapshot of a group, piece by piece, and checks every byte; tells where its pieces are.
+/// Verifies a snapshot chunk by chunk and builds its chunk index.
 fn scan<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -236,7 +237,7 @@ fn header(identity: &Identity, group: GroupId, meta: &SnapshotMeta) -> Bytes {
     [&body[..], &checksum.to_be_bytes()].concat().into()
 }
 
-/// The group, what the file stands for, and where its pieces begin.
+/// Decodes the group, the metadata and the offset of the first chunk.
 pub(crate) fn read_header(
     head: &[u8],
     identity: &Identity,
@@ -270,7 +271,7 @@ fn piece_frame(bytes: &[u8]) -> Bytes {
     frame.into()
 }
 
-/// The content of a piece's frame, checked.
+/// Verifies a chunk's frame and returns its content.
 pub(crate) fn read_piece(frame: &Bytes) -> Option<Bytes> {
     let length = u32::from_be_bytes(frame.get(..4)?.try_into().ok()?) as usize;
     let checksum = u32::from_be_bytes(frame.get(4..8)?.try_into().ok()?);
@@ -278,7 +279,7 @@ pub(crate) fn read_piece(frame: &Bytes) -> Option<Bytes> {
     (crc32c::crc32c(bytes) == checksum).then(|| frame.slice(8..8 + length))
 }
 
-/// A finished snapshot file that is whole: whose it is, what it stands for, and its size.
+/// Verifies a finished snapshot and returns its group, metadata and size. `None` for other files.
 pub(crate) fn inspect<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -289,7 +290,7 @@ pub(crate) fn inspect<D: Disk>(
 }
 
 impl<D: Disk> Storage<D> {
-    /// Does some work on a group's snapshot files; answered with [`StorageEvent::Snapshot`].
+    /// Starts a snapshot operation. The result arrives as a [`StorageEvent::Snapshot`].
     pub fn snapshot(&mut self, group: GroupId, work: SnapshotOutput, out: &mut Vec<StorageEvent>) {
         match work {
             SnapshotOutput::Begin { meta } => self.begin_snapshot(group, meta),
@@ -316,7 +317,7 @@ impl<D: Disk> Storage<D> {
         self.then(write, begun());
     }
 
-    /// What is still pending for the file is of no interest any more, whatever comes of it.
+    /// Deletes the group's unfinished snapshot and ignores its pending operations.
     fn discard_unfinished(&mut self, group: GroupId) {
         let Some(File { name, .. }) = self.snapshots.unfinished.remove(&group) else { return };
         self.submit(Operation::Remove { name });
@@ -332,7 +333,7 @@ impl<D: Disk> Storage<D> {
         bytes: &[u8],
         out: &mut Vec<StorageEvent>,
     ) {
-        // It may have been given up for lack of space; that was told.
+        // The snapshot may have been cancelled for lack of space, which was already reported.
         let Some(file) = self.snapshots.unfinished.get_mut(&group) else { return };
         assert_eq!(offset, file.bytes, "the pieces of a snapshot come in order");
         if bytes.is_empty() {
@@ -349,7 +350,7 @@ impl<D: Disk> Storage<D> {
         self.then(write, Pending::Written { group, name, end, bytes: length as u32 });
     }
 
-    /// From here on the file is no longer the one that a `Begin` would discard.
+    /// Writes the trailer. After this, a new `Begin` does not discard the file.
     fn finish_snapshot(&mut self, group: GroupId) {
         let Some(file) = self.snapshots.unfinished.remove(&group) else { return };
         let (name, offset) = (file.name.clone(), file.end);
@@ -374,7 +375,7 @@ impl<D: Disk> Storage<D> {
             let news = SnapshotInput::Piece { meta, offset: 0, bytes, last: true, to };
             return out.push(StorageEvent::Snapshot { group, news });
         };
-        // An offset behind the end is one of an older snapshot: its reader begins anew.
+        // An offset past the end refers to an older snapshot, and the reader will start over.
         let skipped =
             Some(offset - start).filter(|skipped| *skipped < u64::from(length)).unwrap_or(0);
         let (offset, skipped, total) = (start + skipped, skipped as usize, file.bytes);
@@ -383,8 +384,8 @@ impl<D: Disk> Storage<D> {
         self.then(read, Pending::Piece { group, meta, part, to });
     }
 
-    /// Reads a file through before it is loaded: damage is met here, and not in the midst of the new state.
-    /// If a newer one has taken its place meanwhile, begins anew.
+    /// Verifies the whole file before loading it, so that damage cannot interrupt a restore. Starts over if a newer
+    /// snapshot replaces the file.
     fn check_piece(&mut self, group: GroupId, piece: usize, out: &mut Vec<StorageEvent>) {
         let Some(file) = self.snapshots.finished.get(&group) else { return };
         let name = file.name.clone();
@@ -458,7 +459,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// A piece is told of no sooner than the pace allows.
+    /// Reports a written chunk as soon as the rate limit allows.
     fn piece_written(
         &mut self,
         group: GroupId,
@@ -487,8 +488,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// An operation failed. Without space a snapshot is given up, and everything else goes on. Returns
-    /// whether that is all.
+    /// Handles a failed snapshot operation. A full disk cancels only the snapshot. Returns false if the error is fatal.
     pub(crate) fn snapshot_failed(
         &mut self,
         ticket: Ticket,
@@ -499,7 +499,7 @@ impl<D: Disk> Storage<D> {
         let (group, file) = match pending {
             Pending::Begun { group, name } | Pending::Written { group, name, .. } => {
                 if !self.snapshots.is_current(group, &name) && !self.snapshots.stop_ending(&name) {
-                    // It was discarded before.
+                    // The file was already discarded.
                     return true;
                 }
                 (group, name)
@@ -527,7 +527,7 @@ impl<D: Disk> Storage<D> {
         self.then(rename, Pending::Renamed { group, file });
     }
 
-    /// The new one is durable; only now the one before it goes, and those that were damaged.
+    /// Deletes the previous and damaged snapshots once the new one is durable.
     fn replace_snapshot(&mut self, group: GroupId, file: File) {
         let name = file.name.clone();
         for damaged in self.snapshots.damaged.remove(&group).unwrap_or_default() {
@@ -548,10 +548,10 @@ fn read_of_piece(name: &str, at: u64, length: u32) -> Operation {
     Operation::Read { name: name.to_string(), offset: at, length }
 }
 
-/// The content of a file, piece by piece, each checked before a byte of it is handed out.
+/// Streams a snapshot's content, verifying each chunk before returning it.
 struct Content {
     input: Box<dyn Read>,
-    /// What is left of the current piece.
+    /// The unread part of the current chunk.
     piece: Bytes,
     ended: bool,
 }

@@ -1,17 +1,16 @@
-//! Room for the log: the next segment is made ready ahead of need, and a reserve is kept for when that fails.
+//! Disk space management: preallocates the next segment and keeps a reserve in case that fails.
 //!
 //! ```text
 //!   current segment            next, made ready          reserve
 //!   [....written....|  left  ] [      all of it      ]   [ for term and vote ]
 //! ```
 //!
-//! Space is met where nothing was written yet, so that a full disk loses nothing and is no failure. While no next segment
-//! can be made, what is left decides how much a server may do ([`Room`]); it is tried again, ever more patiently.
+//! A full disk is detected during preallocation, so it loses no data and is not fatal. Preallocation is retried with
+//! backoff. Until it succeeds, the remaining space determines what the server may do ([`Room`]).
 //!
-//! The reserve is a file that becomes the next segment when nothing else can: after a restart, since a segment is written
-//! to in one life only, or when the current one is used up by votes. Another one is made as soon as there is space for it. It
-//! also lets the log move on once a snapshot has made older segments needless, which only the next segment's header
-//! may let go.
+//! The reserve is a file that becomes the next segment as a last resort: after a restart, which always needs a new
+//! segment, or when votes have filled the current one. It is recreated as soon as there is space. It also lets a
+//! snapshot free space on a full disk, because only a new segment's header can release old segments.
 
 use std::io;
 use std::time::Duration;
@@ -31,11 +30,11 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 /// The segment after the current one.
 #[derive(Debug)]
 pub(crate) enum NextSegment {
-    /// There is none; perhaps there was no room for it.
+    /// Not allocated, possibly for lack of space.
     Missing,
-    /// It is being made ready.
+    /// Preallocation is in progress.
     Preparing { ticket: Ticket, bytes: u64 },
-    /// It is ready.
+    /// Ready for use.
     Ready { bytes: u64 },
 }
 
@@ -47,7 +46,7 @@ enum Reserve {
     There,
 }
 
-/// When to try again what failed.
+/// Exponential backoff for a failed allocation.
 #[derive(Debug)]
 struct Patience {
     retry_at: Time,
@@ -65,34 +64,34 @@ impl Patience {
     }
 }
 
-/// What is known of the room on the disk.
+/// The state of disk space management.
 #[derive(Debug)]
 pub(crate) struct Space {
     reserve: Reserve,
-    /// Why the next segment could not be made, the last time; nothing if it could.
+    /// The error of the last segment preallocation, if it failed.
     lack: Option<String>,
     segment_patience: Patience,
     reserve_patience: Patience,
-    /// The least room that was told of since something was made: room grows when something is made, and not because a
-    /// write took less than was set aside for it.
+    /// The lowest level reported since the last allocation. Only an allocation raises the level, not a write that was
+    /// smaller than estimated.
     least: Room,
-    /// What was told last, and whether it was said that a segment could not be made.
+    /// The last reported level, and whether it came with an allocation error.
     told: (Room, bool),
 }
 
-/// What room there is, for people.
+/// A disk space report for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SpaceReport {
-    /// What a server may do with it.
+    /// The level that determines what the server may write.
     pub room: Room,
-    /// Free space of the disk, in bytes, if that can be told.
+    /// The disk's free space in bytes, if known.
     pub free_bytes: Option<u64>,
-    /// Space that the log has reserved and not written to, in bytes; without the reserve.
+    /// Preallocated log space that is still unused, in bytes, excluding the reserve.
     pub log_bytes: u64,
 }
 
 impl Space {
-    /// `reserve_bytes` is the size of the file that was found, if one was.
+    /// `reserve_bytes` is the size of the existing reserve file, if any.
     pub(crate) fn new(reserve_bytes: Option<u64>, options: &StorageOptions) -> Self {
         let there = reserve_bytes == Some(options.reserve_bytes);
         Self {
@@ -109,18 +108,18 @@ impl Space {
         options.reserve_bytes > 0 && matches!(self.reserve, Reserve::Missing)
     }
 
-    /// Whether the reserve is to become the next segment, which needs so many bytes.
+    /// Whether to use the reserve for a next segment of `needed` bytes.
     pub(crate) fn may_use_reserve(&self, needed: u64, options: &StorageOptions) -> bool {
         let there = matches!(self.reserve, Reserve::There);
         self.lack.is_some() && there && needed <= options.reserve_bytes
     }
 
-    /// The reserve is none any more.
+    /// Marks the reserve as consumed.
     pub(crate) fn use_reserve(&mut self) {
         self.reserve = Reserve::Missing;
     }
 
-    /// Some space was just given back.
+    /// Resets the backoff after space has been freed.
     pub(crate) fn try_again_soon(&mut self, now: Time) {
         if self.lack.is_none() {
             return;
@@ -133,14 +132,14 @@ impl Space {
 }
 
 impl<D: Disk> Storage<D> {
-    /// What room there is.
+    /// Reports the available disk space.
     pub fn space(&self) -> SpaceReport {
         let free_bytes = self.disk.free_bytes().ok();
         SpaceReport { room: self.room(), free_bytes, log_bytes: self.log_bytes_left() }
     }
 
-    /// Makes ready what is missing, unless that failed a moment ago. The files after a segment are made only once it
-    /// has its name: that they are there proves that it was begun.
+    /// Allocates the reserve and the next segment if they are missing, subject to backoff. Waits until the current
+    /// segment has been renamed, because its successor's file is proof that it exists.
     pub(crate) fn look_for_room(&mut self) {
         if self.is_naming_segment() {
             return;
@@ -159,7 +158,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// When to look for room again.
+    /// When to retry an allocation.
     pub(crate) fn room_deadline(&self) -> Option<Time> {
         if self.is_naming_segment() {
             return None;
@@ -171,7 +170,7 @@ impl<D: Disk> Storage<D> {
         [segment, reserve].into_iter().flatten().min()
     }
 
-    /// Makes the next segment ready, for at least so many bytes.
+    /// Preallocates a next segment of at least `needed` bytes.
     pub(crate) fn prepare_segment(&mut self, needed: u64) {
         let name = segment::prepared_name(self.segment + 1);
         if let Some(Spare { number, bytes }) = self.take_spare(needed) {
@@ -187,15 +186,15 @@ impl<D: Disk> Storage<D> {
         self.next_segment = NextSegment::Preparing { ticket, bytes };
     }
 
-    /// Whether another segment would find no room.
+    /// Whether the disk lacks space for another segment.
     pub(crate) fn is_short_of_space(&self) -> bool {
         let next = segment::prepared_name(self.segment + 1);
         self.space.lack.is_some()
             || self.too_little_free(&next, self.options.segment_bytes).is_some()
     }
 
-    /// Whether a file of this size would leave less free than is to be left, in words. What a file of this name has
-    /// taken already it takes no more.
+    /// Returns an error message if a file of this size would violate `free_bytes_min`. Space that the file already
+    /// occupies counts as available.
     fn too_little_free(&self, name: &str, bytes: u64) -> Option<String> {
         let least = self.options.free_bytes_min;
         let free = self.disk.free_bytes().ok().filter(|_| least > 0)?;
@@ -207,20 +206,20 @@ impl<D: Disk> Storage<D> {
         (!enough).then_some(what)
     }
 
-    /// The size of a file, if it is there.
+    /// The size of a file, or 0 if it does not exist.
     fn taken_bytes(&self, name: &str) -> u64 {
         let files = self.disk.list().unwrap_or_default();
         files.iter().find(|file| file.name == name).map_or(0, |file| file.bytes)
     }
 
-    /// Nothing was written yet: without space nothing is lost, and space may come back.
+    /// Records a failed preallocation and schedules a retry. No data is lost.
     fn lacks_room(&mut self, lack: String) {
         self.next_segment = NextSegment::Missing;
         self.space.lack = Some(lack);
         self.space.segment_patience.failed(self.now);
     }
 
-    /// Whether an operation is about room.
+    /// Whether the ticket belongs to a preallocation.
     pub(crate) fn is_for_room(&self, ticket: Ticket) -> bool {
         let segment =
             matches!(self.next_segment, NextSegment::Preparing { ticket: t, .. } if t == ticket);
@@ -259,7 +258,7 @@ impl<D: Disk> Storage<D> {
         self.tell_room(out);
     }
 
-    /// Whether the log should go on to the reserve although it has nothing to write: a whole segment or more goes then.
+    /// Whether switching an idle log to the reserve would free at least one segment.
     pub(crate) fn frees_by_moving_on(&self) -> bool {
         matches!(self.next_segment, NextSegment::Missing)
             && self.space.may_use_reserve(self.segment_bytes_needed(0), &self.options)
@@ -289,7 +288,7 @@ impl<D: Disk> Storage<D> {
         room.min(self.space.least)
     }
 
-    /// Tells what room there is, if that has changed.
+    /// Reports the space level if it has changed.
     pub(crate) fn tell_room(&mut self, out: &mut Vec<StorageEvent>) {
         let now = (self.room(), self.space.lack.is_some());
         if now != self.space.told {

@@ -1,5 +1,4 @@
-//! The running log: queues records, writes them batch by batch, moves on to the next segment, and gives up
-//! segments that nobody needs.
+//! The write path of the log: queues records, writes them in batches, rotates segments and releases obsolete ones.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,36 +19,37 @@ use crate::space::{NextSegment, RESERVE, Space};
 use crate::walk::{Damage, Extent};
 use crate::{Completion, Disk, Operation, Ticket, segment};
 
-/// Whose data it is.
+/// The owner of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The cluster.
     pub cluster: ClusterId,
     /// The node.
     pub node: NodeId,
-    /// The life of the data directory.
+    /// The incarnation of the data directory.
     pub incarnation: Incarnation,
 }
 
-/// How the log is laid out, and how it is paced.
+/// Storage sizes, timeouts and rate limits.
 #[derive(Clone, Copy, Debug)]
 pub struct StorageOptions {
-    /// Size of a segment; a batch that does not fit goes into the next one, which is larger if it must be.
+    /// The segment size. A batch that does not fit starts the next segment, which is enlarged if necessary.
     pub segment_bytes: u64,
-    /// Size of a batch, roughly; what is queued beyond it goes with the next one. A larger record is a batch of its own.
+    /// The approximate maximum batch size. Further records wait for the next batch, and an oversized record gets its
+    /// own.
     pub batch_bytes: usize,
-    /// How much of the newest entries [`Storage::open`] hands back, in bytes over all groups.
+    /// The total size of the newest entries that [`Storage::open`] returns, across all groups.
     pub tail_bytes: usize,
     /// After this long without a write, the log notes that its last batch was durable.
     pub idle: Duration,
-    /// Snapshots are written this fast at most, so that they leave the disk to the log.
+    /// The rate limit for snapshot writes, which leaves disk bandwidth for the log.
     pub snapshot_bytes_per_second: u64,
-    /// Size of the reserve: a file that is kept for term and vote, and whatever else a node needs to go on, for when there is no
-    /// space for another segment. 0 is none. The larger it is, the earlier the node stops taking entries.
+    /// The size of the reserve file, used for terms, votes and other vital writes when no segment can be allocated. 0
+    /// disables it. A larger reserve makes the node stop accepting entries earlier.
     pub reserve_bytes: u64,
-    /// A disk with less free space than this is full: no segment is made ready that would leave less.
+    /// The free space that must remain after allocating a segment. Below it, the disk counts as full.
     pub free_bytes_min: u64,
-    /// No other member can send again what is damaged: a log that is not whole is refused before anything is touched.
+    /// Whether there are no other members to repair from. A damaged log is then rejected without modifying any file.
     pub alone: bool,
 }
 
@@ -68,10 +68,10 @@ impl Default for StorageOptions {
     }
 }
 
-/// What happened.
+/// A notification from storage.
 #[derive(Debug)]
 pub enum StorageEvent {
-    /// Everything of the group up to the mark is durable.
+    /// The group's writes are durable up to the mark.
     Persisted {
         /// The group.
         group: GroupId,
@@ -82,42 +82,41 @@ pub enum StorageEvent {
     Read {
         /// The group.
         group: GroupId,
-        /// As asked.
+        /// The first index requested.
         from: LogIndex,
-        /// The entries; none if the log does not hold the first one any more.
+        /// The entries, or none if the first one has been removed from the log.
         entries: Vec<Entry>,
     },
-    /// News of a snapshot file.
+    /// A snapshot operation has completed.
     Snapshot {
         /// The group.
         group: GroupId,
-        /// What happened.
+        /// The operation's result.
         news: SnapshotInput,
     },
-    /// There is more or less room for the log than before. While there is little, the storage looks for more by itself, less and
-    /// less often.
+    /// The available space has changed. While it is low, storage retries allocation with backoff.
     Room {
-        /// How much.
+        /// The new level.
         room: Room,
-        /// Why the next segment cannot be made, though there may still be room without it.
+        /// The reason why the next segment cannot be allocated. The current one may still have space.
         lack: Option<String>,
     },
-    /// Entries of this group keep more old segments on the disk than is reasonable: those up to this one should go, if need be
-    /// after a snapshot. Told again with each new segment, as long as that is so.
+    /// The group pins too many old segments and should release entries, taking a snapshot if necessary. Repeated with
+    /// each new segment until it does.
     LetGo {
         /// The group.
         group: GroupId,
-        /// The last of them.
+        /// The last entry to release.
         through: LogIndex,
     },
-    /// The disk failed. Nothing will become durable any more; a restart finds what is there.
+    /// The disk failed. No further write becomes durable until the node restarts and recovers.
     Failed {
-        /// What happened, in words.
+        /// A description of the failure.
         reason: String,
     },
 }
 
-/// Work done so far.
+/// Cumulative I/O counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counters {
     /// fdatasyncs of the log.
@@ -140,19 +139,19 @@ pub struct Storage<D> {
     pub(crate) options: StorageOptions,
     groups: BTreeMap<GroupId, GroupIndex>,
     queue: VecDeque<(GroupId, WriteMark, Record)>,
-    /// The segment written to, where its next batch goes, and its size.
+    /// The number of the current segment.
     pub(crate) segment: u64,
     offset: u64,
-    /// The first batch from here on tells how every group stands.
+    /// The first batch at or after this offset includes every group's state.
     overview_at: u64,
     pub(crate) segment_bytes: u64,
-    /// Where what was written to it ends: behind `offset` there may be a mark.
+    /// The end of the written data, including any mark after `offset`.
     written: u64,
-    /// The segments before it.
+    /// Earlier segments that are still needed.
     pub(crate) held: Held,
-    /// Older ones, which nobody needs.
+    /// Obsolete segments kept for reuse.
     pub(crate) spares: Vec<Spare>,
-    /// The oldest segment that is still there, and the oldest that the current one's header names.
+    /// The oldest retained segment. It advances to `oldest_segment_needed` once the current header is durable.
     oldest_segment: u64,
     oldest_segment_needed: u64,
     next_batch: u64,
@@ -160,29 +159,29 @@ pub struct Storage<D> {
     writing: Writing,
     pub(crate) next_segment: NextSegment,
     pub(crate) space: Space,
-    /// When to note that the last batch was durable; nothing if that is known.
+    /// When to write an idle mark. `None` if no mark is needed.
     mark_at: Option<Time>,
     reads: BTreeMap<Ticket, PendingRead>,
     pub(crate) snapshots: Snapshots,
-    /// As of the last flush.
+    /// The time of the last flush.
     pub(crate) now: Time,
     failed: bool,
-    /// What was found damaged at the start.
+    /// The damage found at startup.
     damage: Vec<Damage>,
     counters: Counters,
 }
 
-/// The write of the log that is in flight.
+/// The log write in flight.
 #[derive(Debug)]
 enum Writing {
     Nothing,
-    /// A batch: what it makes durable. If it began a segment, older ones may go then.
+    /// A batch and the marks it makes durable. If it starts a segment, its completion releases older segments.
     Batch {
         ticket: Ticket,
         marks: BTreeMap<GroupId, WriteMark>,
         begins_segment: bool,
     },
-    /// The next segment takes its name; the batch follows.
+    /// The next segment is being renamed before its first batch is written.
     Segment {
         ticket: Ticket,
     },
@@ -194,13 +193,13 @@ struct PendingRead {
     from: LogIndex,
     to: LogIndex,
     bytes_max: usize,
-    /// The batches that are read: the last index that is valid in each, and where it is.
+    /// The last valid index and location of each batch being read.
     batches: Vec<(LogIndex, Location)>,
 }
 
 impl<D: Disk> Storage<D> {
-    /// A storage as recovery found it. It begins a new segment: what a crash left behind the last good
-    /// batch is never written over, so that it can never be taken for something newer.
+    /// Creates the storage from recovered state. It starts a new segment instead of overwriting a torn tail, whose
+    /// remains could otherwise be mistaken for newer data.
     pub(crate) fn new(
         disk: D,
         identity: Identity,
@@ -242,7 +241,7 @@ impl<D: Disk> Storage<D> {
         for name in extent.leftovers.into_iter().filter(|name| *name != next) {
             storage.submit(Operation::Remove { name });
         }
-        // A segment that was made ready already is used first.
+        // Prefer a segment that is already preallocated.
         storage.look_for_room();
         extent.unneeded.into_iter().for_each(|spare| storage.put_away(spare));
         storage
@@ -253,8 +252,8 @@ impl<D: Disk> Storage<D> {
         self.queue.push_back((group, mark, record));
     }
 
-    /// The end of a batch of work: begins to write what is queued, unless a write is in flight; then it
-    /// follows that one. A lone record never waits for a timer.
+    /// Group commit: writes the queued records immediately, or after the write in flight. A record never waits for a
+    /// timer.
     pub fn flush(&mut self, now: Time, out: &mut Vec<StorageEvent>) {
         self.now = self.now.max(now);
         if self.failed {
@@ -271,7 +270,7 @@ impl<D: Disk> Storage<D> {
         if self.failed {
             return None;
         }
-        // A write that is under way, or waits for its segment, ends the idleness: nothing can be done at that time.
+        // No idle mark can be written while a write is in flight or waiting for a segment.
         let idle = matches!(self.writing, Writing::Nothing) && self.queue.is_empty();
         let mark = self.mark_at.filter(|_| idle);
         [self.room_deadline(), mark, self.snapshots.deadline()].into_iter().flatten().min()
@@ -299,7 +298,7 @@ impl<D: Disk> Storage<D> {
         self.reads.insert(ticket, PendingRead { group, from, to, bytes_max, batches });
     }
 
-    /// The disk completed an operation.
+    /// Handles a completed disk operation.
     pub fn complete(&mut self, completion: Completion, out: &mut Vec<StorageEvent>) {
         if self.failed {
             return;
@@ -315,22 +314,22 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// The disk under it, to be looked at.
+    /// The underlying disk.
     pub fn disk(&self) -> &D {
         &self.disk
     }
 
-    /// The disk under it.
+    /// Mutable access to the underlying disk.
     pub fn disk_mut(&mut self) -> &mut D {
         &mut self.disk
     }
 
-    /// What was found damaged at the start. What it cost a group, if anything, is in its `Recovered`.
+    /// The damage found at startup. Each group's `Recovered` describes the effect on that group.
     pub fn damage(&self) -> &[Damage] {
         &self.damage
     }
 
-    /// Work done so far.
+    /// The cumulative I/O counters.
     pub fn counters(&self) -> Counters {
         self.counters
     }
@@ -371,8 +370,8 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Never tried again: after a failed sync the kernel may have dropped the pages, and another one
-    /// would succeed without the data (ATC '20, "Can Applications Recover from fsync Failures?").
+    /// Fails permanently. After a failed sync the kernel may have dropped the pages, so a retry could succeed without
+    /// the data (ATC '20, "Can Applications Recover from fsync Failures?").
     pub(crate) fn fail(&mut self, reason: String, out: &mut Vec<StorageEvent>) {
         self.failed = true;
         out.push(StorageEvent::Failed { reason });
@@ -385,7 +384,7 @@ impl<D: Disk> Storage<D> {
         ticket
     }
 
-    /// Begins whatever write is due and possible.
+    /// Starts the next write if one is due and none is in flight.
     pub(crate) fn write(&mut self) {
         if self.failed || !matches!(self.writing, Writing::Nothing) {
             return;
@@ -408,7 +407,7 @@ impl<D: Disk> Storage<D> {
         self.write_batch(None, states);
     }
 
-    /// How many of the queued records go with the next batch, if there is room for so many bytes of them.
+    /// The number of queued records that fit in the next batch, given `room` bytes.
     fn batch_records(&self, room: u64) -> usize {
         let mut bytes = 0;
         let fit = self.queue.iter().take_while(|(_, _, record)| {
@@ -419,12 +418,12 @@ impl<D: Disk> Storage<D> {
         fit.count()
     }
 
-    /// Writes what is queued as one batch at the current position, behind a segment's header if it begins one, and behind the
-    /// states of all groups if it tells them.
+    /// Writes queued records as one batch, preceded by the segment header and group states if given.
     fn write_batch(&mut self, header: Option<Bytes>, states: Vec<GroupRecord>) {
         let begins_segment = header.is_some();
         let head = header.unwrap_or_default();
-        // More may have been queued since this segment was chosen. What it has no room for, a full disk has not either.
+        // More records may have been queued since this segment was chosen. Stay within it, because the disk may be
+        // full.
         let left = self.segment_bytes.saturating_sub(self.offset + head.len() as u64);
         let room = (left / BLOCK * BLOCK).saturating_sub(batch_bytes_at_most(states.len(), 0));
         let count = self.batch_records(room);
@@ -437,7 +436,7 @@ impl<D: Disk> Storage<D> {
         };
         let kind = if states.is_empty() { Kind::Batch } else { Kind::Overview };
         if kind == Kind::Overview {
-            // Where there are many groups, their states stay a small part of the log.
+            // Scale the interval with the number of groups, so that their states remain a small part of the log.
             let every = OVERVIEW_EVERY_BYTES.max(64 * batch_bytes_at_most(states.len(), 0));
             self.overview_at = self.offset + every;
         }
@@ -462,7 +461,7 @@ impl<D: Disk> Storage<D> {
         self.writing = Writing::Batch { ticket, marks, begins_segment };
     }
 
-    /// Durably, at the current position, which moves on.
+    /// Writes and syncs data at the current offset, then advances the offset.
     fn write_at_end(&mut self, data: Bytes) -> Ticket {
         self.counters.syncs += 1;
         self.counters.bytes += data.len() as u64;
@@ -472,8 +471,7 @@ impl<D: Disk> Storage<D> {
         self.submit(Operation::Write { name, offset, data, sync: true })
     }
 
-    /// Notes that the last batch was durable, once the log was idle for a while. The next batch takes the mark's
-    /// place.
+    /// Writes a mark once the log is idle, to record that the last batch was durable. The next batch overwrites it.
     fn write_mark(&mut self) {
         if self.mark_at.is_none_or(|at| at > self.now) {
             return;
@@ -483,14 +481,14 @@ impl<D: Disk> Storage<D> {
         let mark = batch::encode(Kind::Mark, &states, self.next_batch, seed);
         let offset = self.offset;
         if offset + mark.len() as u64 > self.segment_bytes {
-            // The header of the next segment says the same.
+            // The next segment's header provides the same proof.
             return self.begin_segment(0);
         }
         self.write_at_end(mark);
         self.offset = offset;
     }
 
-    /// The current segment is full: the one that was made ready takes its place, once there is one.
+    /// Rotates to the next segment if it is ready.
     fn begin_segment(&mut self, batch_bytes: usize) {
         let needed = self.segment_bytes_needed(batch_bytes);
         match self.next_segment {
@@ -506,17 +504,17 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// What a segment takes that begins with these bytes of records, behind the states of all groups.
+    /// The segment size needed for the header, all group states and `batch_bytes` of records.
     pub(crate) fn segment_bytes_needed(&self, batch_bytes: usize) -> u64 {
         segment::HEADER_BYTES + batch_bytes_at_most(self.groups.len(), batch_bytes)
     }
 
-    /// This file becomes the next segment.
+    /// Renames a file to become the next segment.
     fn name_segment(&mut self, from: String, bytes: u64) {
         let to = segment::name(self.segment + 1);
         let ticket = self.submit(Operation::Rename { from, to });
         self.next_segment = NextSegment::Missing;
-        // Before the first batch of this life there is none that could be left.
+        // There is no current segment before the first write after startup.
         if self.segment_bytes > 0 {
             let left = Footprint { written: self.written, bytes: self.segment_bytes };
             self.held.leave(self.segment, left);
@@ -525,8 +523,8 @@ impl<D: Disk> Storage<D> {
         self.writing = Writing::Segment { ticket };
     }
 
-    /// The new segment has its name: it begins with its header and the state of every group, so that no
-    /// older segment is needed for them.
+    /// Starts a renamed segment with its header and every group's state, so that this state does not depend on older
+    /// segments.
     fn open_segment(&mut self) {
         self.offset = 0;
         let oldest = self.oldest_needed();
@@ -538,8 +536,8 @@ impl<D: Disk> Storage<D> {
         self.look_for_room();
     }
 
-    /// The oldest segment with an entry that somebody needs. While anything of a group is lost, everything is kept: if no
-    /// other member can send it again, somebody may want to look.
+    /// The oldest segment with a live entry. While any group has lost entries, all segments are kept for manual
+    /// recovery.
     fn oldest_needed(&self) -> u64 {
         if self.groups.values().any(|group| group.lost.is_some()) {
             return self.oldest_segment;
@@ -548,17 +546,17 @@ impl<D: Disk> Storage<D> {
         needed.unwrap_or(self.segment).max(self.oldest_segment)
     }
 
-    /// Whether a file is just becoming the next segment.
+    /// Whether the next segment is being renamed.
     pub(crate) fn is_naming_segment(&self) -> bool {
         matches!(self.writing, Writing::Segment { .. })
     }
 
-    /// Whether segments could go that only the header of the next one may let go.
+    /// Whether starting a new segment would release old ones.
     pub(crate) fn holds_back_segments(&self) -> bool {
         self.oldest_needed() > self.oldest_segment_needed
     }
 
-    /// Bytes of the current segment that nothing was written to and nothing that is queued needs.
+    /// The free space in the current segment after subtracting the queued records.
     pub(crate) fn segment_bytes_left(&self) -> u64 {
         let queued: usize = self.queue.iter().map(|(_, _, record)| bytes_at_most(record)).sum();
         self.segment_bytes.saturating_sub(self.offset).saturating_sub(queued as u64)
@@ -572,8 +570,8 @@ impl<D: Disk> Storage<D> {
         self.groups.iter().map(|(group, index)| index.state(*group)).collect()
     }
 
-    /// Gives up the segments that the header of the current one, which is durable, says are not needed. Should they still be
-    /// there after a crash, recovery knows by that header to ignore them.
+    /// Releases the segments that the current, durable header marks as obsolete. If they survive a crash, recovery
+    /// ignores them because of that header.
     fn let_old_segments_go(&mut self) {
         let unneeded = self.held.remove_before(self.oldest_segment_needed);
         if !unneeded.is_empty() {
@@ -602,7 +600,8 @@ impl<D: Disk> Storage<D> {
                 break;
             }
         }
-        // It was known to be damaged, or has been written anew since the read began: whoever needs it asks again.
+        // A failed read is expected if the entry is known to be damaged or was rewritten meanwhile. The caller will
+        // retry.
         let known = self.groups.get(&group).is_some_and(|index| {
             let is_there = index.find(from, 0).first().is_some_and(|(_, at)| at == first);
             index.damaged.contains(&from) || !is_there
@@ -619,14 +618,14 @@ impl<D: Disk> Storage<D> {
     }
 }
 
-/// More than a record takes besides its entries.
+/// An upper bound on a record's size, excluding its entries.
 const RECORD_BYTES_MAX: usize = 128;
 
-/// What batches are padded to.
+/// The batch alignment.
 const BLOCK: u64 = batch::HEADER_BYTES as u64;
 
-/// A batch begins with the state of every group at most once in so many bytes. Recovery can go on from there although
-/// something before it is damaged.
+/// The minimum distance between batches that include every group's state. Recovery can resume at such a batch after
+/// damage.
 const OVERVIEW_EVERY_BYTES: u64 = 1 << 20;
 
 /// An upper bound of a record's size in a batch.

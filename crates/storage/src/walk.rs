@@ -1,14 +1,13 @@
-//! Reads a log from its oldest segment to its end, batch by batch, and tells what there is, what a crash tore,
-//! and what is damaged (RAFT-16). Recovery and `quorate log` both listen to it.
+//! Scans the log from its oldest segment and reports batches, torn writes and damage (RAFT-16). Recovery and `quorate
+//! log` both use it.
 //!
-//! A batch is begun only after the one before it is durable. So a batch that does not read was torn by a
-//! crash unless something that was written later says that it was durable: a header or a mark behind it, or
-//! the number with which the next segment begins. Then it is damage, and may have been acknowledged.
+//! A batch starts only after the previous one is durable. An unreadable batch is therefore a torn write, unless a later
+//! header, mark or segment proves that it was durable. In that case it is damaged and may have been acknowledged.
 //!
-//! A segment begins with the state of every group. So one that is missing, or whose beginning does not read, is damage like any
-//! other, as long as there is a later one: the newest alone tells how the log ends.
+//! Each segment starts with every group's state, so a missing segment or unreadable header is ordinary damage if a
+//! later segment exists. Only the newest segment shows where the log ends.
 //!
-//! Reads a few MiB at a time, however large a segment is.
+//! The scan reads a few MiB at a time, regardless of the segment size.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,32 +24,32 @@ use crate::{Disk, FileInfo, Identity, OpenError};
 
 const READ_BYTES: usize = 4 << 20;
 
-/// What is met on the way.
+/// An item found by the scan.
 pub(crate) enum Step {
     /// A segment begins.
     Segment(segment::Header),
-    /// A segment has its name, and nothing was ever in it.
+    /// A segment was created but never written.
     Unborn { number: u64 },
-    /// A batch whose headers are good; if bodies are not, a [`Step::Damage`] follows.
+    /// A batch with valid headers. If payloads are corrupt, a [`Step::Damage`] follows.
     Batch { location: Location, decoded: Decoded },
-    /// The log was durable up to here, and idle.
+    /// An idle mark, which shows that the preceding batches were durable.
     Mark { durable: u64, location: Location, decoded: Decoded },
-    /// Something that once was durable does not read.
+    /// Data that was durable is unreadable.
     Damage(Damage),
-    /// Something at the end of the segment that a crash cut short: nobody was told of it.
+    /// A torn write at the end of a segment, which was never acknowledged.
     Torn { offset: u64, what: String },
 }
 
-/// Something that once was durable and does not read any more.
+/// Data that was durable and has become unreadable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     /// The segment, or the snapshot.
     pub file: String,
-    /// Where the damaged batch, or piece, begins.
+    /// The offset of the damaged batch or chunk.
     pub byte: u64,
     /// What is wrong with it.
     pub what: String,
-    /// Whether what was in it is unknown, rather than only the data of some entries.
+    /// Whether entry headers were lost, in addition to payloads.
     pub headers_lost: bool,
 }
 
@@ -58,9 +57,9 @@ pub struct Damage {
 #[derive(Clone, Debug)]
 pub(crate) struct Extent {
     pub(crate) oldest: u64,
-    /// The newest segment that something was written to; 0 if there is none.
+    /// The newest segment with data, or 0 if there is none.
     pub(crate) newest: u64,
-    /// What each of the segments from `oldest` to `newest` takes.
+    /// The disk usage of each segment from `oldest` to `newest`.
     pub(crate) footprints: BTreeMap<u64, Footprint>,
     /// Number of the batch that comes next.
     pub(crate) next_batch: u64,
@@ -68,7 +67,7 @@ pub(crate) struct Extent {
     pub(crate) reserve_bytes: Option<u64>,
     /// Segments before `oldest`.
     pub(crate) unneeded: Vec<Spare>,
-    /// Other files that are no longer needed, or never were.
+    /// Other obsolete files.
     pub(crate) leftovers: Vec<String>,
 }
 
@@ -98,15 +97,15 @@ pub(crate) fn walk<D: Disk>(
     Ok(extent)
 }
 
-/// A segment that is needed, as it was found.
+/// The condition of a required segment.
 enum Segment {
     Whole(segment::Header),
-    /// Its header does not read, and why.
+    /// The header is unreadable, for this reason.
     Headless(&'static str),
     Missing,
 }
 
-/// The segments that are needed, by number, without a gap. The newest one is whole.
+/// Lists the required segments in order, including missing ones. The newest has a valid header.
 fn needed<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -134,10 +133,10 @@ fn needed<D: Disk>(
     if let Some(newest) = numbers.last().copied()
         && is_unborn(disk, identity, newest)?
     {
-        // It got its name, and the crash came before anything was in it: the next one takes its place.
+        // The node crashed between renaming the segment and writing to it. The next segment replaces it.
         emit(Step::Unborn { number: newest });
         numbers.pop();
-        // The one before it was the newest until then.
+        // The previous segment is then the newest and must exist.
         if newest > numbers.last().map_or(1, |last| last + 1) {
             return Err(OpenError::MissingSegment { file: segment::name(newest - 1) });
         }
@@ -175,7 +174,7 @@ fn read_header<D: Disk>(
     Ok(segment::Header::read(&head, identity, number))
 }
 
-/// Reads a part of a file. Where the disk does not give it, the error says which.
+/// Reads part of a file, adding the file name and offset to any error.
 pub(crate) fn read_at<D: Disk>(
     disk: &D,
     file: &str,
@@ -188,8 +187,8 @@ pub(crate) fn read_at<D: Disk>(
     })
 }
 
-/// Whether nothing was ever durable in a segment: header and first batch are one write, and nothing says that it
-/// was completed.
+/// Whether a segment never held durable data. Its header and first batch are a single write, so this looks for proof
+/// that the write completed.
 fn is_unborn<D: Disk>(disk: &D, identity: &Identity, number: u64) -> Result<bool, OpenError> {
     let mut pages = Pages::new(disk, number);
     let head = pages.read(0, segment::HEADER_BYTES)?;
@@ -207,12 +206,12 @@ fn is_unborn<D: Disk>(disk: &D, identity: &Identity, number: u64) -> Result<bool
     Ok(pages.proof(from, durable, seed)?.is_none())
 }
 
-/// A batch that did not read, of which nothing in its own segment says that it was durable.
+/// An unreadable batch with no proof of durability in its own segment.
 struct Suspect {
     location: Location,
-    /// What is wrong with it, if it was begun.
+    /// The error, or `None` if no batch starts here.
     what: Option<String>,
-    /// What is in it, if its headers are good.
+    /// The content, if the headers are valid.
     decoded: Option<Decoded>,
 }
 
@@ -222,7 +221,7 @@ struct Walk<'a, D> {
     emit: &'a mut dyn FnMut(Step),
     next_batch: Option<u64>,
     suspect: Option<Suspect>,
-    /// A segment was lost, and no batch was read since: the next one may have any later number.
+    /// Whether a segment was lost since the last batch, so that batch numbers may jump.
     is_behind_loss: bool,
 }
 
@@ -242,7 +241,8 @@ impl<D: Disk> Walk<'_, D> {
         self.batches(header.number, segment::HEADER_BYTES)
     }
 
-    /// A segment whose header does not read. If its first batch does, nothing is lost: it has the number that the header said.
+    /// Scans a segment with an unreadable header. If the first batch is intact, it supplies the batch number and
+    /// nothing is lost.
     fn headless(&mut self, number: u64, what: &str) -> Result<Footprint, OpenError> {
         let seed = segment::seed(self.identity, number);
         let mut pages = Pages::new(self.disk, number);
@@ -262,21 +262,20 @@ impl<D: Disk> Walk<'_, D> {
         self.batches(number, at)
     }
 
-    /// A segment is lost, or its beginning. Whether the one before it ended with a tear can no longer be told; it does not matter,
-    /// for all that follows is looked at as behind a batch that is lost.
+    /// Reports the loss of a segment or its beginning. Whether the previous segment ended in a torn write is then
+    /// irrelevant, because the log has a gap either way.
     fn lose(&mut self, number: u64, what: &str) {
         (self.suspect, self.is_behind_loss) = (None, true);
         (self.emit)(Step::Damage(damage(number, what, true)));
     }
 
-    /// The suspect was being written when the node died: nobody was told of it.
+    /// Reports the suspect batch as a torn write that was never acknowledged.
     fn forgive(&mut self) {
         let Some(Suspect { location, what: Some(what), .. }) = self.suspect.take() else { return };
         (self.emit)(Step::Torn { offset: location.offset, what });
     }
 
-    /// The next segment begins with a later batch: the suspect was durable, and so was what is missing
-    /// behind it.
+    /// Reports the suspect and any missing batches as damage, because the next segment proves that they were durable.
     fn accuse(&mut self, next: &segment::Header) {
         let mut number = self.next_batch.unwrap_or(1);
         let nowhere = Location { segment: next.number - 1, offset: 0, bytes: 0 };
@@ -310,11 +309,11 @@ impl<D: Disk> Walk<'_, D> {
         }));
     }
 
-    /// Reads a segment from here to its end; returns what it takes.
+    /// Scans a segment from `at` to its end and returns its disk usage.
     fn batches(&mut self, segment: u64, mut at: u64) -> Result<Footprint, OpenError> {
         let seed = segment::seed(self.identity, segment);
         let mut pages = Pages::new(self.disk, segment);
-        // What is written may end with zeros, as data or as padding.
+        // Written data can end in zeros, from payload or padding.
         let mut written = at;
         while at < pages.end {
             let number = self.next_batch.unwrap_or(1);
@@ -343,7 +342,7 @@ impl<D: Disk> Walk<'_, D> {
             }
             let Some((proof, next)) = pages.proof(after, number, seed)? else { break };
             let Some(Suspect { what, decoded, .. }) = self.suspect.take() else { break };
-            // With good headers, its end is known: what follows it is looked at for itself.
+            // With valid headers the batch's end is known, so scanning resumes there.
             (self.next_batch, at) =
                 if decoded.is_some() { (Some(number + 1), after) } else { (Some(next), proof) };
             self.damaged(number, location, what, decoded);
@@ -357,13 +356,13 @@ fn damage(number: u64, what: &str, headers_lost: bool) -> Damage {
     Damage { file: segment::name(number), byte: 0, what: what.to_string(), headers_lost }
 }
 
-/// What stands at some place where a batch is due.
+/// The result of reading a batch at its expected offset.
 struct Found {
-    /// What is wrong with it; nothing if it is whole, or if none begins there.
+    /// The error, or `None` if the batch is intact or absent.
     what: Option<String>,
-    /// How far to go on behind it.
+    /// The number of bytes to skip.
     bytes: u64,
-    /// What is in it, if its headers are good.
+    /// The content, if the headers are valid.
     decoded: Option<(Kind, Decoded)>,
 }
 
@@ -371,12 +370,12 @@ struct Found {
 struct Pages<'a, D> {
     disk: &'a D,
     name: String,
-    /// What was read last, and where it begins.
+    /// The most recently read data, which begins at `start`.
     buffer: Bytes,
     start: u64,
-    /// Size of the file, as far as is known: what lies behind is not there.
+    /// The file size, or `u64::MAX` until the end has been seen.
     end: u64,
-    /// From here on there are only zeros in what was read so far.
+    /// The end of the nonzero data read so far.
     written: u64,
 }
 
@@ -407,11 +406,11 @@ impl<'a, D: Disk> Pages<'a, D> {
         Ok(self.buffer.slice(from..to.min(self.buffer.len())))
     }
 
-    /// What stands where batch `number` is due.
+    /// Reads batch `number` at its expected offset.
     fn look(&mut self, at: u64, number: u64, seed: u32) -> Result<Found, OpenError> {
         const HEADER: u64 = batch::HEADER_BYTES as u64;
         let head = self.read(at, HEADER)?;
-        // What stands there instead, if anything does, may be of an older segment in the same file.
+        // Any other data here may be left over from an older segment in a recycled file.
         let Some(header) = batch::Header::read(&head, seed) else {
             return Ok(Found { what: None, bytes: HEADER, decoded: None });
         };
@@ -434,15 +433,14 @@ impl<'a, D: Disk> Pages<'a, D> {
             }
             Err(what) => {
                 let what = Some(format!("batch {number}: {}", what.0));
-                // A good header tells where the next one is; but not behind the end of the file.
+                // A valid header locates the next batch, unless it points past the end of the file.
                 let bytes = if (whole.len() as u64) < bytes { HEADER } else { bytes };
                 Found { what, bytes, decoded: None }
             }
         })
     }
 
-    /// The first header at or behind `from` that proves batch `number` to have been durable, and the number of
-    /// the batch that comes next there.
+    /// The offset and batch number of the first header at or after `from` which proves that batch `number` was durable.
     fn proof(
         &mut self,
         from: u64,
@@ -472,7 +470,7 @@ impl<'a, D: Disk> Pages<'a, D> {
     }
 }
 
-/// Where what is not zero ends, in whole blocks, if there is anything.
+/// The end of the last nonzero block, if any.
 fn written(bytes: &[u8]) -> Option<u64> {
     const BLOCK: usize = batch::HEADER_BYTES;
     let last = bytes.chunks(BLOCK).rposition(|block| *block != [0; BLOCK][..block.len()]);

@@ -1,5 +1,5 @@
-//! What a million znodes cost, in resident bytes each, and how long a snapshot and its restoring take:
-//! `cargo run --release -p quorate-zk --example memory [ZNODES]`.
+//! Measures the resident memory per znode for a million znodes, and the time to take and restore a snapshot: `cargo run
+//! --release -p quorate-zk --example memory [ZNODES]`.
 
 use std::time::Instant;
 
@@ -19,7 +19,7 @@ fn apply(tree: &mut Tree, index: u64, body: Body<'_>) {
     tree.apply(LogIndex(index), &command.finish(), &mut Vec::new());
 }
 
-/// Znodes of 100 bytes, a thousand below each of a few parents.
+/// Creates znodes of 100 bytes each, a thousand per parent.
 fn fill(tree: &mut Tree, znodes: u64) {
     let (server, nonce, password) = (NodeId(1), RequestId(1), [1; 16]);
     let session = Body::CreateSession { server, nonce, password, timeout_ms: 4_000 };

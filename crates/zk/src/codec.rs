@@ -1,4 +1,4 @@
-//! Commands as bytes in the log, version 1.
+//! The encoding of commands in the log, version 1.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use crate::command::{
 };
 
 const VERSION: u8 = 1;
-/// Where a command's time stands in its bytes.
+/// The position of the timestamp in an encoded command.
 pub(crate) const TIME_BYTES: Range<usize> = 1..9;
 
 mod tag {
@@ -31,7 +31,7 @@ mod tag {
     pub(super) const BAD_FLAGS: u8 = 9;
 }
 
-/// The time of a command, without the rest of it.
+/// Reads a command's timestamp without decoding the rest.
 pub(crate) fn time_of(command: &[u8]) -> Option<i64> {
     let time = command.get(TIME_BYTES)?.try_into().ok()?;
     (command[0] == VERSION).then_some(i64::from_be_bytes(time))
@@ -249,7 +249,7 @@ fn decode_op<'a>(input: &mut WireReader<'a>) -> Result<Op<'a>, Malformed> {
     })
 }
 
-/// A multi holds no multi: looking ahead keeps a hostile nesting from deepening the stack.
+/// Decodes one operation of a multi. Nested multis are rejected before recursing, so they cannot overflow the stack.
 fn decode_simple_op<'a>(input: &mut WireReader<'a>) -> Result<Op<'a>, Malformed> {
     if input.clone().u8()? == tag::MULTI {
         return Err(Malformed("a multi inside a multi"));

@@ -1,25 +1,23 @@
-//! What goes through the log of the coordination group, and what comes out of apply.
+//! The commands in the coordination group's log, and their outcomes and events.
 //!
-//! A [`Command`] is encoded once, by the server that holds the client's connection. It carries
-//! everything that apply may not ask for: the time of day, the session's password, who the caller
-//! is. ACLs and versions are checked at apply, against the tree as it is then.
+//! The server that holds the client's connection encodes each [`Command`] once. A command carries every
+//! nondeterministic input: the wall-clock time, the session password and the caller's identities. ACLs and versions are
+//! checked when it is applied.
 //!
-//! **FIFO client order (ZK-6).** Each attachment of a session to a server has a number, raised by
-//! every [`Body::Attach`]. Writes of one attachment are numbered from 1; apply takes only the next
-//! one. So a command that was proposed twice takes effect once ([`Outcome::Duplicate`]), one
-//! that overtook another does not ([`Outcome::Gap`]), and one from an older attachment never
-//! does ([`Outcome::Moved`]).
+//! **FIFO client order (ZK-6).** Every [`Body::Attach`] increments the session's attachment number. The writes of an
+//! attachment are numbered from 1, and only the next number is applied. This filters out repeated commands
+//! ([`Outcome::Duplicate`]), reordered ones ([`Outcome::Gap`]) and those from an older attachment ([`Outcome::Moved`]).
 
 use std::rc::Rc;
 
 use quorate_contracts::{NodeId, RequestId};
 
-/// A session. Never 0. The upper byte is the id of the server that created it, the rest is
-/// taken from the zxid of its creation, so no two are alike, also over restarts.
+/// A session id, never 0. The top byte is the id of the creating server and the rest comes from the creation zxid, so
+/// ids stay unique across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct SessionId(pub i64);
 
-/// Counts the servers a session was attached to; the first is 1.
+/// The number of a session's attachment to a server, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Attachment(pub u64);
 
@@ -28,21 +26,21 @@ pub struct Attachment(pub u64);
 pub struct Zxid(pub i64);
 
 impl Zxid {
-    /// Of an event whose transaction nobody knows any more.
+    /// Marks an event whose transaction is unknown.
     pub const UNKNOWN: Self = Self(-1);
 }
 
-/// A caller's proven identity, or whom an ACL speaks of: `digest` `bob:hash`, `ip` `10.0.0.1`.
+/// An authenticated identity or the subject of an ACL entry, such as `digest` `bob:hash` or `ip` `10.0.0.1`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Identity {
     /// `world`, `digest`, `ip`, `x509`, `sasl`, `super`.
     pub scheme: String,
-    /// What the scheme knows the caller as.
+    /// The id within the scheme.
     pub id: String,
 }
 
 impl Identity {
-    /// Whom no access control list keeps out.
+    /// The identity that bypasses all ACLs.
     pub(crate) fn superuser() -> Self {
         Self { scheme: "super".into(), id: String::new() }
     }
@@ -53,11 +51,11 @@ impl Identity {
 pub struct AclEntry {
     /// Sum of READ 1, WRITE 2, CREATE 4, DELETE 8, ADMIN 16.
     pub perms: i32,
-    /// Who has them.
+    /// The identity that has these permissions.
     pub identity: Identity,
 }
 
-/// What kind of znode a create makes. The numbers are the protocol's flags.
+/// The kind of znode to create. The numbers are the protocol's flags.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CreateMode {
     /// 0
@@ -79,29 +77,29 @@ pub enum CreateMode {
 /// One command of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command<'a> {
-    /// Time of day at the server that took the request, milliseconds since 1970.
+    /// The wall-clock time at the server that received the request, in Unix milliseconds.
     pub unix_ms: i64,
-    /// What to do.
+    /// The action to apply.
     pub body: Body<'a>,
 }
 
 /// What a command does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body<'a> {
-    /// Creates a session with attachment 1. Recognised by `server` and `nonce` when it comes twice: a second
-    /// session would be nobody's.
+    /// Creates a session with attachment 1. `server` and `nonce` identify a duplicate, which would otherwise create an
+    /// orphaned session.
     CreateSession {
         /// The server that the client is connected to.
         server: NodeId,
         /// The proposal's id.
         nonce: RequestId,
-        /// What the client must show to attach again.
+        /// The password required to reattach.
         password: [u8; 16],
         /// Negotiated timeout in milliseconds.
         timeout_ms: u32,
     },
-    /// Attaches a session to a server: raises its attachment number. Recognised by `server` and `nonce` when
-    /// it comes twice, so that proposing it again is harmless.
+    /// Attaches a session to a server and increments its attachment number. `server` and `nonce` make retries
+    /// idempotent.
     Attach {
         /// The session.
         session: SessionId,
@@ -109,7 +107,7 @@ pub enum Body<'a> {
         server: NodeId,
         /// The proposal's id.
         nonce: RequestId,
-        /// What the client showed.
+        /// The password that the client presented.
         password: [u8; 16],
         /// Newly negotiated timeout in milliseconds.
         timeout_ms: u32,
@@ -118,30 +116,29 @@ pub enum Body<'a> {
     Write {
         /// The session.
         session: SessionId,
-        /// The attachment through which it came.
+        /// The attachment that submitted the write.
         attachment: Attachment,
         /// Its number within the attachment; the first is 1.
         sequence: u64,
-        /// Who the caller has proven to be; `ip` included, `world:anyone` understood.
+        /// The caller's authenticated identities, including `ip`. `world:anyone` is implied.
         identities: Vec<Identity>,
-        /// What to do.
+        /// The operation to apply.
         op: Op<'a>,
     },
-    /// The leader found a container that is empty again, or a znode whose time to live is over. Has no effect
-    /// if it is not so any more when it is applied.
+    /// Deletes an emptied container or a znode whose TTL has expired. The leader proposes it, and the condition is
+    /// checked again on apply.
     Reap {
         /// The znode.
         path: &'a str,
-        /// When it was created: a new one under its name is another znode.
+        /// The creation zxid, which distinguishes the znode from a later one at the same path.
         czxid: Zxid,
     },
-    /// The leader found that `/zookeeper/config` does not name the servers that there are.
+    /// Updates `/zookeeper/config`. The leader proposes it when the server list is out of date.
     Publish {
-        /// What it is to hold.
+        /// The new content.
         config: &'a str,
     },
-    /// The leader heard nothing of a session for its timeout. Has no effect if the session was
-    /// attached anew meanwhile.
+    /// Expires a session that timed out on the leader. Has no effect if the session has reattached since.
     Expire {
         /// The session.
         session: SessionId,
@@ -153,11 +150,11 @@ pub enum Body<'a> {
 /// A client's write. `version` -1 means any.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op<'a> {
-    /// Opcodes 1, 15, 19, 21; which of them decides only what the reply looks like.
+    /// Opcodes 1, 15, 19 and 21. The opcode affects only the format of the reply.
     Create {
         /// Path, without the sequential suffix.
         path: &'a str,
-        /// Data; `None` is the protocol's null, which is kept apart from empty.
+        /// The data. `None` is the protocol's null, which is distinct from empty.
         data: Option<&'a [u8]>,
         /// Access control list as sent.
         acl: Vec<AclEntry>,
@@ -184,7 +181,7 @@ pub enum Op<'a> {
     SetAcl {
         /// The znode.
         path: &'a str,
-        /// New list.
+        /// The new ACL.
         acl: Vec<AclEntry>,
         /// Expected aversion.
         version: i32,
@@ -196,21 +193,20 @@ pub enum Op<'a> {
         /// Expected version.
         version: i32,
     },
-    /// A create whose flags mean nothing. Inside a multi it fails where it stands, after the operations
-    /// before it.
+    /// A create with invalid flags. In a multi, it fails only after the preceding operations have been checked.
     BadFlags,
-    /// Opcode 14: all or none.
+    /// Opcode 14: applies all operations or none.
     Multi(Vec<Op<'a>>),
-    /// Opcode 9: changes nothing, and so is a barrier that everything committed before precedes.
+    /// Opcode 9: a barrier that changes nothing and completes after all earlier commits.
     Sync {
-        /// As sent; comes back.
+        /// Echoed in the reply.
         path: &'a str,
     },
     /// Opcode -11.
     CloseSession,
 }
 
-/// What a command came to.
+/// The result of applying a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// The session exists, with attachment 1.
@@ -220,7 +216,7 @@ pub enum Outcome {
     },
     /// The session is attached to the server that asked.
     Attached {
-        /// The number under which it now writes.
+        /// The new attachment number.
         attachment: Attachment,
     },
     /// No such session, or the password is wrong.
@@ -231,19 +227,19 @@ pub enum Outcome {
     Duplicate,
     /// An earlier sequence number is missing, and may still come. Nothing was changed.
     Gap,
-    /// The session was attached elsewhere since. Nothing was changed.
+    /// The session has since attached elsewhere. Nothing was changed.
     Moved,
-    /// No such session any more. Nothing was changed.
+    /// The session does not exist. Nothing was changed.
     SessionExpired,
-    /// An expiry took place, or not.
+    /// Whether the session was expired.
     Expired(bool),
-    /// `/zookeeper/config` holds what it is to hold.
+    /// `/zookeeper/config` is up to date.
     Published,
-    /// A znode was removed that nobody needs, or not.
+    /// Whether the znode was deleted.
     Reaped(bool),
 }
 
-/// What a write answers.
+/// The reply to a successful write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum OpReply {
     /// The path created (with its suffix) and its Stat.
@@ -253,7 +249,7 @@ pub enum OpReply {
         /// Its Stat.
         stat: Stat,
     },
-    /// Deleted, or checked.
+    /// A delete or check succeeded.
     Nothing,
     /// The new Stat after setData or setACL.
     Stat(Stat),
@@ -270,7 +266,7 @@ pub struct MultiFailure {
     pub at: usize,
     /// How many ops there were.
     pub ops: usize,
-    /// Why.
+    /// The error of the failed operation.
     pub error: ErrorCode,
 }
 
@@ -285,17 +281,17 @@ pub struct Stat {
     pub ctime: i64,
     /// When its data was last changed.
     pub mtime: i64,
-    /// Changes of its data.
+    /// The number of changes to its data.
     pub version: i32,
-    /// Children ever created, doubled, less children now.
+    /// The number of child creations and deletions: twice the children ever created, minus the current children.
     pub cversion: i32,
-    /// Changes of its ACL.
+    /// The number of changes to its ACL.
     pub aversion: i32,
     /// Owning session; 0 for all but ephemeral znodes.
     pub ephemeral_owner: i64,
     /// Bytes of data.
     pub data_length: i32,
-    /// Children now.
+    /// The current number of children.
     pub num_children: i32,
     /// Transaction that last created or deleted a child.
     pub pzxid: Zxid,
@@ -330,39 +326,39 @@ pub enum ErrorCode {
     Throttled = -127,
 }
 
-/// What happened, for watches and for the servers that hold connections. Within one transaction
-/// in the order of `reference` 1.6: what a watcher is to be told first comes first.
+/// A state change that affects watches or connections. The events of a transaction are in the order in which watchers
+/// must receive them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// A znode came to be.
+    /// A znode was created.
     Created {
         /// The znode.
         path: String,
-        /// Who may read it.
+        /// The znode's ACL.
         acl: AclList,
     },
-    /// A znode went.
+    /// A znode was deleted.
     Deleted {
         /// The znode.
         path: String,
-        /// Who might have read it.
+        /// The ACL that the znode had.
         acl: AclList,
     },
-    /// Its data was set.
+    /// A znode's data was set.
     DataChanged {
         /// The znode.
         path: String,
-        /// Who may read it.
+        /// The znode's ACL.
         acl: AclList,
     },
-    /// A child came or went.
+    /// A child was created or deleted.
     ChildrenChanged {
         /// The parent.
         path: String,
-        /// Who may read the parent.
+        /// The parent's ACL.
         acl: AclList,
     },
-    /// A session is over: closed by its client, or expired.
+    /// A session was closed or has expired.
     SessionEnded {
         /// The session.
         session: SessionId,
@@ -373,12 +369,12 @@ pub enum Event {
     SessionAttached {
         /// The session.
         session: SessionId,
-        /// Where it is now.
+        /// The session's new server.
         server: NodeId,
-        /// Its attachment from now on.
+        /// The new attachment number.
         attachment: Attachment,
     },
 }
 
-/// An access control list, shared by all that have it.
+/// An access control list, shared by all znodes that use it.
 pub type AclList = Rc<[AclEntry]>;

@@ -1,4 +1,4 @@
-//! The servers of an ensemble in ZooKeeper's words: the lines of `/zookeeper/config`, and what reconfig asks for.
+//! ZooKeeper's ensemble configuration format, used by `/zookeeper/config` and reconfig requests.
 //!
 //! ```text
 //! server.3=10.0.0.3:7400:7401:participant;10.0.0.3:2181
@@ -7,7 +7,7 @@
 //! version=2c                                  the last line, hexadecimal
 //! ```
 //!
-//! Not here: how servers are changed.
+//! This module only parses and formats the configuration.
 
 use std::fmt;
 
@@ -16,20 +16,20 @@ use std::fmt;
 pub struct ServerLine {
     /// Its id.
     pub id: u64,
-    /// Its host, an IPv6 address in brackets.
+    /// The host. An IPv6 address is in brackets.
     pub host: String,
-    /// For the other servers.
+    /// The peer port.
     pub port: u16,
-    /// ZooKeeper's second port, for elections; nobody listens there.
+    /// ZooKeeper's election port, which Quorate does not use.
     pub election_port: u16,
-    /// Whether it does not vote.
+    /// Whether the server is a non-voting observer.
     pub observer: bool,
-    /// For clients: `host:port`.
+    /// The client address, as `host:port`.
     pub client: String,
 }
 
 impl ServerLine {
-    /// Reads a line that names all three ports; the role may be left out, and the host of the clients' port.
+    /// Parses a server line. All three ports are required; the role and the client host are optional.
     pub fn parse(line: &str) -> Option<Self> {
         let (id, rest) = line.trim().strip_prefix("server.")?.split_once('=')?;
         let (peer, client) = rest.split_once(';')?;
@@ -55,7 +55,7 @@ impl ServerLine {
         })
     }
 
-    /// What stands behind the `=`.
+    /// The part of the line after `=`.
     pub fn value(&self) -> String {
         let Self { host, port, election_port, client, .. } = self;
         let role = if self.observer { "observer" } else { "participant" };
@@ -69,30 +69,30 @@ impl fmt::Display for ServerLine {
     }
 }
 
-/// What reconfig asks for, as it reads.
+/// A parsed reconfig request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reconfiguration {
-    /// The version of the configuration that it is meant for; any if `None`.
+    /// The expected configuration version. `None` matches any version.
     pub from_version: Option<i64>,
-    /// What is to be different.
+    /// The requested change.
     pub edit: EnsembleEdit,
 }
 
 /// The two forms of reconfig.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EnsembleEdit {
-    /// The incremental one.
+    /// An incremental change.
     Merge {
-        /// Who comes, or is described anew.
+        /// The servers to add or update.
         joining: Vec<ServerLine>,
-        /// Who leaves.
+        /// The ids of the servers to remove.
         leaving: Vec<u64>,
     },
-    /// These and no others.
+    /// Replaces the whole server list.
     Replace(Vec<ServerLine>),
 }
 
-/// What `/zookeeper/config` holds: a line for each server, and the version.
+/// Formats the content of `/zookeeper/config`: one line per server, followed by the version.
 pub fn config_text<'l>(lines: impl IntoIterator<Item = (u64, &'l str)>, version: u64) -> String {
     let mut text = String::new();
     for (id, value) in lines {
@@ -112,7 +112,7 @@ pub fn config_version(config: Option<&[u8]>) -> i64 {
 mod tests {
     use super::*;
 
-    /// ZK-18: lines come back as they went, with what was left out filled in; others do not read.
+    /// ZK-18: valid lines round-trip with defaults filled in, and invalid lines are rejected.
     #[test]
     fn a_servers_line() {
         for (line, as_written) in [

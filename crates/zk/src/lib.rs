@@ -1,5 +1,4 @@
-//! ZooKeeper (Hunt et al., 2010): the znode tree as a state machine, and what one server does for
-//! the clients connected to it.
+//! ZooKeeper (Hunt et al., 2010): the replicated znode tree and the service that handles client connections.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -10,7 +9,7 @@
 //! | [`ensemble`] | the servers in ZooKeeper's words: `/zookeeper/config`, reconfig |
 //! | [`import`] | ZooKeeper's own files, read into a tree |
 //!
-//! Left out: SASL with Kerberos, local sessions.
+//! SASL with Kerberos and local sessions are not implemented.
 
 mod codec;
 pub mod command;

@@ -1,7 +1,7 @@
-//! The rules that a znode's path must keep (ZooKeeper's `PathUtils`).
+//! Validation of znode paths, following ZooKeeper's `PathUtils`.
 
-/// Whether a path is well formed: it begins with a slash and does not end with one, no element is empty,
-/// `.` or `..`, and no character is a control character, a surrogate, a private one, or not a character.
+/// Whether a path is valid. It must start with a slash and, except for the root, must not end with one. No element may
+/// be empty, `.` or `..`. Control characters, surrogates, private-use characters and noncharacters are forbidden.
 pub(crate) fn is_valid(path: &str) -> bool {
     match path.strip_prefix('/') {
         None => false,
@@ -15,12 +15,12 @@ fn is_valid_element(element: &str) -> bool {
 }
 
 fn is_allowed(c: char) -> bool {
-    // Java sees UTF-16: a character beyond the basic plane is a pair of surrogates.
+    // Java uses UTF-16, where a character outside the basic plane is a surrogate pair.
     !matches!(c, '\u{0}'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..)
 }
 
-/// What is looked up by path, and never iterated over: no order can leak. Its hash withstands names that
-/// clients choose to collide.
+/// A map keyed by path, for lookups only, so its order cannot affect behaviour. The hash resists collisions chosen by
+/// clients.
 pub(crate) type ByPath<K, V> = hashbrown::HashMap<K, V>;
 
 /// The parent of a path; the root has none.

@@ -1,4 +1,5 @@
-//! Segments that are gone or begin with rot, and members that rot: what the others can give back, and what is refused (RAFT-16).
+//! Tests which missing segments, corrupt headers and corrupt memberships are repairable, and which prevent startup
+//! (RAFT-16).
 
 use bytes::Bytes;
 use quorate_contracts::{Entry, EntryKind, LogIndex, Record, Time};
@@ -11,7 +12,7 @@ use crate::support::{
 /// The last entry of group 1 in [`written`].
 const LAST: LogIndex = LogIndex(48);
 
-/// A log of several segments, and what a start finds in it. Group 2 voted twice and has no entries.
+/// Builds a log of several segments and its recovered state. Group 2 has voted twice and has no entries.
 fn written() -> (Files, Groups) {
     let mut bench = Bench::new(SMALL);
     for i in 1..=12 {
@@ -28,7 +29,7 @@ fn written() -> (Files, Groups) {
     (bench.disk.found(), found)
 }
 
-/// The names of the segments, oldest first: the newest one, and those before it.
+/// The name of the newest segment, and the names of the others in order.
 fn segments(files: &Files) -> (String, Vec<String>) {
     let names = files.keys().filter(|name| name.ends_with(".log")).cloned();
     let mut names: Vec<String> = names.collect();
@@ -46,7 +47,7 @@ fn refusal(files: Files, options: StorageOptions) -> String {
     Bench::open(files, options).err().expect("it refuses").to_string()
 }
 
-/// Group 1 lost entries; no group's term or vote went back.
+/// Asserts that group 1 lost entries but no group lost its term or vote.
 fn assert_only_entries_are_lost(found: &Groups, whole: &Groups, why: &str) {
     for group in [G1, G2] {
         assert_eq!(found[&group].hard_state, whole[&group].hard_state, "{why}");
@@ -56,8 +57,8 @@ fn assert_only_entries_are_lost(found: &Groups, whole: &Groups, why: &str) {
     assert!(found[&G1].last.index < LAST && found[&G2].is_whole(), "{why}");
 }
 
-/// RAFT-4, RAFT-15, RAFT-16: without the newest segment a server refuses. Without an older one it starts as one that lost
-/// entries: the next segment begins with every group's newest term and vote. Alone it refuses that, too.
+/// RAFT-4, RAFT-15, RAFT-16: a server refuses to start without its newest segment. Losing an older one loses only
+/// entries, because each segment repeats all terms and votes. A standalone server refuses in both cases.
 #[test]
 fn a_missing_older_segment_costs_entries_and_no_vote() {
     let (files, whole) = written();
@@ -74,8 +75,8 @@ fn a_missing_older_segment_costs_entries_and_no_vote() {
     }
 }
 
-/// RAFT-16: the server goes on, dies and starts again; that it lost entries is told until a leader's log stands for them, and
-/// from then on never again. Once the snapshot covers the gap, nobody misses the segment.
+/// RAFT-16: a loss is reported after every restart until a leader repairs it. Once a snapshot covers the gap, the
+/// segment is not reported as missing either.
 #[test]
 fn what_a_missing_segment_held_comes_back_for_good() {
     let (files, _) = written();
@@ -104,8 +105,8 @@ fn what_a_missing_segment_held_comes_back_for_good() {
     assert!(found[&G1].is_whole() && next.storage.damage().is_empty());
 }
 
-/// RAFT-16: the header of an older segment rots. Its batches tell all that it said, so that nothing is lost; if the first of
-/// them is gone as well, entries are.
+/// RAFT-16: a corrupt header in an older segment loses nothing. Entries are lost only if the first batch is damaged
+/// too.
 #[test]
 fn an_older_segment_is_read_without_its_header() {
     let (files, whole) = written();
@@ -129,8 +130,8 @@ fn an_older_segment_is_read_without_its_header() {
     assert_eq!(refusal(bad, SMALL), format!("{newest}: the header fails its checksum"));
 }
 
-/// RAFT-4, RAFT-16: a segment has its name, and the crash came before anything was in it. Then the one before it is gone: it had the
-/// newest term and vote, and is missed.
+/// RAFT-4, RAFT-16: a crash leaves an empty segment. Losing the segment before it must be detected, because that one
+/// holds the latest term and vote.
 #[test]
 fn the_newest_segment_is_missed_also_behind_one_that_was_never_written_to() {
     let mut bench = Bench::new(LARGE);
@@ -144,8 +145,8 @@ fn the_newest_segment_is_missed_also_behind_one_that_was_never_written_to() {
     assert_eq!(why, "segment 000001.log is missing, though it was written");
 }
 
-/// RAFT-4, RAFT-16: the first batches of a log rot, and nothing since names every group: one that only voted there would be
-/// forgotten, and might vote again. The second batch of a new log does name them.
+/// RAFT-4, RAFT-16: if the first batches are corrupt and no later batch lists all groups, a group could be forgotten
+/// and vote twice. The second batch of a new log lists them.
 #[test]
 fn a_group_that_nothing_else_tells_of_is_not_forgotten() {
     let mut bench = Bench::new(LARGE);
@@ -157,7 +158,7 @@ fn a_group_that_nothing_else_tells_of_is_not_forgotten() {
     assert!(why.starts_with("000001.log, byte 64: ") && why.contains("some group"), "{why}");
 }
 
-/// The headers of these batches of the first segment rotted.
+/// Returns the files with these batch headers corrupted in the first segment.
 fn without_batches(bench: &Bench, rotten: std::ops::Range<usize>) -> Files {
     let mut files = bench.disk.found();
     let log = files.get_mut("000001.log").expect("it is there");
@@ -167,8 +168,8 @@ fn without_batches(bench: &Bench, rotten: std::ops::Range<usize>) -> Files {
     files
 }
 
-/// RAFT-15, RAFT-16: a group begins in the midst of a segment, and that batch rots. As long as nothing since names every group, nobody
-/// knows of this one: begun anew, it might vote again in a term in which it did. What a crash tore was told to nobody, and hinders nothing.
+/// RAFT-15, RAFT-16: a group's first batch is corrupt. Unless a later batch lists all groups, startup must fail, or the
+/// group could vote twice in a term. A torn batch was never acknowledged and is harmless.
 #[test]
 fn a_group_that_began_in_a_damaged_batch_is_not_taken_for_a_new_one() {
     let mut bench = Bench::new(LARGE);
@@ -188,8 +189,8 @@ fn a_group_that_began_in_a_damaged_batch_is_not_taken_for_a_new_one() {
     assert!(found.values().all(|group| group.is_whole()), "only a vote was in there");
 }
 
-/// RAFT-16: a log that is busy never gets to a mark. What rots in its newest segment is the others' to mend all the same: before long a
-/// batch tells how the group stands that nobody writes to.
+/// RAFT-16: a busy log writes no idle marks. Damage in its newest segment is still repairable, because periodic batches
+/// record the state of quiet groups.
 #[test]
 fn a_busy_log_tells_before_long_how_a_quiet_group_stands() {
     let options = StorageOptions { segment_bytes: 4 << 20, ..LARGE };
@@ -206,8 +207,8 @@ fn a_busy_log_tells_before_long_how_a_quiet_group_stands() {
     assert!(found.values().all(|group| group.is_whole()), "only a vote was in there");
 }
 
-/// RAFT-16, RAFT-22: a rotten entry that tells who the members are is refused, by file, byte and entry, whatever else is
-/// damaged; once a snapshot covers it, it concerns nobody.
+/// RAFT-16, RAFT-22: a corrupt membership entry prevents startup unless a snapshot covers it. The error names its file,
+/// offset and index, even if there is other damage.
 #[test]
 fn rotten_members_are_refused_unless_a_snapshot_covers_them() {
     let mut bench = Bench::new(LARGE);

@@ -1,4 +1,4 @@
-//! What the log holds back on the disk: little, however often the node restarts and however quiet a group is.
+//! Tests that disk usage stays bounded despite frequent restarts and quiet groups.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,7 @@ use quorate_storage::StorageEvent;
 
 use crate::support::{Bench, Files, G1, G2, LARGE, append, id, snapshot, vote};
 
-/// A restart on what is on the disk. As a kill would have it: nothing was idle, and no mark tells that the last batch was
-/// durable.
+/// Restarts as if after a kill, with no idle mark after the last batch.
 fn next_life(bench: &Bench) -> Bench {
     let (mut next, _) = bench.reopen(LARGE).expect("it opens");
     next.flush();
@@ -16,7 +15,7 @@ fn next_life(bench: &Bench) -> Bench {
     next
 }
 
-/// Does what Raft does for the groups that are to let go: a snapshot, and the log begins after what it may leave out.
+/// Handles `LetGo` events as Raft would, by taking a snapshot and compacting the log.
 fn obey(bench: &mut Bench, last: &BTreeMap<GroupId, u64>, told: &mut BTreeMap<GroupId, u64>) {
     for event in std::mem::take(&mut bench.events) {
         let StorageEvent::LetGo { group, through } = event else { continue };
@@ -34,9 +33,8 @@ fn segments(files: &Files) -> (usize, usize) {
     (logs.len(), logs.iter().sum())
 }
 
-/// RAFT-17, RAFT-23: a node dies two hundred times. One group writes a little in each life, another one wrote in the first
-/// life only. What the log takes stays bounded, and so does what a start has to read; and the quiet group is not
-/// made to take a snapshot each time.
+/// RAFT-17, RAFT-23: a node crashes 200 times. One group writes after each restart, and another only at the beginning.
+/// Disk usage and recovery work stay bounded, and the quiet group takes only a few snapshots.
 #[test]
 fn a_quiet_group_does_not_hold_the_log_back_through_many_restarts() {
     let mut bench = Bench::new(LARGE);
@@ -60,8 +58,8 @@ fn a_quiet_group_does_not_hold_the_log_back_through_many_restarts() {
     assert_eq!((groups[&G1].last, groups[&G2].last), (id(4_000, 1), id(3, 1)));
 }
 
-/// RAFT-18: a group whose state is larger than a few segments is not made to write it out for less than that, and a group
-/// whose log is all there is to hold lets go by its own measure.
+/// RAFT-18: a group with a large state may pin as much log as its snapshot's size. A group with a small state may pin
+/// only a few segments.
 #[test]
 fn what_is_held_is_weighed_against_the_size_of_the_state() {
     let mut bench = Bench::new(LARGE);
@@ -86,8 +84,8 @@ fn what_is_held_is_weighed_against_the_size_of_the_state() {
     assert!((4 * segment..=6 * segment).contains(&held), "{held} bytes for a small state");
 }
 
-/// RAFT-16: a segment that is left gives back what was never written to, and nothing else: not the mark behind the
-/// last batch, and not what a crash tore, which may have been more than a tear.
+/// RAFT-16: trimming a finished segment frees only unwritten space. It keeps the idle mark and any apparently torn
+/// write.
 #[test]
 fn a_segment_that_is_left_keeps_all_that_was_written() {
     let mut bench = Bench::new(LARGE);
@@ -112,7 +110,7 @@ fn a_segment_that_is_left_keeps_all_that_was_written() {
     assert_eq!(groups[&G1].last, id(4, 2));
 }
 
-/// RAFT-16: every crash while segments are begun and the ones before them trimmed leaves what was acknowledged.
+/// RAFT-16: acknowledged entries survive a crash at any point during segment rotation and trimming.
 #[test]
 fn a_crash_around_a_trim_loses_nothing() {
     for crash_after in 0.. {

@@ -1,4 +1,4 @@
-//! The log survives what disks and crashes do to it.
+//! Tests that the log survives crashes and disk faults.
 
 use std::io;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use crate::support::{Bench, G1, G2, LARGE, SMALL, append, id, replace, shape, sn
 use quorate_contracts::{LogIndex, Random, Record, Term, Time, WriteMark};
 use quorate_storage::{Completion, OpenError, Operation, StorageEvent};
 
-/// RAFT-15, RAFT-23, ZK-10: what is queued when a write begins shares its sync, whoever queued it; what comes
-/// meanwhile shares the next.
+/// RAFT-15, RAFT-23, ZK-10: all groups' queued records share one sync. Records that arrive during the write share the
+/// next.
 #[test]
 fn a_hundred_records_of_two_groups_share_one_sync() {
     let mut bench = Bench::new(LARGE);
@@ -30,7 +30,7 @@ fn a_hundred_records_of_two_groups_share_one_sync() {
     assert_eq!((after.syncs - before, after.entries), (2, 100));
 }
 
-/// RAFT-15: a restart finds term, vote and log as they were vouched for.
+/// RAFT-15: the acknowledged term, vote and log survive a restart.
 #[test]
 fn what_was_written_is_found_again() {
     let mut bench = Bench::new(SMALL);
@@ -45,8 +45,8 @@ fn what_was_written_is_found_again() {
     assert_eq!((groups[&G2].hard_state.term, groups[&G2].last), (Term(7), id(0, 0)));
 }
 
-/// RAFT-16: whatever part of the last write made it to the disk, a restart finds everything before it, and
-/// the last record whole or not at all; and the log goes on from there.
+/// RAFT-16: wherever the last write is torn, recovery finds all earlier records and either all or none of the last one.
+/// The log remains writable.
 #[test]
 fn a_tail_torn_at_any_byte_is_left_out() {
     let mut bench = Bench::new(LARGE);
@@ -56,7 +56,7 @@ fn a_tail_torn_at_any_byte_is_left_out() {
     let Some((_, last_write)) = bench.disk.next() else { panic!("a write was submitted") };
     let Operation::Write { data, .. } = &last_write else { panic!("{last_write:?}") };
     let before = bench.disk.found();
-    // Its padding is zeros, as is what it is written to.
+    // Both the padding and the preallocated space are zeros.
     let whole = data.iter().rposition(|byte| *byte != 0).expect("it says something") + 1;
     for cut in 0..=whole {
         let torn = Bench::open(before.clone(), LARGE).expect("it opened before").0;
@@ -65,7 +65,7 @@ fn a_tail_torn_at_any_byte_is_left_out() {
         let found = shape(&groups[&G1]);
         let expected = if cut == whole { "1@1 2@1 3@1 4@1 5@1 6@1" } else { "1@1 2@1 3@1" };
         assert_eq!(found, expected, "cut at {cut} of {whole}");
-        // What the crash left behind never comes back, however often the node starts.
+        // The torn record never reappears on later restarts.
         next.settle();
         next.write(G1, 10, replace(4..=4, 2));
         let (_, groups) = next.reopen(LARGE).expect("it opens again");
@@ -73,8 +73,8 @@ fn a_tail_torn_at_any_byte_is_left_out() {
     }
 }
 
-/// RAFT-16: damage to what was acknowledged is refused, with the file's name; never dropped in silence. In the
-/// last batch it may be taken for a tear, but not once the log was idle for a while.
+/// RAFT-16: damage to acknowledged data causes an error that names the file. Damage in the last batch can look like a
+/// torn write, but not after an idle mark.
 #[test]
 fn every_flipped_bit_of_an_idle_log_is_refused() {
     let mut bench = Bench::new(LARGE);
@@ -104,7 +104,7 @@ fn used(bench: &Bench) -> usize {
     log.iter().rposition(|byte| *byte != 0).expect("it was written to").next_multiple_of(64)
 }
 
-/// RAFT-15: after a failed sync nothing is vouched for any more, and nothing is tried again.
+/// RAFT-15: after a failed sync, no write is acknowledged or retried.
 #[test]
 fn a_failed_sync_ends_it() {
     let mut bench = Bench::new(LARGE);
@@ -125,8 +125,7 @@ fn a_failed_sync_ends_it() {
     assert_eq!(bench.events.iter().filter(|event| failed(event)).count(), 1);
 }
 
-/// A full disk that cannot take the next segment loses nothing. It is asked again, ever more patiently, and
-/// writing goes on when there is space.
+/// A failed preallocation loses no data. It is retried with backoff, and writes resume once there is space.
 #[test]
 fn no_space_for_the_next_segment_is_waited_out() {
     let mut bench = Bench::new(LARGE);
@@ -157,7 +156,7 @@ fn no_space_for_the_next_segment_is_waited_out() {
     );
 }
 
-/// RAFT-15: a rename that failed may or may not be on the disk: nothing is tried again.
+/// RAFT-15: a failed rename has an unknown outcome and is not retried.
 #[test]
 fn a_failed_rename_ends_it() {
     let mut bench = Bench::new(LARGE);
@@ -173,8 +172,7 @@ fn a_failed_rename_ends_it() {
     assert!(bench.storage.has_failed() && bench.durable(G1) == 0);
 }
 
-/// Old segments go once their entries are in a snapshot; the newest term and vote of a group that has been
-/// idle since the first of them stay.
+/// Segments covered by a snapshot are removed without losing an idle group's term and vote.
 #[test]
 fn removing_segments_keeps_an_idle_groups_vote() {
     let mut bench = Bench::new(SMALL);
@@ -194,8 +192,7 @@ fn removing_segments_keeps_an_idle_groups_vote() {
     assert_eq!((groups[&G1].base, groups[&G1].last), (id(80, 1), id(85, 1)));
 }
 
-/// Entries that are no longer in memory are read back, as they were last written: with one read as many as were asked for, whatever
-/// number of writes brought them.
+/// A single read returns the latest version of the requested entries, even if they span several batches.
 #[test]
 fn entries_are_read_back_from_the_disk() {
     let mut bench = Bench::new(SMALL);
@@ -220,7 +217,7 @@ fn entries_are_read_back_from_the_disk() {
     }
 }
 
-/// RAFT-16: a rotten entry is written anew, as its leader sent it, while the old one is being read. That is no new damage.
+/// RAFT-16: repairing a corrupt entry while it is being read does not count as new damage.
 #[test]
 fn an_entry_that_was_mended_meanwhile_is_asked_for_again() {
     let mut bench = Bench::new(LARGE);
@@ -251,8 +248,8 @@ fn an_entry_that_was_mended_meanwhile_is_asked_for_again() {
     assert_eq!(end(&mut bench), Some(1), "where it is now");
 }
 
-/// RAFT-16: random writes of three groups, and a crash at a random operation, a write cut at a random byte: a
-/// restart finds every record that was vouched for, in a prefix of what was written.
+/// RAFT-16: three groups write randomly until a crash at a random operation and byte. Recovery finds a prefix of the
+/// writes that includes every acknowledged record.
 #[test]
 fn a_crash_anywhere_loses_nothing_that_was_vouched_for() {
     for seed in 0..400 {

@@ -1,4 +1,4 @@
-//! The storage, on a disk that dies, fails and rots.
+//! Storage tests on a disk with crashes, I/O errors and corruption.
 
 mod damage;
 mod held;

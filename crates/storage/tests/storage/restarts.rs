@@ -1,11 +1,11 @@
-//! A node that dies again and again: each restart leaves something that the next one can read.
+//! Tests that the log stays recoverable across repeated crashes.
 
 use crate::support::{Bench, G1, G2, LARGE, SMALL, append, id, snapshot, vote};
 use quorate_contracts::{LogIndex, Record, SnapshotOutput};
 use quorate_storage::StorageOptions;
 
-/// RAFT-16: a crash after any operation, most of all between a segment's rename and its first batch; then the
-/// node starts, writes, and starts once more.
+/// RAFT-16: after a crash at any operation, especially between a segment's rename and its first batch, the node can
+/// start, write and start again.
 #[test]
 fn a_crash_after_any_operation_leaves_a_log_that_opens_twice() {
     for crash_after in 0.. {
@@ -33,8 +33,8 @@ fn a_crash_after_any_operation_leaves_a_log_that_opens_twice() {
     }
 }
 
-/// RAFT-12, RAFT-20: the node died between a received snapshot and the log's record of it. The entries that
-/// the snapshot replaced stay away: with them it would vote as if its log were longer than it is.
+/// RAFT-12, RAFT-20: the node crashes between saving a received snapshot and updating the log. The replaced entries
+/// must not return, or it would vote as if its log were longer.
 #[test]
 fn entries_that_a_snapshot_replaced_never_come_back() {
     let mut bench = Bench::new(LARGE);
@@ -65,7 +65,7 @@ fn two_damaged_batches_at_the_end_are_no_torn_tail() {
     assert_eq!(groups[&G1].last, id(2, 1), "the last batch may be taken for a tear");
 }
 
-/// RAFT-18: a snapshot that begins while the one before becomes durable has a file of its own.
+/// RAFT-18: a snapshot that starts while the previous one is finishing gets its own file.
 #[test]
 fn a_snapshot_begun_while_another_is_named_disturbs_nothing() {
     let mut bench = Bench::new(LARGE);
@@ -82,7 +82,7 @@ fn a_snapshot_begun_while_another_is_named_disturbs_nothing() {
     assert_eq!(crate::support::load(&mut next), "whole");
 }
 
-/// RAFT-17: what is handed back in memory is bounded for the node, however many groups it has.
+/// RAFT-17: the recovered in-memory tails of all groups share one size limit.
 #[test]
 fn the_tails_of_all_groups_share_one_bound() {
     let mut bench = Bench::new(LARGE);

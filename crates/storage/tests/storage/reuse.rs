@@ -1,4 +1,4 @@
-//! Old segments become new ones: fewer files are made and removed, and nothing of an older life is ever taken for the log.
+//! Tests that segment recycling avoids creating and deleting files, and that stale content is never read as valid.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use quorate_storage::{Completion, Operation, StorageOptions};
 
 use crate::support::{Bench, G1, LARGE, append, entry, id, snapshot};
 
-/// Segments of some dozens of records, with little left at their end.
+/// Segments that hold a few dozen records with little unused space.
 const MANY: StorageOptions = StorageOptions { segment_bytes: 8 << 10, ..LARGE };
 
-/// Writes entry after entry; a snapshot lets go what is more than 100 entries old. Counts what is done to files meanwhile.
+/// Appends entries, compacts all but the last 100, and counts the file operations.
 fn write_on(bench: &mut Bench, from: u64, to: u64) -> BTreeMap<&'static str, u32> {
     let mut done = BTreeMap::new();
     for index in from..=to {
@@ -36,7 +36,7 @@ fn write_on(bench: &mut Bench, from: u64, to: u64) -> BTreeMap<&'static str, u32
     done
 }
 
-/// RAFT-17: once the log goes round, it makes no file and removes none.
+/// RAFT-17: in steady state, the log creates and deletes no files.
 #[test]
 fn a_log_that_goes_round_makes_no_files() {
     let mut bench = Bench::new(MANY);
@@ -46,8 +46,7 @@ fn a_log_that_goes_round_makes_no_files() {
     assert!(done["renamed"] > 20, "{done:?}");
 }
 
-/// RAFT-16: a crash at any byte of a batch, in a segment whose file was one before: everything that was durable is found, and
-/// nothing else, however much it looks like a batch.
+/// RAFT-16: after a crash at any byte in a recycled segment, recovery finds all durable data and no stale batches.
 #[test]
 fn what_an_older_segment_left_behind_is_never_read() {
     let mut bench = Bench::new(MANY);

@@ -1,4 +1,4 @@
-//! A full disk: what is left is kept for what a node needs to go on, and everything comes back by itself.
+//! Tests that a full disk keeps space for vital writes and recovers automatically.
 
 use std::io;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use crate::support::{Bench, G1, G2, LARGE, append, id, snapshot, vote};
 use quorate_contracts::{Record, Room, Term, Time};
 use quorate_storage::{Completion, Operation, StorageEvent, StorageOptions, Ticket};
 
-/// Segments of a few records, and a reserve of some more votes.
+/// Segments that hold a few records, and a reserve for several votes.
 const KEPT: StorageOptions =
     StorageOptions { segment_bytes: 8 << 10, reserve_bytes: 4 << 10, ..LARGE };
 
-/// Carries out everything; files of this size or more cannot be made.
+/// Runs all operations, failing to create files of `full_from` bytes or more.
 fn settle(bench: &mut Bench, full_from: u64) {
     while let Some((ticket, operation)) = bench.disk.next() {
         complete(bench, ticket, &operation, full_from);
@@ -35,7 +35,7 @@ fn write(bench: &mut Bench, mark: u64, record: Record, full_from: u64) {
     settle(bench, full_from);
 }
 
-/// What room was told of, in order.
+/// The reported space levels, in order.
 fn told(bench: &Bench) -> Vec<Room> {
     let room = |event: &StorageEvent| match event {
         StorageEvent::Room { room, .. } => Some(*room),
@@ -50,15 +50,15 @@ fn files(bench: &Bench, end: &str) -> usize {
     bench.disk.found().keys().filter(|name| name.ends_with(end)).count()
 }
 
-/// RAFT-15: nothing is made ready any more: first new writes are to stop, then entries altogether, and votes go on into the
-/// reserve. With space, the next segment and the reserve are there again.
+/// RAFT-15: when preallocation fails, new writes stop first, then all entries, while votes go to the reserve. The next
+/// segment and the reserve are recreated once there is space.
 #[test]
 fn a_full_disk_is_told_of_in_time_and_leaves_room_for_votes() {
     let mut bench = Bench::new(KEPT);
     settle(&mut bench, u64::MAX);
     assert_eq!(files(&bench, "reserve"), 1);
     let mut mark = 0;
-    // The segment that is ready is begun, and there is none after it.
+    // The last preallocated segment fills up.
     while told(&bench).last() != Some(&Room::Reserve) {
         mark += 1;
         assert!(mark < 1_000, "it never ends");
@@ -102,8 +102,8 @@ fn a_node_that_starts_on_a_full_disk_can_vote() {
     assert_eq!(groups[&G1].last, id(3, 1));
 }
 
-/// RAFT-15: the reserve was large enough for what waited when it was chosen, and much more came while it got its name. Nothing is
-/// written behind its end, where a full disk has no space: that would be a failed write, and end the node.
+/// RAFT-15: more records arrive while the reserve is being renamed. They must not be written past its end, because that
+/// would fail on a full disk and stop the node.
 #[test]
 fn what_comes_while_a_segment_is_begun_does_not_burst_it() {
     let mut bench = Bench::new(KEPT);
@@ -137,8 +137,8 @@ fn what_comes_while_a_segment_is_begun_does_not_burst_it() {
     assert_eq!(bench.durable(G1), last);
 }
 
-/// RAFT-18: a snapshot makes whole segments needless while there is no room for the next one: the log moves on to the
-/// reserve, whose header lets them go, and there is room again.
+/// RAFT-18: after a snapshot on a full disk, the log switches to the reserve, whose header releases the obsolete
+/// segments.
 #[test]
 fn a_snapshot_on_a_full_disk_lets_old_segments_go() {
     let mut bench = Bench::new(KEPT);
@@ -168,7 +168,7 @@ fn a_snapshot_on_a_full_disk_lets_old_segments_go() {
     bench.persist(G2, 1, vote(1, 1));
 }
 
-/// A disk counts as full before it is: so much is to be left free.
+/// A disk counts as full if another segment would leave less than `free_bytes_min`.
 #[test]
 fn no_segment_is_made_that_would_leave_too_little_free() {
     let options = StorageOptions { free_bytes_min: 100 << 10, ..KEPT };
@@ -189,7 +189,7 @@ fn no_segment_is_made_that_would_leave_too_little_free() {
     assert_eq!(files(&bench, ".prepared"), 1);
 }
 
-/// A log that waits for room asks for no wake-up that it could not use: the node would spin.
+/// A log that is waiting for space must not request useless wake-ups, or the node would spin.
 #[test]
 fn what_waits_for_room_waits_quietly() {
     let options = StorageOptions { reserve_bytes: 0, ..KEPT };

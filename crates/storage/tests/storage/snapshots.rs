@@ -1,4 +1,4 @@
-//! Snapshot files: whole or not there, whatever happens while they are written.
+//! Tests that snapshot files are written atomically despite faults.
 
 use std::io::{self, Read};
 
@@ -82,7 +82,7 @@ fn a_crash_leaves_one_or_the_other() {
     }
 }
 
-/// RAFT-20: the node died between a received snapshot and the log's record of it: the log gives way.
+/// RAFT-20: after a crash between saving a received snapshot and updating the log, the snapshot replaces the log.
 #[test]
 fn a_snapshot_beyond_the_log_replaces_it() {
     let mut bench = Bench::new(LARGE);
@@ -92,7 +92,7 @@ fn a_snapshot_beyond_the_log_replaces_it() {
     assert_eq!((groups[&G1].base, groups[&G1].last), (id(50, 1), id(50, 1)));
 }
 
-/// Pieces come back as they were written, for members that need them.
+/// Chunks can be read back unchanged for other members.
 #[test]
 fn pieces_are_read_for_members() {
     let mut bench = Bench::new(LARGE);
@@ -109,7 +109,7 @@ fn pieces_are_read_for_members() {
     assert_eq!((&bytes[..], *last, *to), (&b"two"[..], true, NodeId(3)));
 }
 
-/// RAFT-20: a member is sent no more at once than was asked for, however large the pieces of the file are.
+/// RAFT-20: a read returns at most the requested size, even if the file's chunks are larger.
 #[test]
 fn a_large_piece_leaves_in_parts() {
     let mut bench = Bench::new(LARGE);
@@ -151,8 +151,8 @@ fn flip(bench: &Bench, name: &str, bit: usize) -> Files {
     bad
 }
 
-/// RAFT-16: every flipped bit of a snapshot is noticed at open. The server starts without it, as one that lost everything that
-/// it acknowledged, but for term and vote; a server alone refuses, with file and byte, and changes nothing.
+/// RAFT-16: any bit flip in a snapshot is detected at startup. The server treats everything except its term and vote as
+/// lost. A standalone server instead fails with the file and offset, and changes nothing.
 #[test]
 fn every_flipped_bit_of_a_snapshot_is_noticed() {
     let bench = with_a_log_behind_it();
@@ -177,8 +177,8 @@ fn every_flipped_bit_of_a_snapshot_is_noticed() {
     }
 }
 
-/// RAFT-16, RAFT-20: nothing goes before a leader's snapshot is there, however often the server starts; then the damaged one
-/// goes, and all is whole once the leader's log stands for what was acknowledged.
+/// RAFT-16, RAFT-20: a damaged snapshot is kept across restarts until a leader replaces it. Repair completes once the
+/// leader has restored all acknowledged entries.
 #[test]
 fn a_damaged_snapshot_is_kept_until_a_new_one_is_there() {
     let name = "snapshot-1-4-1.snap";
@@ -203,9 +203,9 @@ fn a_damaged_snapshot_is_kept_until_a_new_one_is_there() {
     assert_eq!(load(&mut bench), "anew");
 }
 
-/// RAFT-16, RAFT-17: the file of the snapshot that the log begins with is gone. The server starts as one that lost all of the
-/// group: it gives no vote until a leader has sent its own; what is left of the log stays until then. Alone, it refuses, and
-/// says what is missing.
+/// RAFT-16, RAFT-17: if the snapshot at the log's base is missing, the server treats the group's data as lost. It keeps
+/// the log files and does not vote until a leader sends a snapshot. A standalone server fails and names the missing
+/// file.
 #[test]
 fn a_missing_snapshot_comes_back_from_a_leader() {
     let mut files = with_a_log_behind_it().disk.found();
@@ -240,7 +240,7 @@ fn a_missing_snapshot_comes_back_from_a_leader() {
     assert_eq!((shape(&groups[&G1]), load(&mut bench)), ("7@6".to_string(), "anew".to_string()));
 }
 
-/// Damage that costs nothing: an older snapshot, and the log behind it, hold everything that the damaged one stood for.
+/// A damaged snapshot loses nothing if an older snapshot and the log cover it.
 #[test]
 fn an_older_snapshot_and_the_log_do_for_a_damaged_one() {
     let mut bench = Bench::new(LARGE);
@@ -259,7 +259,7 @@ fn an_older_snapshot_and_the_log_do_for_a_damaged_one() {
     assert!(!next.disk.found().contains_key("snapshot-1-7-1.snap"), "it is of no use");
 }
 
-/// Without space a snapshot is given up, whole: the log goes on, the one before it stays, and the next one may
+/// A full disk cancels only the current snapshot. The log and the previous snapshot are unaffected, and a later one can
 /// succeed.
 #[test]
 fn no_space_for_a_snapshot_gives_up_the_snapshot_only() {
@@ -294,7 +294,7 @@ fn no_space_for_a_snapshot_gives_up_the_snapshot_only() {
     }
 }
 
-/// RAFT-15: a piece that fails while the file's end is on its way already: the file does not become the group's snapshot.
+/// RAFT-15: if a chunk fails while the trailer is being written, the file does not become the group's snapshot.
 #[test]
 fn a_file_that_lacks_a_piece_gets_no_name() {
     for (error, stops) in [(io::ErrorKind::StorageFull, false), (io::ErrorKind::Other, true)] {
@@ -318,8 +318,7 @@ fn a_file_that_lacks_a_piece_gets_no_name() {
     }
 }
 
-/// A snapshot does not ride on the log's syncs: each piece is a write with a sync of its own, on the side of the log, and is asked
-/// for only once the one before it is durable; the log goes on meanwhile.
+/// Each snapshot chunk is synced separately, after the previous one is durable. Log writes continue in parallel.
 #[test]
 fn each_piece_has_a_sync_of_its_own_beside_the_log() {
     let mut bench = Bench::new(LARGE);
@@ -362,7 +361,7 @@ fn each_piece_has_a_sync_of_its_own_beside_the_log() {
     assert!(aside > 1, "the snapshot's operations did not even begin");
 }
 
-/// A snapshot leaves the disk to the log: its pieces are told of no faster than the pace allows.
+/// Snapshot writes are rate-limited to leave disk bandwidth for the log.
 #[test]
 fn snapshots_are_paced() {
     let options = StorageOptions { snapshot_bytes_per_second: 4_000, ..LARGE };
@@ -385,7 +384,7 @@ fn snapshots_are_paced() {
     assert_eq!(told_at, [0, 250, 500, 750]);
 }
 
-/// ZK-19: a finished file reads back by itself, as a backup; whatever byte is wrong or missing, it is refused.
+/// ZK-19: a finished snapshot can be read on its own as a backup. Any corrupt or missing byte is detected.
 #[test]
 fn a_file_that_left_its_directory_is_checked_whole() {
     let mut bench = Bench::new(LARGE);
@@ -400,14 +399,14 @@ fn a_file_that_left_its_directory_is_checked_whole() {
         bytes[at] ^= 0x40;
         assert!(in_pieces(&mut &bytes[..]).is_err(), "byte {at} flipped");
     }
-    // A backup has several of them, one behind the other.
+    // A backup concatenates several snapshots.
     let longer = [&whole[..], b"more"].concat();
     let mut rest = &longer[..];
     in_pieces(&mut rest).expect("it is whole");
     assert_eq!(rest, b"more", "nothing is taken of what follows its end");
 }
 
-/// A file as one reads it who has not the memory for all of it.
+/// Reads a file with the streaming reader.
 fn in_pieces(file: &mut &[u8]) -> io::Result<(GroupId, SnapshotMeta, Vec<u8>)> {
     let (group, meta, mut reader) = SnapshotContent::open(file)?;
     let mut content = Vec::new();

@@ -1,4 +1,4 @@
-//! A disk in memory that can die in the middle of a write, fail, and rot.
+//! An in-memory disk that supports torn writes, I/O errors and corruption.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -40,7 +40,7 @@ pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 #[derive(Clone)]
 pub(crate) struct TestDisk {
     pub(crate) files: Rc<RefCell<Files>>,
-    /// What it says is free.
+    /// The free space that the disk reports.
     pub(crate) free: Rc<Cell<u64>>,
     queue: Rc<RefCell<VecDeque<(Ticket, Operation)>>>,
 }
@@ -51,7 +51,7 @@ impl TestDisk {
         Self { files, free: Rc::new(Cell::new(u64::MAX)), queue: Rc::default() }
     }
 
-    /// What a restart would find.
+    /// The files that a restart would find.
     pub(crate) fn found(&self) -> Files {
         self.files.borrow().clone()
     }
@@ -60,7 +60,7 @@ impl TestDisk {
         self.queue.borrow_mut().pop_front()
     }
 
-    /// Carries out an operation; of a write, only the first `bytes_max` bytes.
+    /// Runs an operation, truncating a write to `bytes_max` bytes.
     pub(crate) fn carry_out(&self, operation: &Operation, bytes_max: usize) -> io::Result<Bytes> {
         let files = &mut *self.files.borrow_mut();
         match operation {
@@ -149,7 +149,7 @@ impl Bench {
         Self::open(Files::new(), options).expect("an empty directory opens").0
     }
 
-    /// Carries out everything that was submitted, and what follows from it.
+    /// Runs operations until none remain.
     pub(crate) fn settle(&mut self) {
         while let Some((ticket, operation)) = self.disk.next() {
             let result = self.disk.carry_out(&operation, usize::MAX);
@@ -157,7 +157,7 @@ impl Bench {
         }
     }
 
-    /// Carries out at most so many operations; returns how many are left to carry out.
+    /// Runs up to `operations` operations and returns the unused count.
     pub(crate) fn settle_at_most(&mut self, mut operations: usize) -> usize {
         while operations > 0
             && let Some((ticket, operation)) = self.disk.next()
@@ -174,12 +174,12 @@ impl Bench {
         self.storage.persist(group, WriteMark(mark), record);
     }
 
-    /// Begins to write what is queued.
+    /// Starts writing the queued records.
     pub(crate) fn flush(&mut self) {
         self.flush_at(Time::ZERO);
     }
 
-    /// The same, at some time.
+    /// Like `flush`, at the given time.
     pub(crate) fn flush_at(&mut self, now: Time) {
         self.storage.flush(now, &mut self.events);
     }
@@ -191,7 +191,7 @@ impl Bench {
         self.settle();
     }
 
-    /// The newest mark of a group that the storage vouched for.
+    /// The group's newest mark that was reported as durable.
     pub(crate) fn durable(&self, of: GroupId) -> u64 {
         let marks = self.events.iter().filter_map(|event| match event {
             StorageEvent::Persisted { group, mark } if *group == of => Some(mark.0),
@@ -200,7 +200,7 @@ impl Bench {
         marks.max().unwrap_or(0)
     }
 
-    /// A restart on what is on the disk.
+    /// Restarts from the current disk contents.
     pub(crate) fn reopen(&self, options: StorageOptions) -> Result<(Self, Groups), OpenError> {
         Self::open(self.disk.found(), options)
     }
@@ -253,7 +253,7 @@ pub(crate) fn snapshot(bench: &mut Bench, group: GroupId, last: EntryId, pieces:
     }
 }
 
-/// What the newest snapshot of group 1 holds.
+/// The content of group 1's newest snapshot.
 pub(crate) fn load(bench: &mut Bench) -> String {
     bench.events.clear();
     bench.storage.snapshot(G1, SnapshotOutput::Load, &mut bench.events);

@@ -1,10 +1,10 @@
-//! Adler-32 (RFC 1950), with which ZooKeeper checks its files.
+//! Adler-32 (RFC 1950), the checksum of ZooKeeper's files.
 
 const MODULUS: u32 = 65_521;
-/// So many bytes cannot overflow the sums between two reductions.
+/// The most bytes that can be summed between reductions without overflow.
 const RUN: usize = 5_552;
 
-/// The checksum of what was seen so far.
+/// A running checksum.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Adler {
     low: u32,
@@ -27,7 +27,7 @@ impl Adler {
         }
     }
 
-    /// As ZooKeeper writes it: a long.
+    /// The checksum as a long, which is how ZooKeeper stores it.
     pub(super) fn value(self) -> i64 {
         i64::from(self.high << 16 | self.low)
     }
@@ -44,7 +44,7 @@ pub(super) fn adler(bytes: &[u8]) -> i64 {
 mod tests {
     use super::*;
 
-    /// The value that RFC 1950's own example gives, and one long enough to need a reduction.
+    /// Checks a known value and an input long enough to need a reduction.
     #[test]
     fn it_is_adler_32() {
         assert_eq!(adler(b"Wikipedia"), 0x11e6_0398);

@@ -1,4 +1,4 @@
-//! Which files of ZooKeeper's directories belong together: its newest snapshot, and the logs that lead on from it.
+//! Selects the files to import from ZooKeeper's directories: the newest snapshot and the logs that follow it.
 //!
 //! ```text
 //! snapshot.1a   log.b ... log.19   log.1b ...        hexadecimal: last zxid before the snapshot began, first zxid of
@@ -7,16 +7,16 @@
 
 use crate::command::Zxid;
 
-/// What is to be read, in this order.
+/// The files to read, in order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Files {
-    /// Snapshots, the newest first: an older one is there for the case that a newer one is damaged.
+    /// Snapshots, newest first. Older ones are fallbacks in case of damage.
     pub snapshots: Vec<(Zxid, String)>,
     /// Logs, the oldest first.
     pub logs: Vec<(Zxid, String)>,
 }
 
-/// Sorts the names of a directory's files; other files are left out.
+/// Picks out and sorts the snapshots and logs among these file names.
 pub fn choose(names: impl IntoIterator<Item = String>) -> Files {
     let mut files = Files::default();
     for name in names {
@@ -38,8 +38,8 @@ fn numbered(name: &str, prefix: &str) -> Option<Zxid> {
 }
 
 impl Files {
-    /// The logs that may hold transactions after a snapshot's zxid: from the last one that begins at or before the
-    /// next transaction.
+    /// The logs that may contain transactions after the snapshot. The first is the last log that starts at or before
+    /// the next zxid.
     pub fn logs_after(&self, snapshot: Zxid) -> &[(Zxid, String)] {
         let later = self.logs.partition_point(|(first, _)| first.0 <= snapshot.0.saturating_add(1));
         &self.logs[later.saturating_sub(1)..]
@@ -70,7 +70,7 @@ mod tests {
         let logs = |zxid| -> Vec<&str> {
             files.logs_after(Zxid(zxid)).iter().map(|(_, name)| name.as_str()).collect()
         };
-        // A log that begins with the snapshot's own zxid holds what follows as well.
+        // A log that starts at the snapshot's zxid also contains later transactions.
         assert_eq!(logs(0x1_0000_0020), ["log.100000020", "log.200000001"]);
         assert_eq!(logs(0x1_0000_000f), ["log.100000001", "log.100000020", "log.200000001"]);
         assert_eq!(logs(0), ["log.1", "log.100000001", "log.100000020", "log.200000001"]);

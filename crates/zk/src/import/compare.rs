@@ -1,7 +1,7 @@
-//! In what two trees differ, for a check after an import.
+//! Compares two trees to verify an import.
 //!
-//! Left out of it, since an import leaves them behind or makes them anew: ephemerals (and what their going changes of
-//! their parents), the ensemble's configuration, and the usage that ZooKeeper counts below its quotas.
+//! The comparison skips data that an import drops or rebuilds: ephemerals and their effect on parents, the ensemble
+//! configuration, and quota usage.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +16,7 @@ use crate::tree::{anyone, perms};
 pub struct Difference {
     /// The znode.
     pub path: String,
-    /// What differs, in words: the source's first.
+    /// A description of the difference, with the source's value first.
     pub what: String,
 }
 
@@ -26,12 +26,12 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Whether everybody may do everything.
+/// Whether the ACL grants all permissions to everyone.
 pub(super) fn is_open(acl: &[AclEntry]) -> bool {
     acl == [AclEntry { perms: perms::ALL, identity: anyone() }]
 }
 
-/// Everything in which `found` differs from `source`, by path.
+/// All differences between `source` and `found`, ordered by path.
 pub fn compare(source: &ImportedTree, found: &ImportedTree) -> Vec<Difference> {
     let paths: BTreeSet<&String> = source.znodes.keys().chain(found.znodes.keys()).collect();
     let disturbed = disturbed_parents(source);
@@ -60,7 +60,7 @@ fn is_compared(path: &str) -> bool {
         && !(path.starts_with("/zookeeper/quota/") && path.ends_with("/zookeeper_stats"))
 }
 
-/// Parents that lose children when the ephemerals go.
+/// The parents of ephemerals, which lose those children in an import.
 fn disturbed_parents(tree: &ImportedTree) -> BTreeSet<&str> {
     let ephemerals = tree.znodes.iter().filter(|(_, znode)| is_ephemeral(znode));
     ephemerals.filter_map(|(path, _)| path::parent(path)).collect()

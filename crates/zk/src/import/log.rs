@@ -6,8 +6,8 @@
 //! record: session 8 | cxid 4 | zxid 8 | time 8 | type 4 | body, and since 3.6 a digest of the tree
 //! ```
 //!
-//! A server that dies while it writes leaves a torn record behind: its end is missing, and nothing follows. Everything else that does not check is
-//! damage. Transactions are numbered without gaps, so that a log that is missing shows.
+//! A crash during a write leaves a torn record: its end is missing and nothing follows it. Any other invalid record
+//! counts as damage. Zxids are consecutive, so a missing log is detected.
 
 use super::adler::adler;
 use super::{BadFile, ImportedTree};
@@ -22,7 +22,7 @@ const END_OF_RECORD: u8 = b'B';
 /// Session, cxid, zxid, time and type.
 const RECORD_BYTES_MIN: usize = 32;
 
-/// What was read of a log.
+/// The result of reading a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogRead {
     /// Transactions replayed.
@@ -33,13 +33,13 @@ pub struct LogRead {
     pub last: Option<Zxid>,
     /// Where a torn record begins, if the log ends with one.
     pub torn_at: Option<u64>,
-    /// Where a record begins in the middle of which the file ends: it was not copied whole.
+    /// The offset of a record cut off by the end of the file, which indicates an incomplete copy.
     pub cut_at: Option<u64>,
     /// Two transactions between which others are missing.
     pub gap: Option<(Zxid, Zxid)>,
 }
 
-/// Whose transaction, and when.
+/// A transaction's header.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) session: SessionId,
@@ -48,11 +48,10 @@ pub(super) struct Header {
     pub(super) kind: i32,
 }
 
-/// Replays the transactions of a log that come after `after` over a tree. At an error the tree holds what came before
-/// it.
+/// Replays the transactions later than `after` onto a tree. On error, the tree keeps the transactions replayed so far.
 pub fn read_log(after: Zxid, bytes: &[u8], tree: &mut ImportedTree) -> Result<LogRead, BadFile> {
     let mut read = LogRead::default();
-    // A server that died at once leaves a log without a header.
+    // A crash right after creating a log leaves it without a header.
     if bytes.iter().take(HEADER_BYTES).all(|byte| *byte == 0) {
         return Ok(read);
     }
@@ -82,11 +81,11 @@ pub fn read_log(after: Zxid, bytes: &[u8], tree: &mut ImportedTree) -> Result<Lo
     Ok(read)
 }
 
-/// Why there is no record.
+/// The reason why a record cannot be read.
 enum Broken {
     /// It was being written when the server died.
     Torn,
-    /// The file ends in it.
+    /// The file ends in the middle of the record.
     Cut,
     Damaged(&'static str),
 }
@@ -118,14 +117,14 @@ fn whole_record(rest: &[u8]) -> Result<&[u8], Broken> {
     }
 }
 
-/// Whether a whole record begins anywhere behind the first byte: what comes before it is no end of the log.
+/// Whether a valid record starts after the first byte, which would mean that the log does not end here.
 fn hides_a_record(rest: &[u8]) -> bool {
     let written = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let is_record = |at: usize| {
         let rest = &rest[at..written];
         let length = rest.get(8..FRAME_BYTES).and_then(|length| length.try_into().ok());
         let length = length.map_or(0, u32::from_be_bytes) as usize;
-        // Most places are ruled out by these two, without a look at the record.
+        // These two cheap checks rule out most offsets.
         length >= RECORD_BYTES_MIN
             && rest.get(FRAME_BYTES + length) == Some(&END_OF_RECORD)
             && whole_record(rest).is_ok()
@@ -159,7 +158,7 @@ fn replay_record(
     Ok(())
 }
 
-/// Whether nothing can have happened between two transactions: each leader counts from 1 on, and tells its epoch in the upper half.
+/// Whether two zxids are consecutive. The upper half of a zxid is the leader's epoch, and each leader counts from 1.
 fn follows(before: Zxid, next: Zxid) -> bool {
     let begins = next.0 >> 32 > before.0 >> 32 && next.0 as u32 == 1;
     begins || next.0 <= before.0.saturating_add(1)

@@ -1,5 +1,5 @@
-//! What ZooKeeper leaves on disk, read into a tree of ours (ZK-19): snapshots, also fuzzy ones, and the transaction
-//! logs replayed over them.
+//! Imports ZooKeeper's data files (ZK-19): reads a snapshot, which may be fuzzy, and replays the transaction logs onto
+//! it.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -10,16 +10,15 @@
 //! | `choose` | which files of a directory belong together |
 //! | `compare` | in what two trees differ |
 //!
-//! Everything takes bytes and trusts none of them: lengths are checked before memory is taken, and a damaged file is
-//! refused with the byte where it stops making sense, never read in part.
+//! All input is untrusted. Lengths are checked before allocation. A damaged file is rejected with the offset of the
+//! error and is never partially imported.
 //!
-//! **Fuzzy snapshots.** ZooKeeper writes a snapshot while transactions go on, so the file may hold effects of
-//! transactions later than the zxid in its name. Replaying every transaction after that zxid repairs it, since
-//! transactions carry results (the version after, the parent's count after), not changes: what was applied twice is the
-//! same as once.
+//! **Fuzzy snapshots.** ZooKeeper writes snapshots while it applies transactions, so a file may include changes later
+//! than the zxid in its name. Replaying all transactions after that zxid makes the tree consistent. Replay is
+//! idempotent, because transactions record resulting values, such as the new version, rather than deltas.
 //!
-//! Not here: files, directories, compression, and copying from a running server over the client protocol; those hand
-//! an [`ImportedTree`] over just the same.
+//! The caller handles files, directories and compression. Copying from a live server over the client protocol also
+//! happens elsewhere, and produces the same [`ImportedTree`].
 
 mod adler;
 mod choose;
@@ -40,32 +39,32 @@ pub use snapshot::read_snapshot;
 use crate::command::{AclList, SessionId, Stat, Zxid};
 use crate::path;
 
-/// A file does not make sense from a byte on.
+/// A parse error in a ZooKeeper file.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("byte {at}: {what}")]
 pub struct BadFile {
-    /// Where, from the start of the (uncompressed) file.
+    /// The offset of the error in the uncompressed file.
     pub at: u64,
     /// What is wrong.
     pub what: String,
 }
 
-/// Whose a znode is: ZooKeeper keeps all of this in `ephemeralOwner`.
+/// A znode's owner or special kind, which ZooKeeper encodes in `ephemeralOwner`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Owner {
-    /// Nobody's: a persistent znode.
+    /// A persistent znode.
     #[default]
     Nobody,
-    /// A session's: an ephemeral.
+    /// An ephemeral znode owned by this session.
     Session(SessionId),
     /// A container.
     Container,
-    /// Goes when it was not changed for this many milliseconds and has no children.
+    /// A znode that expires once it is childless and unmodified for this many milliseconds.
     Ttl(i64),
 }
 
 impl Owner {
-    /// Reads ZooKeeper's number: `EphemeralType`.
+    /// Decodes `ephemeralOwner` (ZooKeeper's `EphemeralType`).
     pub(crate) fn from_number(number: i64) -> Self {
         const TTL_MARK: u64 = 0xff_0000;
         match number {
@@ -77,39 +76,38 @@ impl Owner {
     }
 }
 
-/// A znode that comes from elsewhere.
+/// An imported znode.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImportedZnode {
     /// Its data; `None` is the protocol's null.
     pub data: Option<Vec<u8>>,
-    /// Its access control list; `None` if the snapshot names one that it does not hold, which happens in a fuzzy
-    /// one until the log is replayed.
+    /// The ACL. `None` if a fuzzy snapshot refers to an ACL that it lacks; replaying the log fills it in.
     pub acl: Option<AclList>,
-    /// Whose it is.
+    /// The znode's owner or kind.
     pub owner: Owner,
-    /// Transactions, times and versions. `cversion`, lengths and counts follow from the rest and are 0 here.
+    /// Zxids, times and versions. `cversion`, lengths and counts are derived later and are 0 here.
     pub stat: Stat,
     /// Children ever created: the next sequential suffix.
     pub created: u64,
 }
 
-/// A tree that comes from elsewhere.
+/// An imported tree.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImportedTree {
-    /// Every znode by path: a parent stands before its children.
+    /// All znodes by path, so a parent sorts before its children.
     pub znodes: BTreeMap<String, ImportedZnode>,
     /// Sessions and their timeouts in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
     /// The highest transaction seen.
     pub last_zxid: Zxid,
-    /// Everything up to this transaction is there.
+    /// The tree includes all transactions up to this one.
     replayed: Zxid,
     /// The ephemerals of each session.
     ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
 }
 
 impl ImportedTree {
-    /// Adds a znode, or puts it in the place of the one there.
+    /// Adds or replaces a znode.
     pub fn insert(&mut self, path: String, znode: ImportedZnode) {
         for zxid in [znode.stat.czxid, znode.stat.mzxid, znode.stat.pzxid] {
             self.last_zxid = self.last_zxid.max(zxid);
@@ -129,7 +127,7 @@ impl ImportedTree {
         }
     }
 
-    /// Counts what there is.
+    /// Computes the tree's statistics.
     pub fn summary(&self) -> Summary {
         let mut summary = Summary::default();
         for (path, znode) in &self.znodes {
@@ -153,7 +151,8 @@ impl ImportedTree {
         summary
     }
 
-    /// The first znode whose parent is missing or whose list is unknown: the files do not belong together.
+    /// Describes the first znode with a missing parent or ACL. Such a znode means that the files do not belong
+    /// together.
     pub fn flaw(&self) -> Option<String> {
         self.znodes.iter().find_map(|(path, znode)| {
             let orphan = path::parent(path).is_some_and(|parent| !self.znodes.contains_key(parent));
@@ -171,20 +170,20 @@ impl ImportedTree {
 const QUOTA_ROOT: &str = "/zookeeper/quota/";
 const QUOTA_LEAF: &str = "/zookeeper_limits";
 
-/// What a tree holds, in numbers.
+/// Statistics about an imported tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
-    /// Znodes, the system's own included.
+    /// The number of znodes, including system znodes.
     pub znodes: u64,
-    /// Bytes of their data.
+    /// The total size of their data.
     pub data_bytes: u64,
-    /// Ephemeral ones among them.
+    /// The number of ephemeral znodes.
     pub ephemerals: u64,
-    /// Containers among them.
+    /// The number of containers.
     pub containers: u64,
-    /// Those with a time to live.
+    /// The number of TTL znodes.
     pub ttl: u64,
-    /// Those whose list is not "everybody may do everything".
+    /// The number of znodes whose ACL restricts access.
     pub restricted: u64,
     /// Quotas set.
     pub quotas: u64,

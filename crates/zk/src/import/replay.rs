@@ -1,7 +1,7 @@
-//! One transaction of ZooKeeper's log, carried out as ZooKeeper replays it over a snapshot that may hold it already.
+//! Replays a ZooKeeper transaction onto a snapshot that may already include it.
 //!
-//! Transactions carry results. What they meet otherwise than they expect (a create of what is there, a delete of what
-//! is not) was in the snapshot already, and only what they say of the parent is taken over.
+//! Transactions record resulting values. If a create finds an existing znode or a delete finds none, the snapshot
+//! already includes the change and only the parent is updated.
 
 use super::log::Header;
 use super::{ImportedTree, ImportedZnode, Owner};
@@ -9,7 +9,7 @@ use crate::command::{AclList, Stat};
 use crate::path;
 use crate::wire::{BadPacket, JuteReader, opcode};
 
-/// Types of transactions that are no requests of clients.
+/// Transaction types that are internal to the server.
 mod kind {
     pub(super) const ERROR: i32 = -1;
     pub(super) const CREATE_SESSION: i32 = -10;
@@ -19,7 +19,7 @@ mod kind {
 }
 
 impl ImportedTree {
-    /// Carries out a transaction whose body `input` begins with.
+    /// Replays the transaction whose body starts at `input`.
     pub(super) fn replay(
         &mut self,
         header: Header,
@@ -52,7 +52,7 @@ impl ImportedTree {
         Ok(())
     }
 
-    /// A transaction that failed was logged with the error of each part: nothing of it happened.
+    /// Replays a multi. A failed multi is logged with an error per operation and has no effect.
     fn replay_multi(
         &mut self,
         header: Header,
@@ -85,14 +85,14 @@ impl ImportedTree {
             _ if input.bool()? => Owner::Session(header.session),
             _ => Owner::Nobody,
         };
-        // Logs of before 3.4 end here.
+        // Records from before ZooKeeper 3.4 end here.
         let parent_created = if input.is_empty() { -1 } else { input.int()? };
         if let Owner::Ttl(ttl) = &mut owner {
             *ttl = input.long()?;
         }
         self.parent_gained(header, &path, parent_created);
         match self.znodes.get_mut(&path) {
-            // The snapshot's table of lists may be older than its znodes.
+            // The snapshot's ACL table may be older than its znodes.
             Some(there) => {
                 there.acl.get_or_insert(acl);
             }
@@ -108,7 +108,7 @@ impl ImportedTree {
         Ok(())
     }
 
-    /// A child was created: the parent's count after it, or -1 for one more.
+    /// Updates the parent of a new child. `created` is its new creation count, or -1 to increment the count.
     fn parent_gained(&mut self, header: Header, path: &str, created: i32) {
         let parent = path::parent(path).and_then(|parent| self.znodes.get_mut(parent));
         let Some(parent) = parent else { return };

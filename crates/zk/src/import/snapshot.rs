@@ -9,7 +9,7 @@
 //! Adler-32 of all before, 8 | "/"       then, since 3.6 and 3.9, blocks with a seal of their own, which are not read
 //! ```
 //!
-//! The root's path is empty. `cversion` is the number of children ever created here, not what clients see.
+//! The root's path is empty. In the file, `cversion` counts only child creations, unlike the value that clients see.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +21,10 @@ use crate::wire::{BadPacket, JuteReader};
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 const VERSION: i32 = 2;
-/// The list that everybody may do everything; it is in no table.
+/// The id of the open ACL, which is not stored in the table.
 const OPEN: i64 = -1;
 
-/// Reads a snapshot that was taken after transaction `zxid` (the number in its name). A damaged one gives nothing.
+/// Reads a snapshot whose file name contains `zxid`. Fails if any part is damaged.
 pub fn read_snapshot(zxid: Zxid, bytes: &[u8]) -> Result<ImportedTree, BadFile> {
     let mut input = JuteReader::new(bytes);
     let mut tree = ImportedTree { last_zxid: zxid, replayed: zxid, ..ImportedTree::default() };

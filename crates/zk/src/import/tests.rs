@@ -1,5 +1,5 @@
-//! Files as ZooKeeper lays them out, made byte by byte, and what becomes of them. Files that a real ZooKeeper wrote are
-//! read end to end by `interop/import.sh`.
+//! Tests the import with synthetic files in ZooKeeper's format. `interop/import.sh` tests files written by a real
+//! ZooKeeper.
 
 use quorate_contracts::{LogIndex, StateMachine};
 
@@ -24,7 +24,7 @@ fn open() -> Vec<AclEntry> {
     vec![AclEntry { perms: perms::ALL, identity: anyone() }]
 }
 
-/// A znode of a snapshot: path, data, number of its list, owner, children created; zxids and times are `zxid`.
+/// Writes a znode to a snapshot, with all zxids and times set to `zxid`.
 fn znode(
     out: &mut JuteWriter,
     path: &str,
@@ -118,7 +118,7 @@ fn delete(path: &str) -> Vec<u8> {
     record(|out| out.str(path))
 }
 
-/// ZK-19: data, lists, kinds, sessions and numbers of a snapshot are all there.
+/// ZK-19: a snapshot's data, ACLs, znode kinds, sessions and counters are all imported.
 #[test]
 fn a_snapshot_is_read_whole() {
     let ttl = 0xff00_0000_0000_0000_u64 as i64 | 5_000;
@@ -151,8 +151,7 @@ fn a_snapshot_is_read_whole() {
     assert_eq!(summary, expected);
 }
 
-/// ZK-19: a fuzzy snapshot holds some of what happened while it was written. Replaying everything after its zxid gives
-/// what replaying over an exact one gives.
+/// ZK-19: replaying the log onto a fuzzy snapshot gives the same tree as replaying it onto an exact one.
 #[test]
 fn a_fuzzy_snapshot_is_repaired_by_the_log() {
     let transactions = [
@@ -178,7 +177,7 @@ fn a_fuzzy_snapshot_is_repaired_by_the_log() {
     assert_eq!((exact.znodes["/a"].created, exact.znodes["/a"].stat.pzxid), (1, Zxid(0x14)));
     assert_eq!(exact.znodes["/"].created, 6);
 
-    // Written between 0x12 and 0x16, the parts at different times; the list of /a is in no table yet.
+    // The snapshot was written between 0x12 and 0x16, and its table lacks the ACL of /a.
     let fuzzy = replayed(snapshot(|out| {
         out.str("/a");
         out.buffer(Some(b"2"));
@@ -197,7 +196,7 @@ fn a_fuzzy_snapshot_is_repaired_by_the_log() {
     assert_eq!(fuzzy, exact);
 }
 
-/// All of a multi, or nothing of one that failed; containers, times to live, lists; ephemerals go with their session.
+/// Covers successful and failed multis, containers, TTLs, ACLs and the ephemerals of a closed session.
 #[test]
 fn every_type_of_transaction_is_replayed() {
     let multi = |parts: &[(i32, Vec<u8>)]| {
@@ -253,7 +252,8 @@ fn every_type_of_transaction_is_replayed() {
     assert_eq!(tree.sessions.keys().copied().collect::<Vec<_>>(), [SessionId(0x77)]);
 }
 
-/// A torn last record is left out and told; a file that ends in one was not copied whole; everything else is damage, and hides nothing.
+/// A torn final record is skipped and reported, and a truncated file is reported as an incomplete copy. Anything else
+/// is damage.
 #[test]
 fn a_torn_tail_is_cut_and_damage_is_refused() {
     let whole = log(&[
@@ -279,7 +279,7 @@ fn a_torn_tail_is_cut_and_damage_is_refused() {
     let fails = "a record fails its checksum";
     assert_eq!(with(&|bytes| bytes[16 + 30] ^= 1), damaged(16, fails));
     assert_eq!(with(&|bytes| bytes[second + 30] ^= 1), damaged(second, fails));
-    // A length that leads too far, and a record that is gone, would end the log before what follows.
+    // An excessive length or a zeroed record must not be mistaken for the end of the log.
     let follow = "a record is damaged, and others follow";
     assert_eq!(with(&|bytes| bytes[16 + 8] = 1), damaged(16, follow));
     assert_eq!(with(&|bytes| bytes[16 + 10] = 1), damaged(16, follow));
@@ -288,7 +288,7 @@ fn a_torn_tail_is_cut_and_damage_is_refused() {
     assert!(read(b"ZKSN, not a log at all").is_err());
 }
 
-/// Transactions that are missing show by the numbers of the others; a new leader begins with 1.
+/// Gaps in the zxids reveal missing transactions. A new leader starts counting at 1.
 #[test]
 fn gaps_between_logs_are_seen() {
     let read = |zxids: &[&[i64]]| {
@@ -307,14 +307,14 @@ fn gaps_between_logs_are_seen() {
     assert_eq!(read(&[&[0x11, 0x1_0000_0002]]), [second]);
 }
 
-/// Whatever byte of a file is wrong or missing: it is refused, in time and without memory that it did not pay for.
+/// A corrupt or missing byte at any offset is rejected without hanging or excessive allocation.
 #[test]
 fn no_broken_file_is_taken_for_a_whole_one() {
     let whole = snapshot(|out| znode(out, "/a", b"one", 1, 0, 7, 5));
     for at in 0..whole.len() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x80;
-        // The database's id means nothing, but the checksum covers it.
+        // The database id is unused, but the checksum covers it.
         assert!(read_snapshot(Zxid(3), &bytes).is_err(), "byte {at} flipped");
         assert!(read_snapshot(Zxid(3), &whole[..at]).is_err(), "cut at {at}");
     }
@@ -327,7 +327,7 @@ fn no_broken_file_is_taken_for_a_whole_one() {
     }
 }
 
-/// ZK-19: the new cluster goes on above the old one; ephemerals stay behind, and what they were part of shows it.
+/// ZK-19: the new cluster's zxids start above the old ones. Ephemerals are dropped and their parents are updated.
 #[test]
 fn a_founded_tree_goes_on_above_the_imported_one() {
     let bytes = snapshot(|out| {
@@ -352,7 +352,7 @@ fn a_founded_tree_goes_on_above_the_imported_one() {
     assert_eq!(tree.znode("/a").expect("it was kept").stat().cversion, 14);
     assert_eq!(tree.znode("/zookeeper/config").and_then(|znode| znode.data()), Some(&b""[..]));
 
-    // The snapshot that a new node starts from holds the same, offset included.
+    // A new node's snapshot contains the same state, including the zxid offset.
     let mut bytes = Vec::new();
     tree.begin_snapshot();
     while tree.snapshot_slice(64, &mut bytes) == quorate_contracts::Progress::More {}
@@ -366,7 +366,7 @@ fn a_founded_tree_goes_on_above_the_imported_one() {
     assert_eq!(restored.last_zxid(), Zxid(founding.zxid.0 + 1));
 }
 
-/// A znode without a parent, or without a known list, is told rather than left out.
+/// A znode with a missing parent or ACL is reported as an error.
 #[test]
 fn files_that_do_not_belong_together_are_refused() {
     let tree = |path: &'static str, list| {

@@ -1,7 +1,8 @@
-//! The commands of ZooKeeper's AdminServer. Scripts and agents take fields of their JSON by name, so names and types are those of ZooKeeper 3.9.
+//! The commands of ZooKeeper's AdminServer. JSON field names and types match ZooKeeper 3.9, because scripts and agents
+//! depend on them.
 //!
-//! Not here: HTTP, and what only the driver can answer: `snapshot`, `last_snapshot`. Left out: `restore` and `shed_connections`, which
-//! would take something away from clients, and the trace masks.
+//! The driver handles HTTP and the `snapshot` and `last_snapshot` commands. The trace masks and the disruptive commands
+//! `restore` and `shed_connections` are not implemented.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use super::{ConnectionId, Server, json};
 use crate::ensemble::ServerLine;
 use crate::tree::Tree;
 
-/// Every command with all of its names; the first is the one by which it calls itself.
+/// Each command's primary name, followed by its aliases.
 const COMMANDS: [&[&str]; 23] = [
     &["configuration", "conf", "config"],
     &["connection_stat_reset", "crst"],
@@ -42,10 +43,10 @@ const COMMANDS: [&[&str]; 23] = [
     &["watches_by_path", "wchp"],
     &["zabstate"],
 ];
-/// Those that are answered while there is no leader.
+/// The commands that work without a leader.
 const ALWAYS: [&str; 4] = ["environment", "monitor", "system_properties", "zabstate"];
 
-/// An `fdatasync` that took so long is one too many (ZooKeeper's `fsync.warningthresholdms`).
+/// The duration above which an `fdatasync` counts as slow (ZooKeeper's `fsync.warningthresholdms`).
 const SLOW_SYNC_US: u64 = 1_000_000;
 
 /// The names of the commands.
@@ -54,7 +55,7 @@ pub fn admin_commands() -> impl Iterator<Item = &'static str> {
 }
 
 impl Server {
-    /// The answer to a command: an object with its name, an error or null, and its fields.
+    /// Runs a command and returns a JSON object with its name, an error or null, and its fields.
     pub(super) fn answer_admin(&mut self, now: Time, name: &str, tree: &Tree) -> String {
         let command = COMMANDS.iter().find(|names| names.contains(&name)).map(|names| names[0]);
         let mut answer = Map::from_iter([("error".to_string(), Value::Null)]);
@@ -72,7 +73,7 @@ impl Server {
         json::text(&Value::Object(answer))
     }
 
-    /// Whether no client is served.
+    /// Whether the server is unavailable to clients.
     fn is_away(&self, now: Time) -> bool {
         self.leader.is_none() && !self.is_read_only(now)
     }
@@ -166,7 +167,7 @@ impl Server {
         all.map(|(key, value)| (key, value.into())).collect::<Map<_, _>>().into()
     }
 
-    /// The lines of `mntr`, without the beginning that they have in common.
+    /// The `mntr` metrics without their `zk_` prefix.
     fn monitor(&self, now: Time, tree: &Tree) -> Value {
         let text = self.mntr(now, Precision::Milliseconds, tree);
         let pairs = text.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
@@ -272,7 +273,7 @@ impl Server {
         self.server_lines(tree).into_iter().find(|line| line.id == id)
     }
 
-    /// A server that publishes no port for clients is told with none.
+    /// The ensemble's servers. The client address is empty if a server publishes none.
     fn server_lines(&self, tree: &Tree) -> Vec<ServerLine> {
         let parse = |line: &str| {
             let bare = || ServerLine::parse(&format!("{line};0"));
@@ -336,7 +337,7 @@ fn sizes(sizes: &Sizes) -> Value {
     })
 }
 
-/// One address, where ZooKeeper's servers may have several.
+/// Formats a single address in ZooKeeper's multi-address layout.
 fn addresses(host: &str, port: u16) -> Value {
     let address = format!("{host}:{port}");
     json!({

@@ -1,7 +1,7 @@
-//! Outcomes become replies, events become notifications.
+//! Turns applied outcomes into replies and events into watch notifications.
 //!
-//! Order (ZK-12): of one entry, notifications are written first, then the reply to the write that caused
-//! them, then the reads that waited for it, which see exactly the state after it.
+//! Ordering (ZK-12): for each entry, notifications are sent first, then the reply to the write, then the replies to
+//! reads queued behind it. Those reads see exactly the state after the write.
 
 use bytes::Bytes;
 use quorate_contracts::{RequestId, ServiceOutput, Time};
@@ -16,7 +16,7 @@ use crate::wire::{
 };
 
 impl Server {
-    /// Tells those who watch, and learns of sessions that moved or ended.
+    /// Fires watches and handles sessions that moved or ended.
     pub(super) fn tell_events(&mut self, events: &[Event], tree: &Tree, out: &mut Outputs) {
         for event in events {
             match event {
@@ -27,8 +27,8 @@ impl Server {
                         self.close(connection, out);
                     }
                 }
-                // A connection that the session has left stays, as in ZooKeeper, until it writes: then it
-                // is told that the session has moved.
+                // As in ZooKeeper, the session's old connection stays open until its next write fails with
+                // `SessionMoved`.
                 Event::SessionAttached { session, .. } => {
                     self.session_attached(*session, tree);
                 }
@@ -56,7 +56,7 @@ impl Server {
         }
     }
 
-    /// An entry was applied: whoever waits for it is answered.
+    /// Answers the request that was waiting for an applied entry, if any.
     pub(super) fn applied(
         &mut self,
         now: Time,
@@ -88,13 +88,13 @@ impl Server {
                 self.dismiss(connection, id, ErrorCode::SessionExpired, tree, out);
             }
             Outcome::Gap => self.fill_gap(now, connection, out),
-            // Its first copy was answered, or will be when its turn comes.
+            // A duplicate is answered when its first copy is applied.
             Outcome::Duplicate | Outcome::Expired(_) | Outcome::Reaped(_) | Outcome::Published => {}
         }
     }
 
-    /// Something before it was lost on its way, and nothing later took effect: all that waits is proposed again,
-    /// in order. Copies from before that may make the same complaint for a while.
+    /// Proposes all pending writes again, in order, after one was lost. None of the later writes took effect. Older
+    /// copies may report the same gap for a while and are ignored.
     fn fill_gap(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         if let Some(known) = self.connections.get_mut(&connection)
             && !known.held
@@ -104,7 +104,7 @@ impl Server {
         }
     }
 
-    /// What was refused has got through, or reads that were kept are answered: the writes behind may go.
+    /// Proposes deferred writes after a refused proposal has succeeded or the blocking reads have been answered.
     fn release_held(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if known.has_caught_up() | std::mem::take(&mut known.held) {
@@ -116,7 +116,7 @@ impl Server {
         self.take_waiting(connection, |known| known.take_write(id))
     }
 
-    /// Takes something of what waits on a connection.
+    /// Removes a request from a connection's queue and updates the server's byte count.
     pub(super) fn take_waiting<T>(
         &mut self,
         connection: ConnectionId,
@@ -129,7 +129,7 @@ impl Server {
         taken
     }
 
-    /// Counts a request that is answered.
+    /// Records statistics for an answered request.
     pub(super) fn account(
         &mut self,
         now: Time,
@@ -143,7 +143,7 @@ impl Server {
         self.with(connection, |c| c.statistics.answered(now, arrived, last));
     }
 
-    /// A write took effect, or was refused: the reply, and the reads that waited for it.
+    /// Replies to an applied write, successful or not, and to the reads queued behind it.
     fn written(
         &mut self,
         now: Time,
@@ -171,7 +171,7 @@ impl Server {
         self.let_go_on(connection, out);
     }
 
-    /// Answers the reads that no write is before any more.
+    /// Answers the reads at the front of the queue.
     pub(super) fn answer_waiting_reads(
         &mut self,
         now: Time,
@@ -189,7 +189,7 @@ impl Server {
         self.take_waiting(connection, Connection::take_read)
     }
 
-    /// The session is not this connection's any more.
+    /// Fails a write and closes a connection whose session has moved or expired.
     fn dismiss(
         &mut self,
         connection: ConnectionId,

@@ -1,4 +1,4 @@
-//! What is known of one connection, and the requests that wait on it.
+//! The state and request queue of a client connection.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -14,26 +14,25 @@ use super::{HELLO_MAX, SILENCE_MARGIN};
 use crate::command::{Attachment, Identity, SessionId};
 use crate::wire::{ConnectRequest, RequestHeader};
 
-/// How far a connection has come.
+/// The progress of a connection's handshake.
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
-    /// The client has not said who it is.
+    /// Waiting for the connect request.
     Fresh,
-    /// It has seen a newer state than there is here: it waits a little.
+    /// The client has seen a newer zxid and waits briefly for this server to catch up.
     Ahead { request: ConnectRequest, until: Time },
-    /// Its session is being created or attached.
+    /// The session is being created or attached.
     Joining { request: ConnectRequest, proposal: Proposal, proposed: Time, timeout_ms: u32 },
-    /// It has a session.
+    /// The session is established.
     Attached { session: SessionId, attachment: Attachment },
-    /// It reads what is here while there is no quorum; nobody else knows of it.
+    /// The client reads local state while there is no quorum. Other servers do not know about it.
     ReadOnly,
 }
 
 /// A connection.
 ///
-/// Invariant: the first request that waits is a write, and a read waits only behind a write; but for a
-/// `slow` client, one that does not take its replies: its reads wait at the front, and no write behind
-/// them is proposed before they are answered.
+/// Invariant: in [`Pipeline::Open`], an ungated read is queued only behind another request. In [`Pipeline::Stalled`],
+/// reads wait at the front of the queue, and later writes are not proposed until they are answered.
 #[derive(Clone, Debug)]
 pub(super) struct Connection {
     pub(super) peer: IpAddr,
@@ -42,69 +41,69 @@ pub(super) struct Connection {
     pub(super) secret: [u8; 16],
     pub(super) stage: Stage,
     pub(super) timeout_ms: u32,
-    /// Who the client has proven to be.
+    /// The client's authenticated identities.
     pub(super) identities: Vec<Identity>,
-    /// It was sent a challenge, which it may answer once.
+    /// The pending SASL challenge, which can be answered once.
     pub(super) sasl: Option<Exchange>,
-    /// Packets that came before its session was there.
+    /// Packets received before the session was established.
     pub(super) early: Vec<Bytes>,
     /// Requests that are not answered yet, in order.
     waiting: VecDeque<Waiting>,
-    /// How many bytes they take.
+    /// The memory used by the queued requests.
     pub(super) waiting_bytes: usize,
     waiting_writes: usize,
     /// Number of the next write of this attachment.
     pub(super) next_sequence: u64,
-    /// The driver was told to read no more.
+    /// Whether the driver was told to stop reading from the socket.
     pub(super) paused: bool,
-    /// The client sends nothing more.
+    /// Whether the client has closed its sending side.
     pub(super) half_closed: bool,
-    /// When it was heard last, in the steady time of sessions.
+    /// When the client was last active, on the session clock.
     pub(super) heard: Time,
-    /// Bytes that were written and that the driver has not said to be out.
+    /// Bytes written that the driver has not yet confirmed as sent.
     pub(super) unread_bytes: usize,
-    /// How many of them the driver was asked about.
+    /// The part of `unread_bytes` covered by the pending `TellWhenOut`, if there is one.
     pub(super) asked_about: Option<usize>,
     /// Its reads are not answered until the client has taken what it was sent, or until its reconfig is done.
     slow: bool,
-    /// Requests that wait and let no write behind them go.
+    /// The number of queued requests that block later writes.
     gates: usize,
     /// There is a write that was not proposed yet, because of requests that wait before it.
     kept_writes: bool,
-    /// A reconfig that the driver carries out.
+    /// The reconfig in progress.
     pub(super) reconfiguring: Option<Reconfiguring>,
-    /// Its reads see everything that was acknowledged to anybody before they came (ZK-8).
+    /// Whether reads see all writes acknowledged to any client before they arrived (ZK-8).
     pub(super) linearizable: bool,
     /// One of its proposals was refused: those after it would leave a gap, and wait.
     pub(super) held: bool,
-    /// How often its proposals were made again since one of them was answered.
+    /// The number of retries since a proposal was last answered.
     retries: u32,
-    /// When all of them were made again last.
+    /// When all pending proposals were last repeated.
     repeated: Option<Time>,
     pub(super) statistics: ConnectionStatistics,
 }
 
-/// A request that waits.
+/// A queued request.
 #[derive(Clone, Debug)]
 pub(super) enum Waiting {
-    /// A write, until it is applied here.
+    /// A write waiting to be applied locally.
     Write(Box<PendingWrite>),
-    /// A read, until the writes before it are answered.
+    /// A read waiting for earlier requests.
     Read { packet: Bytes, arrived: Time, gate: Gate },
 }
 
-/// Whether a request that waits lets others go before it is answered.
+/// Whether a queued read blocks later writes from being proposed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Gate {
-    /// It does: it is answered as soon as those before it are.
+    /// The read blocks nothing and is answered right after the earlier requests.
     Open,
-    /// A linearizable read: it is answered after this barrier, and writes behind it must not come first.
+    /// A linearizable read that waits for this barrier. Later writes must not overtake it.
     Barrier(RequestId),
-    /// The same, whose barrier is behind it; or a reconfig, which takes a while once its turn has come.
+    /// A linearizable read whose barrier has completed, or a reconfig. Later writes stay blocked.
     Turn,
 }
 
-/// A write on its way through the log.
+/// A write that has not been applied yet.
 #[derive(Clone, Debug)]
 pub(super) struct PendingWrite {
     pub(super) header: RequestHeader,
@@ -112,13 +111,13 @@ pub(super) struct PendingWrite {
     pub(super) opcodes: Vec<i32>,
     pub(super) proposal: Proposal,
     pub(super) proposed: Time,
-    /// It was proposed more than once: a refusal of one copy says nothing of the others.
+    /// Whether it was proposed more than once, in which case a refusal does not prove that it failed.
     pub(super) again: bool,
     pub(super) arrived: Time,
 }
 
 impl Waiting {
-    /// The memory that it takes, about.
+    /// The approximate memory size of the request.
     fn bytes(&self) -> usize {
         const OVERHEAD: usize = 100;
         match self {
@@ -180,58 +179,59 @@ impl Connection {
         }
     }
 
-    /// Whether it reads, or has a session.
+    /// Whether the handshake is complete.
     pub(super) fn has_come_in(&self) -> bool {
         matches!(self.stage, Stage::Attached { .. } | Stage::ReadOnly)
     }
 
-    /// When it counts as silent if nothing more is heard of it, in steady time.
+    /// When the connection times out without further activity, on the session clock.
     pub(super) fn silent_at(&self) -> Time {
         let timeout = Duration::from_millis(self.timeout_ms.into());
         self.heard + if self.has_come_in() { timeout + SILENCE_MARGIN } else { HELLO_MAX }
     }
 
-    /// Whether the server reads nothing from it although its client takes all replies: then it is not the client's fault that
-    /// nothing is heard of it.
+    /// Whether the server has paused a client that keeps up with its replies. Such a client must not time out.
     pub(super) fn is_unheard(&self) -> bool {
         self.paused && !self.half_closed && self.asked_about.is_none()
     }
 
-    /// Whether its client sends nothing more and has all its answers. One that left before it had a session asked nothing else.
+    /// Whether the client has half-closed the connection and all its requests are answered. A pending handshake does
+    /// not count as a request.
     pub(super) fn is_over(&self) -> bool {
         let is_answered = self.waiting.is_empty() && self.early.is_empty();
         self.half_closed && is_answered && self.reconfiguring.is_none()
     }
 
-    /// How many requests wait.
+    /// The number of queued requests.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether a read may be answered at once: nothing waits before it, and the client takes what it is sent.
+    /// Returns whether a new read can be answered immediately. Stalls the pipeline if the read is first in line but
+    /// replies are blocked.
     pub(super) fn may_read(&mut self) -> bool {
         self.slow |= self.waiting.is_empty() && self.is_kept();
         self.waiting.is_empty() && !self.slow
     }
 
-    /// Whether what is next in turn must not be answered yet.
+    /// Whether replies must wait for a slow client or a reconfig.
     fn is_kept(&self) -> bool {
         self.asked_about.is_some() || self.reconfiguring.is_some()
     }
 
-    /// Whether a write may be proposed at once. If not, it is kept until those before it are answered.
+    /// Returns whether a new write can be proposed immediately. If not, records that it is deferred.
     pub(super) fn may_propose(&mut self) -> bool {
         let may = !self.held && !self.slow && self.gates == 0;
         self.kept_writes |= !may;
         may
     }
 
-    /// The driver carries out its reconfig.
+    /// Stalls the pipeline while the driver runs a reconfig.
     pub(super) fn begin_reconfiguring(&mut self, reconfiguring: Reconfiguring) {
         (self.reconfiguring, self.slow) = (Some(reconfiguring), true);
     }
 
-    /// A barrier was passed.
+    /// Marks a read barrier as complete.
     pub(super) fn passed(&mut self, barrier: RequestId) {
         for waiting in &mut self.waiting {
             if let Waiting::Read { gate, .. } = waiting
@@ -242,7 +242,7 @@ impl Connection {
         }
     }
 
-    /// The barriers that it waits for.
+    /// The pending read barriers.
     pub(super) fn barriers(&self) -> impl Iterator<Item = RequestId> {
         self.waiting.iter().filter_map(|waiting| match waiting {
             Waiting::Read { gate: Gate::Barrier(id), .. } => Some(*id),
@@ -250,7 +250,7 @@ impl Connection {
         })
     }
 
-    /// One more request waits.
+    /// Appends a request to the queue.
     pub(super) fn wait(&mut self, waiting: Waiting) {
         self.waiting_bytes += waiting.bytes();
         self.waiting_writes += usize::from(matches!(waiting, Waiting::Write(_)));
@@ -258,12 +258,12 @@ impl Connection {
         self.waiting.push_back(waiting);
     }
 
-    /// Everything that was made for the log and is not answered, in order.
+    /// All unanswered proposals, in order.
     pub(super) fn proposals(&self) -> impl Iterator<Item = &Proposal> {
         self.joining().into_iter().chain(self.waiting.iter().filter_map(Waiting::proposal))
     }
 
-    /// Those of its proposals that may be in the log by now, in order.
+    /// The proposals that no gate blocks, in order.
     fn sendable(&self) -> impl Iterator<Item = &Proposal> {
         let before = self.waiting.iter().take_while(|waiting| !waiting.is_gate());
         self.joining().into_iter().chain(before.filter_map(Waiting::proposal))
@@ -276,14 +276,14 @@ impl Connection {
         }
     }
 
-    /// Whether its proposals have waited so long that they may be lost. The wait doubles each time: a
-    /// cluster that is only slow must not drown in what it has already.
+    /// Whether the oldest proposal has timed out. The timeout doubles with each retry, so that retries do not overload
+    /// a slow cluster.
     pub(super) fn is_overdue(&self, now: Time, patience: Duration) -> bool {
         let patience = patience * 2_u32.pow(self.retries.min(5));
         self.oldest_proposed().is_some_and(|at| now >= at + patience)
     }
 
-    /// Nobody answered: the next wait is longer.
+    /// Increases the backoff after a timeout.
     pub(super) fn wait_longer(&mut self) {
         self.retries += 1;
     }
@@ -297,7 +297,7 @@ impl Connection {
         }
     }
 
-    /// All that it waits for is to be proposed again, in order.
+    /// Records a retry and returns the proposals to resend, in order.
     pub(super) fn propose_again(&mut self, now: Time) -> impl Iterator<Item = &Proposal> {
         self.repeated = Some(now);
         self.proposed_at(now);
@@ -305,7 +305,7 @@ impl Connection {
         self.sendable().filter(move |_| may)
     }
 
-    /// The first one is to be proposed again, to see whether it is refused again.
+    /// Records a retry and returns only the first proposal, to test whether it is still refused.
     pub(super) fn probe(&mut self, now: Time) -> Option<&Proposal> {
         self.proposed_at(now);
         self.sendable().next()
@@ -322,17 +322,17 @@ impl Connection {
         }
     }
 
-    /// Whether all was proposed again a moment ago: copies made before that may still complain of a gap.
+    /// Whether all proposals were repeated within the last `moment`. Older copies may still report a gap.
     pub(super) fn was_repeated(&self, now: Time, moment: Duration) -> bool {
         self.repeated.is_some_and(|at| now < at + moment)
     }
 
-    /// There is another leader: what was refused or not answered before says nothing of it.
+    /// Resets the retry state, for example after a leader change.
     pub(super) fn forget_retries(&mut self) {
         (self.retries, self.held) = (0, false);
     }
 
-    /// The write at the head, if it is this one.
+    /// Removes the write at the front of the queue if it has this id.
     pub(super) fn take_write(&mut self, id: RequestId) -> Option<Box<PendingWrite>> {
         self.retries = 0;
         match self.take() {
@@ -344,7 +344,8 @@ impl Connection {
         }
     }
 
-    /// Takes back a write that no other server ever saw, and its number; if nothing else waits.
+    /// Withdraws a write and frees its sequence number, provided that no other server has seen it and nothing else is
+    /// queued.
     pub(super) fn take_back(&mut self, id: RequestId) -> Option<Box<PendingWrite>> {
         let alone = self.waiting.len() == 1 && !self.held;
         let Some(Waiting::Write(write)) = self.waiting.front().filter(|_| alone) else {
@@ -357,7 +358,7 @@ impl Connection {
         self.take_write(id)
     }
 
-    /// When the oldest write that waits came.
+    /// The arrival time of the write at the front of the queue.
     pub(super) fn waits_since(&self) -> Option<Time> {
         match self.waiting.front() {
             Some(Waiting::Write(write)) => Some(write.arrived),
@@ -365,8 +366,8 @@ impl Connection {
         }
     }
 
-    /// The read at the head, if there is one. It is kept for later if the client does not take its replies; but
-    /// one before a write that was proposed must be answered from the state as it is now.
+    /// Removes the read at the front of the queue if it can be answered. A slow client's reads are deferred. The
+    /// exception is a read ahead of a proposed write, which must see the current state.
     pub(super) fn take_read(&mut self) -> Option<(Bytes, Time)> {
         self.slow |= self.is_kept() && self.waiting_writes == 0;
         let kept = self.slow && self.is_kept();
@@ -381,7 +382,7 @@ impl Connection {
         }
     }
 
-    /// Whether the reads that were kept are all answered now, so that the writes behind them may go.
+    /// Ends a stall if no read is blocked any more. Returns whether deferred writes must be proposed.
     pub(super) fn has_caught_up(&mut self) -> bool {
         let kept = self.is_kept() || matches!(self.waiting.front(), Some(Waiting::Read { .. }));
         let caught_up = (self.slow || self.kept_writes) && !kept;

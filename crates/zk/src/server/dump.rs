@@ -1,4 +1,4 @@
-//! The word `dump`: when sessions and connections expire, and the ephemeral znodes of each session.
+//! The `dump` command, which lists session and connection expiry times and each session's ephemeral znodes.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -8,11 +8,11 @@ use quorate_contracts::Time;
 use super::Server;
 use crate::tree::Tree;
 
-/// Things by the time at which they expire, in whole seconds.
+/// Items grouped by expiry time, rounded up to whole seconds.
 type Expiries<T> = BTreeMap<u64, Vec<T>>;
 
 impl Server {
-    /// Sessions by the time at which they expire, in steady milliseconds; only the leader knows.
+    /// Sessions by expiry time, in milliseconds on the session clock. Empty except on the leader.
     pub(super) fn session_expiries(&self) -> Expiries<i64> {
         let mut expiries = Expiries::new();
         for (session, at) in self.liveness.expiries() {
@@ -60,7 +60,7 @@ impl Server {
         text
     }
 
-    /// `NAME Sets (times)/(things):`, and below each time what expires then.
+    /// Writes the heading `NAME Sets (times)/(items):`, followed by the items for each expiry time.
     fn sets(&self, name: &str, expiries: &Expiries<impl Display>, text: &mut String) {
         let all: usize = expiries.values().map(Vec::len).sum();
         let _ = writeln!(text, "{name} Sets ({})/({all}):", expiries.len());
@@ -75,7 +75,7 @@ impl Server {
     }
 }
 
-/// In milliseconds, rounded up.
+/// The time in milliseconds, rounded up to a whole second.
 fn whole_seconds(at: Time) -> u64 {
     at.as_nanos().div_ceil(1_000_000_000) * 1_000
 }
@@ -93,8 +93,8 @@ fn date(unix_ms: i64) -> String {
     format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
 }
 
-/// Year, month from 0 and day of a day since 1970, in the Gregorian calendar. Years are counted from March on, so that the leap day is
-/// the last one.
+/// Converts days since 1970 to a Gregorian year, zero-based month and day. The calculation starts years in March, so
+/// that the leap day comes last.
 fn civil(days: i64) -> (i64, usize, i64) {
     const DAYS_IN_400_YEARS: i64 = 146_097;
     let days = days + 719_468; // since 1 March of the year 0

@@ -1,4 +1,4 @@
-//! Administrators' commands of four letters, with the texts that scripts and dashboards read.
+//! The four-letter admin commands, with the output that existing scripts and dashboards expect.
 
 use std::fmt::Write;
 
@@ -11,35 +11,36 @@ use super::words::Word;
 use super::{ConnectionId, Part, Server};
 use crate::tree::{CONFIG, Tree};
 
-/// The ZooKeeper version that this server stands in for; clients parse its digits.
+/// The ZooKeeper version that this server reports. Clients parse its digits.
 pub(super) const VERSION: &str = concat!("3.9.3-quorate-", env!("CARGO_PKG_VERSION"));
 
-/// What only the driver knows.
+/// Host information supplied by the driver.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HostFacts {
     /// Milliseconds since the process started.
     pub uptime_ms: u64,
     /// Open files.
     pub open_files: u64,
-    /// How many may be open.
+    /// The limit on open files.
     pub open_files_max: u64,
     /// `key=value` pairs about the host, for `envi`.
     pub environment: Vec<(String, String)>,
     /// Members that vote.
     pub voters: usize,
-    /// What room this server's disk has: if there is little and it leads, writes are refused; on its reserve it takes no
-    /// entries, and new clients are sent away.
+    /// The local disk space. A leader that is low on space refuses writes. A server that is down to its reserve accepts
+    /// no entries or new clients.
     pub room: Room,
-    /// Bytes of the log ...
+    /// The size of the log in bytes.
     pub log_bytes: u64,
-    /// ... and of the snapshots.
+    /// The size of the snapshots in bytes.
     pub snapshot_bytes: u64,
     /// How long the log's fdatasyncs took.
     pub fsyncs: Histogram,
 }
 
 impl Server {
-    /// What a client is told that asks a word. Where there is a read-only mode clients need `isro` to find a server.
+    /// Runs a four-letter command for a client if it is allowed. With read-only mode enabled, `isro` is always allowed,
+    /// because clients need it to find a server.
     pub(super) fn answer_client(&mut self, now: Time, word: Word, tree: &Tree) -> String {
         let is_open =
             self.config.open_words.contains(word) || word == *b"isro" && self.config.read_only_mode;
@@ -50,7 +51,8 @@ impl Server {
         }
     }
 
-    /// The words that need a cluster say so while none is there, as ZooKeeper does.
+    /// Runs a four-letter command. As in ZooKeeper, most commands report that the server is not serving while it has no
+    /// leader.
     pub(super) fn answer_word(
         &mut self,
         now: Time,
@@ -110,7 +112,7 @@ impl Server {
         }
     }
 
-    /// A server alone has no role, and names no others.
+    /// Whether the server is standalone, in which case it reports no role or peers.
     pub(super) fn is_alone(&self) -> bool {
         self.mode() == "standalone"
     }
@@ -130,19 +132,19 @@ impl Server {
         text + &format!("peerType={role}\nmembership: \n{}", self.servers(tree))
     }
 
-    /// What is published of the servers, or else what the configuration says of them.
+    /// The published server list, or the configured one if none is published.
     pub(super) fn servers(&self, tree: &Tree) -> String {
         let published = tree.znode(CONFIG).and_then(|znode| znode.data()).unwrap_or_default();
         let text = String::from_utf8_lossy(published);
         if text.is_empty() { self.config.servers.clone() } else { text.into_owned() }
     }
 
-    /// Requests of clients that are not answered yet.
+    /// The number of unanswered client requests.
     pub fn outstanding(&self) -> usize {
         self.connections.values().map(Connection::waiting).sum()
     }
 
-    /// Agents read some of these lines by their position.
+    /// The output of `srvr` and `stat`. Monitoring agents depend on the order of the lines.
     fn srvr(&self, tree: &Tree, with_clients: bool) -> String {
         let counted = &self.statistics;
         let (latencies, sizes) = (&counted.latencies, &counted.proposals);
@@ -179,7 +181,7 @@ impl Server {
         self.connections.values().map(|connection| client_line(connection, brief)).collect()
     }
 
-    /// Each session's paths below it.
+    /// Lists the watched paths of each session.
     fn watches_by_session(&self) -> String {
         let mut text = String::new();
         for (connection, paths) in self.watches.by_connection() {
@@ -192,7 +194,7 @@ impl Server {
         text
     }
 
-    /// Each path's sessions below it.
+    /// Lists the sessions that watch each path.
     fn watches_by_path(&self) -> String {
         let mut text = String::new();
         for (path, connections) in self.watches.by_path() {
@@ -226,7 +228,7 @@ fn lines(pairs: &[(String, String)], separator: &str) -> String {
     pairs.iter().map(|(key, value)| format!("{key}{separator}{value}\n")).collect()
 }
 
-/// One connection: in brief, or with its session and its last request.
+/// Formats a connection. The long form adds its session and last request.
 fn client_line(connection: &Connection, brief: bool) -> String {
     let counted = &connection.statistics;
     let mut text = format!(

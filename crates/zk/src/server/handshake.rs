@@ -1,4 +1,4 @@
-//! The first packet of a connection: a session is created, or attached to this server (ZK-11), unless its disk is full.
+//! The connection handshake, which creates or attaches a session (ZK-11) unless this server's disk is full.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::wire::{ConnectRequest, ConnectResponse};
 const AHEAD_MAX: Duration = Duration::from_millis(1_000);
 
 impl Server {
-    /// A client says who it is. It is never shown a state older than what it has seen (ZK-7).
+    /// Handles a connect request. A client never gets state older than it has already seen (ZK-7).
     pub(super) fn connect(
         &mut self,
         now: Time,
@@ -34,7 +34,7 @@ impl Server {
         }
     }
 
-    /// Lets in the clients that had seen a newer state, as far as this server has caught up with them.
+    /// Admits waiting clients whose last seen zxid this server has reached.
     pub(super) fn admit_late_comers(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
         let zxid = tree.last_zxid().0;
         while let Some((_, connection)) =
@@ -97,7 +97,7 @@ impl Server {
         self.with(connection, |c| c.stage = stage);
     }
 
-    /// The outcome of creating or attaching a session.
+    /// Completes the handshake once the session command has been applied.
     pub(super) fn joined(
         &mut self,
         connection: ConnectionId,
@@ -135,10 +135,10 @@ impl Server {
         self.write(connection, response.encode(), out);
     }
 
-    /// A session was created for a client that is gone: nobody knows its password, and it ends at once.
+    /// Expires a new session whose client disconnected before receiving the password.
     pub(super) fn end_orphan(&mut self, id: RequestId, session: SessionId, out: &mut Outputs) {
         let first = self.config.first_request.0;
-        // Proposals from before a restart are left alone: their clients may well have had the answer.
+        // Skip proposals from before a restart, because their clients may have received the response.
         let of_this_life = id.0.wrapping_sub(first) < self.next_request.0.wrapping_sub(first);
         if of_this_life && !self.pending.contains_key(&id) {
             let proposal = self.proposal(|_| Body::Expire { session, attachment: Attachment(1) });
@@ -146,7 +146,7 @@ impl Server {
         }
     }
 
-    /// What a client takes for the end of its session.
+    /// Sends the response that clients interpret as session expiry, and closes the connection.
     fn refuse(&mut self, connection: ConnectionId, request: &ConnectRequest, out: &mut Outputs) {
         let read_only = request.read_only.map(|_| false);
         let response = ConnectResponse { read_only, ..ConnectResponse::default() };

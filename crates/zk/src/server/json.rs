@@ -1,4 +1,5 @@
-//! JSON as ZooKeeper's AdminServer lays it out: scripts search it for lines such as `"server_state" : "leader"`.
+//! Formats JSON exactly like ZooKeeper's AdminServer, because scripts search for lines such as `"server_state" :
+//! "leader"`.
 
 use std::io::{self, Write};
 
@@ -6,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::ser::{Formatter, Serializer};
 
-/// The text of a value.
+/// Serializes a value.
 pub(super) fn text(value: &Value) -> String {
     let mut text = Vec::new();
     let mut serializer = Serializer::with_formatter(&mut text, Layout::default());
@@ -14,12 +15,12 @@ pub(super) fn text(value: &Value) -> String {
     String::from_utf8(text).expect("JSON is text")
 }
 
-/// The default layout of Jackson, which ZooKeeper writes with: a field a line, arrays in one line with what is around them.
+/// The default layout of Jackson, ZooKeeper's JSON library: one field per line, with arrays inline.
 #[derive(Default)]
 struct Layout {
-    /// Objects around the place.
+    /// The object nesting depth.
     depth: usize,
-    /// The object that ends next has fields.
+    /// Whether the current object has any fields.
     filled: bool,
 }
 
@@ -76,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// As ZooKeeper 3.9.3 writes it.
+    /// The layout matches ZooKeeper 3.9.3.
     #[test]
     fn text_is_laid_out_as_by_zookeeper() {
         let value = json!({

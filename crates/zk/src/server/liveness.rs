@@ -1,8 +1,8 @@
-//! Who is heard, and who has expired (ZK-11).
+//! Session liveness and expiry (ZK-11).
 //!
-//! Every server tells the leader which sessions it heard; the leader proposes to expire those that nobody
-//! heard for their timeout. A new leader grants every session a full timeout. A server that no leader
-//! acknowledges lets its clients go while their sessions still have time to find another server.
+//! Every server reports its active sessions to the leader, which expires sessions that stay silent for their timeout. A
+//! new leader grants every session a full timeout. A server that loses contact with the leader disconnects its clients
+//! while they still have time to reconnect elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,37 +14,36 @@ use super::{ConnectionId, Outputs, Server, ServerMessage};
 use crate::command::{Body, SessionId};
 use crate::tree::Tree;
 
-/// However long a server slept, no more than this passes for sessions in one step: pings that arrived
-/// meanwhile are heard first.
+/// The most that the session clock advances per step. After a pause, queued pings are therefore processed before
+/// sessions expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
-/// What a server knows of sessions' lives.
+/// A server's session tracking state.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    /// Heard here since the leader was told last.
+    /// Sessions that were active here since the last report to the leader.
     touched: BTreeSet<SessionId>,
     /// When a leader last acknowledged this server.
     acknowledged: Time,
-    /// Time as it counts for sessions.
+    /// The session clock, which skips long pauses.
     steady: Time,
     last: Time,
-    /// The leader's: when each session expires.
+    /// The expiry time of each session, tracked only by the leader.
     expires: BTreeMap<SessionId, Expiry>,
-    /// When to look at which session again. Hearing of a session changes `expires` only; `due` is put right when its old time
-    /// comes.
+    /// The queue of expiry checks. Activity updates only `expires`, and the check is rescheduled when it comes due.
     due: BTreeSet<(Time, SessionId)>,
 }
 
-/// In steady time.
+/// A session's expiry time on the session clock.
 #[derive(Clone, Copy, Debug)]
 struct Expiry {
     at: Time,
-    /// The time under which it is in `due`. It may be earlier than `at`: the session is then only looked at, and put back.
+    /// The session's key in `due`. If it is earlier than `at`, the check only reschedules itself.
     due: Time,
 }
 
 impl Liveness {
-    /// Time as it counts for sessions.
+    /// The current time on the session clock.
     pub(super) fn steady(&self) -> Time {
         self.steady
     }
@@ -54,18 +53,18 @@ impl Liveness {
         self.last = now;
     }
 
-    /// The client of a session was heard here.
+    /// Records local activity for a session.
     pub(super) fn touched_here(&mut self, session: SessionId) {
         self.touched.insert(session);
     }
 
-    /// Another server leads: it decides who expires.
+    /// Clears the expiry times, which only the leader tracks.
     fn forget_expiries(&mut self) {
         self.expires.clear();
         self.due.clear();
     }
 
-    /// When each session expires, in steady time; only the leader knows.
+    /// The expiry time of each session on the session clock. Empty except on the leader.
     pub(super) fn expiries(&self) -> impl Iterator<Item = (SessionId, Time)> {
         self.expires.iter().map(|(session, expiry)| (*session, expiry.at))
     }
@@ -77,7 +76,7 @@ impl Liveness {
         }
     }
 
-    /// A session has a full timeout from now on, which may be shorter than what it had.
+    /// Restarts a session's timeout. A shorter timeout can move its expiry forward.
     fn grant(&mut self, session: SessionId, timeout_ms: u32) {
         let at = self.steady + Duration::from_millis(timeout_ms.into());
         match self.expires.get_mut(&session) {
@@ -99,8 +98,7 @@ impl Liveness {
         }
     }
 
-    /// Sessions that nobody heard for their timeout. They are looked at again a little later, in
-    /// case the proposal to expire them is lost.
+    /// Returns the sessions that have timed out, and schedules another check in case the expiry proposal is lost.
     fn silent(&mut self) -> Vec<SessionId> {
         let mut silent = Vec::new();
         while let Some((at, session)) = self.due.first().copied() {
@@ -150,7 +148,7 @@ impl Server {
         }
     }
 
-    /// A session was created or attached somewhere.
+    /// Starts the leader's timer for a session that was created or attached on any server.
     pub(super) fn session_attached(&mut self, session: SessionId, tree: &Tree) {
         if let (true, Some(known)) = (self.leads(), tree.session(session)) {
             self.liveness.grant(session, known.timeout_ms);
@@ -161,10 +159,10 @@ impl Server {
         self.liveness.ended(session);
     }
 
-    /// Tells the leader who was heard. It is told even if nobody was, since its answer is what this
-    /// server's clients live on.
+    /// Reports active sessions to the leader. Even an empty report is sent, because this server needs the
+    /// acknowledgement to keep its clients.
     pub(super) fn report_touched(&mut self, out: &mut Outputs) {
-        // A client that is not read from cannot be heard, and is not to blame.
+        // A client that the server has paused counts as active.
         let paused = self.connections.values().filter(|c| c.is_unheard());
         let paused = paused.filter_map(Connection::session);
         self.liveness.touched.extend(paused);
@@ -197,7 +195,7 @@ impl Server {
         }
     }
 
-    /// Lets clients go whose sessions this server may soon be unable to keep.
+    /// Disconnects clients once the leader has been unreachable for half their session timeout.
     pub(super) fn close_unsustained(&mut self, now: Time, out: &mut Outputs) {
         let silence = now.since(self.liveness.acknowledged);
         let unsustained: Vec<ConnectionId> = self
@@ -210,8 +208,8 @@ impl Server {
         unsustained.into_iter().for_each(|connection| self.close(connection, out));
     }
 
-    /// Ends connections that never said who they are, and those whose session is elsewhere or gone and that
-    /// have fallen silent: nobody else would.
+    /// Closes idle connections that session expiry does not cover: those without a handshake, and those whose session
+    /// has moved or ended.
     pub(super) fn close_silent(&mut self, out: &mut Outputs) {
         let steady = self.liveness.steady;
         let is_silent = |c: &Connection| {
@@ -246,7 +244,7 @@ mod tests {
     use crate::command::{Command, Event};
     use crate::server::ServerConfig;
 
-    /// A session comes to be, elsewhere; the service is told.
+    /// Creates a session on another server and notifies the service.
     fn created(server: &mut Server, tree: &mut Tree, index: u64) -> SessionId {
         let body = Body::CreateSession {
             server: NodeId(2),
@@ -263,8 +261,7 @@ mod tests {
         tree.sessions().last().map(|(id, _)| id).expect("it was created")
     }
 
-    /// ZK-11: expiry is the leader's business: others remember nothing of sessions that come and go, and the leader
-    /// nothing of those that are gone.
+    /// ZK-11: only the leader tracks expiry times, and only for live sessions.
     #[test]
     fn only_the_leader_remembers_when_sessions_expire() {
         let mut tree = Tree::new();
@@ -284,7 +281,7 @@ mod tests {
         }
     }
 
-    /// A session that is heard is put back when it is looked at; a shorter timeout counts at once.
+    /// An active session's check is rescheduled, and a shorter timeout takes effect immediately.
     #[test]
     fn when_a_session_is_silent() {
         let mut liveness = Liveness::default();

@@ -1,18 +1,18 @@
-//! What the services of two servers tell each other outside the log.
+//! Messages that ZooKeeper services exchange outside the log.
 
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
 use crate::command::SessionId;
 
-/// A message of one server's service to another's. Losing one costs nothing: the next one follows soon.
+/// A message between two servers' services. Losing one is harmless, because they are sent periodically.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ServerMessage {
-    /// To the leader: these sessions were heard since the last message.
+    /// Reports to the leader which sessions were active since the last report.
     Touched {
-        /// Which.
+        /// The active sessions.
         sessions: Vec<SessionId>,
     },
-    /// From the leader: I lead, and they live.
+    /// Confirms that the sender is the leader and has renewed the sessions.
     Acknowledged,
 }
 

@@ -1,4 +1,4 @@
-//! What one server does for the ZooKeeper clients connected to it.
+//! The per-server service that handles ZooKeeper client connections.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -21,11 +21,11 @@
 //! | `monitor` | the word `mntr`: figures under the names that dashboards know |
 //! | `views` | clients and watches, for people to look at |
 //!
-//! Writes of one connection are proposed at once, many in flight; reads wait only for the connection's own
-//! earlier writes, and are answered from the state right after them. Replies leave in the order of the
-//! requests, but for pings and auth, which clients know by their xids.
+//! Writes are proposed immediately and pipelined. A read waits only for earlier writes on its connection and sees the
+//! state right after them. Replies are sent in request order, except for pings and authentication, which clients
+//! recognize by their xids.
 //!
-//! Not here: sockets, frames, the log.
+//! The driver handles sockets, framing and the log.
 
 mod admin;
 mod applied;
@@ -76,11 +76,11 @@ pub use views::{ClientView, WatchView};
 use watches::Watches;
 pub use words::{OpenWords, Word};
 
-/// One connection of one client, numbered by the driver, never twice.
+/// A client connection's id, assigned by the driver and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
-/// What the driver tells of its clients.
+/// An input from the driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientRequest {
     /// A client connected.
@@ -91,9 +91,9 @@ pub enum ClientRequest {
         peer: IpAddr,
         /// The client's port.
         port: u16,
-        /// Random bytes of the system's source: the password of a session that may be created.
+        /// Random bytes from the operating system, used as the password of a new session.
         secret: [u8; 16],
-        /// The subject of the certificate that the client proved to own, as RFC 2253 writes it.
+        /// The subject of the verified client certificate, in RFC 2253 format.
         certificate: Option<String>,
     },
     /// A packet, without its length.
@@ -103,29 +103,28 @@ pub enum ClientRequest {
         /// The packet.
         packet: Bytes,
     },
-    /// An administrator's command; the connection may be unknown to the service.
+    /// A four-letter command. The connection need not be registered with the service.
     FourLetterWord {
         /// The connection.
         connection: ConnectionId,
         /// The word.
         word: Word,
-        /// An administrator asks by HTTP, not a client: all words are open.
+        /// Whether the request came from the HTTP admin interface, where all commands are allowed.
         by_administrator: bool,
     },
-    /// Something is to be written to a connection that the service does not know as soon as this server has everything that was
-    /// acknowledged before.
+    /// Requests a reply on an unregistered connection once this server has applied all previously acknowledged writes.
     Barrier {
         /// The connection.
         connection: ConnectionId,
     },
-    /// A command of ZooKeeper's AdminServer; its JSON goes to a connection that the service does not know.
+    /// An AdminServer command. Its JSON reply goes to an unregistered connection.
     AdminCommand {
         /// The connection.
         connection: ConnectionId,
-        /// Any of its names.
+        /// The command's name or an alias.
         name: String,
     },
-    /// The client sends nothing more, and may still read: it half-closed the connection, as `nc -N` does after its question.
+    /// The client half-closed the connection, as `nc -N` does. It can still receive replies.
     HalfClosed {
         /// The connection.
         connection: ConnectionId,
@@ -135,30 +134,30 @@ pub enum ClientRequest {
         /// The connection.
         connection: ConnectionId,
     },
-    /// All that was written before the driver was asked ([`ClientReply::TellWhenOut`]) has left.
+    /// All data written before [`ClientReply::TellWhenOut`] has been sent.
     Out {
         /// The connection.
         connection: ConnectionId,
     },
-    /// What only the driver knows, told about every second.
+    /// Host information, sent about once a second.
     HostFacts(Box<HostFacts>),
-    /// The replica has caught up with its cluster: clients may come. Told once, where some were let in before.
+    /// The replica has caught up and can serve clients. Sent once, if clients were admitted early.
     Serving,
-    /// There is another ensemble.
+    /// The ensemble has changed.
     Ensemble {
-        /// What `/zookeeper/config` is to hold from now on.
+        /// The new content of `/zookeeper/config`.
         config: String,
     },
-    /// What came of a [`ClientReply::Reconfigure`].
+    /// The result of a [`ClientReply::Reconfigure`].
     Reconfigured {
         /// Its id.
         id: RequestId,
-        /// The version of the configuration that it made.
+        /// The new configuration version, or an error.
         outcome: Result<i64, ErrorCode>,
     },
 }
 
-/// What the driver is to do.
+/// An instruction to the driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientReply {
     /// Send these bytes, whole packets with their lengths.
@@ -168,88 +167,88 @@ pub enum ClientReply {
         /// The bytes.
         bytes: Bytes,
     },
-    /// Answer with [`ClientRequest::Out`] as soon as the client's socket has taken all that was written so far:
-    /// until then, reads are kept. One question at a time.
+    /// Respond with [`ClientRequest::Out`] once the socket has accepted all data written so far. Reads are deferred
+    /// until then. At most one such request is pending per connection.
     TellWhenOut {
         /// The connection.
         connection: ConnectionId,
     },
-    /// Close it, after what was sent.
+    /// Close the connection after sending pending data.
     Close {
         /// The connection.
         connection: ConnectionId,
     },
-    /// Read nothing more from it until told so.
+    /// Stop reading from the connection.
     Pause {
         /// The connection.
         connection: ConnectionId,
     },
-    /// Read again.
+    /// Resume reading from the connection.
     Resume {
         /// The connection.
         connection: ConnectionId,
     },
-    /// Change the servers. Answered with [`ClientRequest::Reconfigured`], always.
+    /// Change the ensemble. The driver must respond with [`ClientRequest::Reconfigured`].
     Reconfigure {
-        /// Comes back.
+        /// Echoed in the response.
         id: RequestId,
-        /// What is wanted, by somebody who may.
+        /// The requested change, already authorized.
         wanted: Reconfiguration,
     },
 }
 
-/// How a server behaves.
+/// The service's configuration.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// This server.
     pub node: NodeId,
     /// Shortest session timeout that is granted, in milliseconds.
     pub session_timeout_min_ms: u32,
-    /// Longest.
+    /// Longest session timeout that is granted, in milliseconds.
     pub session_timeout_max_ms: u32,
     /// `user:hash` of the superuser, if there is one.
     pub super_digest: Option<String>,
-    /// Passwords by user, for SASL DIGEST-MD5; without any, SASL proves nothing.
+    /// SASL DIGEST-MD5 passwords by user. If empty, SASL authentication always fails.
     pub sasl_passwords: BTreeMap<String, String>,
-    /// The user that is the superuser once it has proven itself by SASL, if there is one.
+    /// The SASL user with superuser rights, if any.
     pub sasl_super_user: Option<String>,
     /// The subject of the certificate whose owner is the superuser, if there is one.
     pub x509_super_user: Option<String>,
-    /// The four-letter words that clients may ask.
+    /// The four-letter commands that clients may run.
     pub open_words: OpenWords,
-    /// Connections from one address; 0 is no limit.
+    /// Maximum connections per client address. 0 means unlimited.
     pub connections_per_address_max: usize,
-    /// Requests of one connection that may wait; beyond, nothing more is read from it.
+    /// The number of queued requests at which a connection is paused.
     pub requests_in_flight_max: usize,
-    /// Bytes that such requests may take, of one connection...
+    /// The size of queued requests at which a connection is paused.
     pub bytes_in_flight_max: usize,
-    /// ... and of all: beyond, nothing more is read from connections whose requests wait.
+    /// The total size of queued requests at which any connection with a backlog is paused.
     pub bytes_in_flight_total_max: usize,
-    /// Bytes written to a client that it has not taken, before its reads are kept until it does...
+    /// The unsent reply bytes above which a slow client's reads are deferred.
     pub unread_bytes_quiet: usize,
-    /// ... and before it is given up.
+    /// The unsent reply bytes above which a slow client is disconnected.
     pub unread_bytes_max: usize,
-    /// Answers to a client that lists something stay below this, in bytes, packet length included: whose buffer is smaller
-    /// would lose its connection, ask again and lose it again. 0 is no limit.
+    /// The size limit for listing replies, including the length prefix. A reply larger than the client's buffer would
+    /// make it disconnect and retry forever. 0 means unlimited.
     pub listing_bytes_max: usize,
-    /// Bytes that the watches of one connection may take; beyond, a watch is refused.
+    /// Maximum memory for one connection's watches, in bytes. Further watches are refused.
     pub watch_bytes_max: usize,
-    /// How often the leader looks for containers that are empty again, and for znodes whose time to live is over.
+    /// How often the leader checks for emptied containers and expired TTL znodes.
     pub reap_interval: Duration,
-    /// What `/zookeeper/config` is to hold: a line for each server, as ZooKeeper writes them. Some clients connect
-    /// to the addresses in it and to no others, so it stays empty where those may not be reachable.
+    /// The content of `/zookeeper/config`, one line per server. Some clients connect only to these addresses, so it is
+    /// left empty if they may be unreachable.
     pub ensemble: String,
-    /// The same for the word `conf`, also where it is not published.
+    /// The server list for the `conf` command, set even if `ensemble` is empty.
     pub servers: String,
     /// Whether clients may change the servers (ZooKeeper's `reconfigEnabled`).
     pub reconfig_enabled: bool,
-    /// Whether all reads are linearizable; else those of clients that ask for it (ZK-8).
+    /// Whether all reads are linearizable. Otherwise each client can opt in (ZK-8).
     pub linearizable_reads: bool,
-    /// Whether clients that ask for it may read what is here while there is no quorum.
+    /// Whether read-only clients are served from local state while there is no quorum.
     pub read_only_mode: bool,
-    /// `key=value` lines for the word `conf`.
+    /// `key=value` pairs for the `conf` command.
     pub conf: Vec<(String, String)>,
-    /// Where request ids begin; the upper 32 bits are random.
+    /// The first request id. Its upper 32 bits are random.
     pub first_request: RequestId,
 }
 
@@ -294,7 +293,7 @@ pub struct Server {
     connections: BTreeMap<ConnectionId, Connection>,
     /// Sessions attached here.
     sessions: BTreeMap<SessionId, ConnectionId>,
-    /// Proposals whose outcome somebody waits for.
+    /// The connection waiting for each pending proposal.
     pending: BTreeMap<RequestId, ConnectionId>,
     watches: Watches,
     liveness: Liveness,
@@ -302,58 +301,58 @@ pub struct Server {
     host: HostFacts,
     next_request: RequestId,
     time_of_day: TimeOfDay,
-    /// What it shows in this step.
+    /// The wall-clock time of the current step.
     unix_ms: i64,
     leader: Option<NodeId>,
-    /// Since when this server leads.
+    /// When this server became leader.
     leads_since: Option<Time>,
-    /// Clients that have seen a newer state than there is here, by what they have seen.
+    /// Clients waiting for this server to catch up, ordered by their last seen zxid.
     ahead: BTreeSet<(i64, ConnectionId)>,
     /// Connections from each address.
     per_address: BTreeMap<IpAddr, usize>,
-    /// Bytes of all requests that wait.
+    /// The total size of all queued requests.
     waiting_bytes: usize,
-    /// When to look at what is overdue.
+    /// The time of the next timeout check.
     tick_at: Time,
-    /// When to look for znodes that go by themselves.
+    /// The time of the next check for expired containers and TTL znodes.
     reap_at: Time,
-    /// When to propose again what `/zookeeper/config` is to hold.
+    /// The earliest time to propose another update of `/zookeeper/config`.
     publish_at: Time,
     /// Barriers that linearizable reads wait for.
     barriers: BTreeMap<RequestId, ConnectionId>,
-    /// Those of them that no leader answered: they are asked for again.
+    /// Barriers that failed and must be retried.
     refused_barriers: Vec<RequestId>,
-    /// Reconfigs that the driver carries out.
+    /// Reconfigs in progress.
     reconfiguring: BTreeMap<RequestId, ConnectionId>,
-    /// How many members vote.
+    /// The number of voting members.
     voters: usize,
-    /// How many members do not.
+    /// The number of non-voting members.
     observers: usize,
-    /// The part of this server.
+    /// This server's role in the ensemble.
     part: Part,
     quorum: read_only::Quorum,
 }
 
-/// What a server is in its ensemble.
+/// A server's role in the ensemble.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Part {
     Voter,
     Observer,
-    /// It was removed, or not added yet: it has nothing to say to clients.
+    /// The server was removed or has not been added yet, and accepts no clients.
     Stranger,
 }
 
-/// How often a server looks at what is overdue.
+/// The interval between timeout checks.
 const TICK: Duration = Duration::from_millis(250);
-/// Proposals are made again after this silence, at first.
+/// The initial retry delay for an unanswered proposal.
 const PROPOSE_AGAIN: Duration = Duration::from_millis(1_000);
-/// A refused proposal is made again after this, at first.
+/// The initial retry delay for a refused proposal.
 const PROBE_AGAIN: Duration = Duration::from_millis(200);
-/// So many znodes that go by themselves are proposed to be removed at once.
+/// The batch size for deleting expired containers and TTL znodes.
 const REAP_MAX: usize = 1_000;
-/// A connection without a session ends after this.
+/// The handshake timeout.
 const HELLO_MAX: Duration = Duration::from_secs(10);
-/// A connection whose session is elsewhere, or gone, ends after its timeout and this.
+/// The grace period after the session timeout before an idle connection is closed.
 const SILENCE_MARGIN: Duration = Duration::from_secs(2);
 
 impl Server {
@@ -390,7 +389,7 @@ impl Server {
         }
     }
 
-    /// What was counted so far.
+    /// The server's statistics.
     pub fn statistics(&self) -> &Statistics {
         &self.statistics
     }
@@ -409,7 +408,7 @@ impl Server {
         self.leader == Some(self.config.node)
     }
 
-    /// Makes a proposal of a command, under a new id.
+    /// Encodes a command as a proposal with a new id.
     fn proposal<'a>(&mut self, body: impl FnOnce(RequestId) -> Body<'a>) -> Proposal {
         let id = self.next_request;
         self.next_request = id.next();
@@ -419,14 +418,13 @@ impl Server {
         proposal
     }
 
-    /// Sends a packet. A client that takes nothing of what it is sent is given up before that grows without
-    /// bound.
+    /// Sends a packet. A client that stops reading is disconnected when its backlog exceeds the limit.
     fn write(&mut self, connection: ConnectionId, bytes: Bytes, out: &mut Outputs) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         self.statistics.sent += 1;
         known.statistics.sent += 1;
         self.statistics.responses.add(bytes.len());
-        // One reply may be larger than the limit, and is sent; nothing comes on top of it.
+        // A single reply may exceed the limit, but nothing more is queued behind it.
         if known.unread_bytes > self.config.unread_bytes_max {
             return self.close(connection, out);
         }
@@ -439,7 +437,7 @@ impl Server {
         }
     }
 
-    /// A client has taken what the driver was asked about: it is answered again.
+    /// Resumes replies after a slow client has drained its backlog.
     fn taken(&mut self, now: Time, connection: ConnectionId, tree: &Tree, out: &mut Outputs) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         known.unread_bytes -= known.asked_about.take().unwrap_or(0);
@@ -451,7 +449,7 @@ impl Server {
         self.let_go_on(connection, out);
     }
 
-    /// Closes a connection, after what was written to it.
+    /// Closes a connection after sending pending data.
     fn close(&mut self, connection: ConnectionId, out: &mut Outputs) {
         if self.connections.contains_key(&connection) {
             self.forget(connection);
@@ -459,15 +457,14 @@ impl Server {
         }
     }
 
-    /// Closes a half-closed connection once everything that its client asked is answered.
+    /// Closes a half-closed connection once all its requests are answered.
     fn close_if_answered(&mut self, connection: ConnectionId, out: &mut Outputs) {
         if self.connections.get(&connection).is_some_and(Connection::is_over) {
             self.close(connection, out);
         }
     }
 
-    /// A connection is gone: nobody waits for its replies, and its watches end with it. Its session
-    /// lives on until it expires.
+    /// Drops a closed connection's pending requests and watches. Its session remains until it expires.
     fn forget(&mut self, connection: ConnectionId) {
         let Some(gone) = self.connections.remove(&connection) else { return };
         self.watches.forget(connection);
@@ -499,8 +496,7 @@ impl Server {
         all.into_iter().for_each(|connection| self.close(connection, out));
     }
 
-    /// There is a new leader, which may not know what was proposed: everything is proposed again, in order. What
-    /// was applied already is recognised by its sequence number.
+    /// Repeats all pending proposals, in order, for a new leader. Sequence numbers filter out those already applied.
     fn propose_all_again(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.connections.values_mut() {
             connection.forget_retries();
@@ -508,8 +504,7 @@ impl Server {
         }
     }
 
-    /// What nobody answered may be lost. Where a proposal was refused, the first one shows when the
-    /// others may follow.
+    /// Retries overdue proposals. After a refusal, only the first is retried until it succeeds.
     fn propose_overdue_again(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.connections.values_mut() {
             let patience = if connection.held { PROBE_AGAIN } else { PROPOSE_AGAIN };
@@ -525,7 +520,7 @@ impl Server {
         }
     }
 
-    /// A proposal did not get into the log: those that would follow it wait, so that no gap arises (ZK-6).
+    /// Handles a refused proposal. Later proposals are held back to avoid a sequence gap (ZK-6).
     fn refused(
         &mut self,
         now: Time,
@@ -541,7 +536,7 @@ impl Server {
         self.with(connection, |c| c.held = true);
     }
 
-    /// Proposes to remove what goes by itself. What is left over has its turn with the next tick.
+    /// Proposes deleting a batch of expired containers and TTL znodes. Any remainder follows on the next tick.
     fn reap(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
         if now < self.reap_at {
             return;
@@ -568,14 +563,14 @@ impl Server {
         }
     }
 
-    /// Barriers that no leader answered are asked for again, as long as somebody waits for them.
+    /// Retries failed barriers that still have a waiting connection.
     fn ask_barriers_again(&mut self, out: &mut Outputs) {
         let refused = std::mem::take(&mut self.refused_barriers).into_iter();
         let wanted = refused.filter(|id| self.barriers.contains_key(id));
         out.extend(wanted.map(|id| ServiceOutput::ReadBarrier { id }));
     }
 
-    /// Who belongs to the ensemble. A server that does not has no clients.
+    /// Updates this server's role in the ensemble. A non-member disconnects all clients.
     fn members_changed(&mut self, voters: &[NodeId], learners: &[NodeId], out: &mut Outputs) {
         (self.voters, self.observers) = (voters.len(), learners.len());
         let node = self.config.node;

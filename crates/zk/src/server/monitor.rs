@@ -1,4 +1,4 @@
-//! The word `mntr`: what dashboards and scrapers read, under the names that they know.
+//! The `mntr` command, with the metric names that dashboards and scrapers expect.
 
 use std::fmt::{Display, Write};
 
@@ -8,16 +8,16 @@ use super::Server;
 use super::four_letter::{VERSION, decimal};
 use crate::tree::Tree;
 
-/// How exactly durations are told.
+/// The precision of reported durations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Precision {
-    /// In whole milliseconds, as ZooKeeper does: agents keep them as integers.
+    /// Whole milliseconds, as in ZooKeeper. Monitoring agents parse them as integers.
     Milliseconds,
-    /// In milliseconds with their fraction, for our own metrics.
+    /// Fractional milliseconds, for Quorate's own metrics.
     Microseconds,
 }
 
-/// Lines of a name and a value.
+/// Output with one name and value per line.
 struct Lines {
     text: String,
     precision: Precision,
@@ -35,7 +35,8 @@ impl Lines {
         }
     }
 
-    /// A distribution, in milliseconds, as ZooKeeper tells them. Quantiles, the least and the greatest are known to a quarter.
+    /// Writes a distribution in ZooKeeper's format, in milliseconds. Quantiles, minimum and maximum are accurate to
+    /// 25%.
     fn distribution(&mut self, name: &str, of: &Histogram) {
         let mean = of.sum_us() as f64 / 1_000.0 / of.count().max(1) as f64;
         self.line(&format!("avg_{name}"), decimal(mean));

@@ -1,16 +1,15 @@
-//! What clients are told while the leader's disk is full.
+//! Client-visible behaviour while the leader's disk is full.
 //!
-//! A write is refused at once, with `THROTTLEDOP` (-127, "the operation was throttled and not executed at all"): nothing
-//! happened, the session goes on, and it may be tried again later. Reads go on, and so does everything that clients need to
-//! go on reading: sessions are made, moved, closed and expired as long as the leader has a little room left for that.
+//! Writes fail immediately with `THROTTLEDOP` (-127). Such a write has no effect and can be retried in the same
+//! session. Reads continue. Sessions can still be created, moved, closed and expired while the leader has a little
+//! space left.
 //!
-//! A write that had left for the leader when the disk filled up may be in a log, or not. It waits a moment; if there is no
-//! room by then its connection is closed, which clients take for what it is: an unknown outcome.
+//! A write that was already forwarded may or may not be in the log. If space does not return soon, its connection is
+//! closed, which clients correctly treat as an unknown outcome.
 //!
-//! A server whose own disk is down to its reserve takes no entries: what is decided elsewhere does not reach it. It goes on
-//! answering reads of the sessions that it has, from what it has. A session that begins or moves here would wait for ever
-//! to be let in, so its connection is closed at once, and the client tries another server. So is that of who was about to be let
-//! in when the disk came down to its reserve.
+//! A server whose disk is down to its reserve accepts no entries and serves existing sessions from its stale state. A
+//! handshake could never complete there, so the server closes new and joining connections and their clients try another
+//! server.
 
 use std::time::Duration;
 
@@ -21,10 +20,10 @@ use super::{ConnectionId, HostFacts, Outputs, Server};
 use crate::command::{Body, Command, ErrorCode, Op};
 use crate::tree::Tree;
 
-/// How long a write of unknown outcome waits for room.
+/// How long a write with an unknown outcome waits for disk space.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Whether clients need this command to go on reading.
+/// Whether clients need this command in order to keep reading.
 pub(super) fn is_vital(command: &[u8]) -> bool {
     matches!(
         Command::decode(command).map(|command| command.body),
@@ -36,12 +35,12 @@ pub(super) fn is_vital(command: &[u8]) -> bool {
 }
 
 impl Server {
-    /// Whether nothing that is decided reaches this server, so that nobody new may come.
+    /// Whether the disk is too full to accept entries, and therefore new sessions.
     pub(super) fn is_on_reserve(&self) -> bool {
         self.host.room == Room::Reserve
     }
 
-    /// What the driver tells once a second.
+    /// Stores the host information that the driver sends every second.
     pub(super) fn host_is(&mut self, facts: HostFacts, out: &mut Outputs) {
         let was_on_reserve = self.is_on_reserve();
         self.host = facts;
@@ -53,7 +52,7 @@ impl Server {
         }
     }
 
-    /// There is no room for a proposal, which was refused right here.
+    /// Handles a proposal that was refused locally for lack of disk space.
     pub(super) fn no_room(
         &mut self,
         now: Time,

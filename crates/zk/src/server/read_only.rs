@@ -1,5 +1,5 @@
-//! Read-only mode: while there is no quorum, clients that ask for it may read what is here. It may be old, but never older
-//! than what they have seen; nothing is written, not even a session.
+//! Read-only mode: without a quorum, clients that opt in can read the local state. It may be stale, but is never older
+//! than what they have seen. Nothing is written, not even a session.
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use crate::command::{ErrorCode, SessionId};
 use crate::tree::Tree;
 use crate::wire::{ConnectRequest, ConnectResponse, Request, opcode};
 
-/// Without a leader for so long, there is no quorum: an election takes less.
+/// The quorum counts as lost after this long without a leader. An election takes less time.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// Whether there is a quorum to serve clients with.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quorum {
-    /// This server has once caught up with its cluster.
+    /// Whether this server has caught up since startup.
     serving: bool,
-    /// Since when no leader is known.
+    /// When the leader was lost.
     lost: Option<Time>,
 }
 
 impl Quorum {
-    /// Where clients are let in early (`read_only_mode`), the driver tells later that this server has caught up.
+    /// If clients are admitted `early` (`read_only_mode`), the driver reports later that the server has caught up.
     pub(super) fn new(early: bool) -> Self {
         Self { serving: !early, lost: Some(Time::ZERO) }
     }
@@ -38,19 +38,19 @@ impl Quorum {
         self.lost = if known { None } else { self.lost.or(Some(now)) };
     }
 
-    /// Whether clients that write cannot be served.
+    /// Whether read-write clients cannot be served.
     fn is_lost(&self, now: Time) -> bool {
         !self.serving || self.lost.is_some_and(|since| now >= since + ELECTION_MAX)
     }
 }
 
 impl Server {
-    /// Whether this server is one for reading only, just now.
+    /// Whether the server is currently in read-only mode.
     pub(super) fn is_read_only(&self, now: Time) -> bool {
         self.config.read_only_mode && self.quorum.is_lost(now)
     }
 
-    /// A client comes while there is no quorum. Its session, if it has one, goes on elsewhere, and nobody here keeps it.
+    /// Admits a client while there is no quorum. This server does not keep the client's session alive.
     pub(super) fn join_read_only(
         &mut self,
         connection: ConnectionId,
@@ -62,7 +62,7 @@ impl Server {
         let known = tree.session(SessionId(request.session));
         let stranger = request.session != 0
             && known.is_none_or(|known| known.password[..] != request.password[..]);
-        // Who does not ask for it finds another server; so does one that nobody here can vouch for.
+        // Clients that did not opt in, or whose session cannot be verified, must try another server.
         if request.read_only != Some(true) || stranger {
             return self.close(connection, out);
         }
@@ -107,7 +107,7 @@ impl Server {
         }
     }
 
-    /// There is a leader again: who only reads finds a server for everything.
+    /// Disconnects read-only clients once there is a leader, so that they reconnect with full access.
     pub(super) fn close_read_only(&mut self, out: &mut Outputs) {
         let is_one = |connection: &ConnectionId| {
             let known = self.connections.get(connection);

@@ -1,4 +1,4 @@
-//! Answers from the local tree, without a word to any other server (ZK-7).
+//! Serves reads from the local tree without contacting other servers (ZK-7).
 
 use bytes::Bytes;
 use quorate_contracts::Time;
@@ -12,7 +12,7 @@ use crate::wire::{
     multi_header, notification, opcode, packet,
 };
 
-/// A record to write, or why there is none.
+/// A function that writes the reply body, or an error.
 type Answer = Result<Box<dyn FnOnce(&mut JuteWriter)>, ErrorCode>;
 
 fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
@@ -20,7 +20,7 @@ fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
     out.stat(&znode.stat());
 }
 
-/// What a client is told that comes back with its watches.
+/// The notification for an event that a reconnecting client missed.
 fn missed(kind: i32, path: &str) -> Bytes {
     notification(kind, path, Zxid::UNKNOWN)
 }
@@ -30,7 +30,7 @@ fn write_children(znode: &Znode<'_>, out: &mut JuteWriter) {
     znode.children().for_each(|name| out.str(name));
 }
 
-/// Whom an identity names, without what proves it.
+/// The user name of an identity, without the password hash.
 fn user_of<'i>(scheme: &str, id: &'i str) -> &'i str {
     match scheme {
         "digest" => id.split(':').next().unwrap_or_default(),
@@ -49,7 +49,7 @@ fn body(write: impl FnOnce(&mut JuteWriter) + 'static) -> Answer {
     Ok(Box::new(write))
 }
 
-/// What the client has proven to be.
+/// Lists the client's authenticated identities.
 fn who_am_i(identities: &[Identity]) -> Answer {
     let identities = identities.to_vec();
     body(move |out| {
@@ -78,7 +78,7 @@ impl Server {
             return self.reconfigure(connection, (header, arrived), wanted, tree, out);
         }
         self.account(now, connection, header, arrived, tree);
-        // The two that every client sends by the thousand write straight into the packet.
+        // Fast path: the most common reads encode directly into the reply packet.
         match request {
             Request::GetData { path, watch } => {
                 return self.get_data(connection, header, path, watch, tree, out);
@@ -96,7 +96,7 @@ impl Server {
                 self.reply_error(connection, header, ErrorCode::Unimplemented, tree, out);
                 return self.close(connection, out);
             }
-            // A client that would miss events must not believe that it is told of them.
+            // Disconnect if the watches cannot be restored, or the client would silently miss events.
             Request::SetWatches(ref watches)
                 if self.set_watches(connection, watches, tree, out).is_err() =>
             {
@@ -138,7 +138,7 @@ impl Server {
         }
     }
 
-    /// A watch is set also on a znode that is not there.
+    /// Handles `exists`, which sets a watch even if the znode is absent.
     fn exists(
         &mut self,
         connection: ConnectionId,
@@ -189,13 +189,13 @@ impl Server {
         }
     }
 
-    /// Whether an answer of so many bytes is more than clients take.
+    /// Whether a reply of this size is too large for clients.
     fn is_too_long(&self, bytes: usize) -> bool {
         let most = self.config.listing_bytes_max;
         most > 0 && bytes >= most
     }
 
-    /// Names for one packet; the client goes on from the last one.
+    /// Returns one page of child names. The client continues from the last name.
     fn piece_of_listing(&self, znode: Znode<'_>, after: &str) -> Answer {
         // The header, and the count before the names.
         let mut bytes = 64;
@@ -215,7 +215,7 @@ impl Server {
         })
     }
 
-    /// Several reads of one state; each has its own result or error.
+    /// Runs several reads against the same state. Each has its own result or error.
     fn multi_read(
         &mut self,
         connection: ConnectionId,
@@ -247,7 +247,7 @@ impl Server {
         self.write(connection, reply.finish(), out);
     }
 
-    /// The record that answers a request of the less common kinds.
+    /// Builds the reply body for the less common requests.
     fn other_record(
         &mut self,
         connection: ConnectionId,
@@ -312,8 +312,7 @@ impl Server {
         })
     }
 
-    /// A client comes back with the watches that it had elsewhere: what happened since is told at once,
-    /// the others are set (ZK-12).
+    /// Restores a reconnecting client's watches. Those whose znode has changed fire immediately (ZK-12).
     fn set_watches(
         &mut self,
         connection: ConnectionId,
@@ -322,7 +321,7 @@ impl Server {
         out: &mut Outputs,
     ) -> Result<(), ErrorCode> {
         let since = watches.relative_zxid;
-        // What is hidden counts as unchanged: the watch is set, and tells nothing either.
+        // A znode that the client may not read counts as unchanged. The watch is set but reveals nothing.
         let identities = self.identities(connection).to_vec();
         let shown = |path: &str| match tree.readable(path, &identities) {
             Ok(znode) => Shown::Now(znode.stat()),
@@ -363,7 +362,7 @@ impl Server {
         Ok(())
     }
 
-    /// Sets a watch; a connection may have only so many (ZK-20).
+    /// Sets a watch, subject to the per-connection limit (ZK-20).
     fn watch(
         &mut self,
         connection: ConnectionId,

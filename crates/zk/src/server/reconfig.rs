@@ -1,5 +1,5 @@
-//! ZooKeeper's reconfig (ZK-18). Members belong to the node and not to this service: it checks a request, has the driver
-//! carry it out, and answers once `/zookeeper/config` says what has come of it.
+//! ZooKeeper's reconfig (ZK-18). The node owns the membership, so this service validates the request and passes it to
+//! the driver. It replies once `/zookeeper/config` shows the result.
 
 use quorate_contracts::{RequestId, ServiceOutput, Time};
 
@@ -9,17 +9,17 @@ use crate::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_version}
 use crate::tree::{CONFIG, Tree, permits, perms};
 use crate::wire::{Reconfig, ReplyHeader, RequestHeader, packet};
 
-/// A reconfig that the driver carries out. Nothing else of its connection goes on meanwhile.
+/// A reconfig in progress. It blocks the other requests on its connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reconfiguring {
     id: RequestId,
     header: RequestHeader,
     arrived: Time,
-    /// The configuration that it made, which is not published yet.
+    /// The resulting configuration version, while it awaits publication.
     version: Option<i64>,
 }
 
-/// What is to be changed, or why nothing is; the checks come in ZooKeeper's order.
+/// Validates a reconfig request, with the checks in ZooKeeper's order.
 fn judge(
     wanted: &Reconfig<'_>,
     identities: &[Identity],
@@ -43,7 +43,7 @@ fn edit(wanted: &Reconfig<'_>) -> Option<EnsembleEdit> {
         lines.filter(|line| !line.is_empty()).map(ServerLine::parse).collect()
     };
     if let Some(members) = wanted.members {
-        // A whole configuration may come with its version, as it was read.
+        // A full configuration may still include its version line.
         let members = members.lines().filter(|line| !line.starts_with("version="));
         let members: Vec<&str> = members.collect();
         return lines(Some(&members.join("\n"))).map(EnsembleEdit::Replace);
@@ -68,7 +68,7 @@ impl Server {
         let judged = if !self.config.reconfig_enabled {
             Err(ErrorCode::ReconfigDisabled)
         } else if self.voters == 1 {
-            // As ZooKeeper does where a server stands alone.
+            // A standalone ZooKeeper returns the same error.
             Err(ErrorCode::Unimplemented)
         } else {
             judge(wanted, self.identities(connection), tree)
@@ -86,7 +86,7 @@ impl Server {
         }
     }
 
-    /// The driver has carried out a reconfig, or not.
+    /// Handles the driver's result for a reconfig.
     pub(super) fn reconfigured(
         &mut self,
         now: Time,
@@ -108,7 +108,7 @@ impl Server {
         }
     }
 
-    /// Answers those whose configuration is published by now.
+    /// Replies to reconfigs whose result has been published.
     pub(super) fn answer_reconfigured(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
         if self.reconfiguring.is_empty() {
             return;

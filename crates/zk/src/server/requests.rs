@@ -1,4 +1,4 @@
-//! A packet becomes a proposal, a read, or an answer at once (ZK-6).
+//! Dispatches client packets as proposals, reads or immediate replies (ZK-6).
 
 use base64::Engine;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use crate::command::{Body, ErrorCode, Identity, Op, Zxid};
 use crate::tree::Tree;
 use crate::wire::{ReplyHeader, Request, RequestHeader, packet};
 
-/// What a client may prove to be, in bytes: every write carries all of it.
+/// The limit on the total size of a client's identities, which every write carries.
 const IDENTITY_BYTES_MAX: usize = 16 << 10;
 
 impl Server {
@@ -31,7 +31,7 @@ impl Server {
         self.hear(now, connection, packet, tree, out);
     }
 
-    /// What a packet means depends on how far its connection has come.
+    /// Dispatches a packet according to the connection's stage.
     fn hear(
         &mut self,
         now: Time,
@@ -54,18 +54,18 @@ impl Server {
         }
     }
 
-    /// Not every client waits for its session: Java's over Netty, which is the one that speaks TLS, sends its proofs, its watches and
-    /// its requests right behind the first packet. Nothing more is read from it until it has its session.
+    /// Buffers a packet that arrives during the handshake and pauses the connection until the session exists. The Java
+    /// Netty client, used for TLS, sends credentials, watches and requests right after its connect request.
     fn keep_early(&mut self, connection: ConnectionId, packet: &[u8], out: &mut Outputs) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
-        // A copy: the packet is a piece of a larger buffer, which must not wait with it.
+        // Copy the packet so that it does not pin the larger receive buffer.
         known.early.push(Bytes::copy_from_slice(packet));
         if !std::mem::replace(&mut known.paused, true) {
             out.push(ServiceOutput::Reply(ClientReply::Pause { connection }));
         }
     }
 
-    /// A client may have its session by now: what it sent too early has its turn.
+    /// Processes the buffered packets once the handshake is complete.
     pub(super) fn hear_early(
         &mut self,
         now: Time,
@@ -114,7 +114,7 @@ impl Server {
         self.hold_back(connection, out);
     }
 
-    /// What touches no znode has no turn to wait for: pings, and proofs of who the client is.
+    /// Answers pings and authentication requests, which touch no znode and bypass the queue.
     pub(super) fn answer_at_once(
         &mut self,
         connection: ConnectionId,
@@ -132,7 +132,7 @@ impl Server {
         }
     }
 
-    /// Where reads are to be linearizable, each waits for a barrier that begins after it came (ZK-8).
+    /// Starts a new barrier for a read if the connection requires linearizable reads (ZK-8).
     fn gate(&mut self, connection: ConnectionId, out: &mut Outputs) -> Gate {
         if !self.connections.get(&connection).is_some_and(|known| known.linearizable) {
             return Gate::Open;
@@ -148,7 +148,7 @@ impl Server {
         id
     }
 
-    /// A barrier was passed: what waited for it alone is answered.
+    /// Answers the reads that were waiting only for this barrier.
     pub(super) fn read_ready(&mut self, now: Time, id: RequestId, tree: &Tree, out: &mut Outputs) {
         let Some(connection) = self.barriers.remove(&id) else { return };
         if !self.connections.contains_key(&connection) {
@@ -160,7 +160,7 @@ impl Server {
         self.let_go_on(connection, out);
     }
 
-    /// A read waits for the connection's own writes before it, and for its gate.
+    /// Answers a read, or queues it until its barrier and the connection's earlier writes complete.
     fn read_in_turn(
         &mut self,
         now: Time,
@@ -173,12 +173,12 @@ impl Server {
         if known.may_read() && !matches!(gate, Gate::Barrier(_)) {
             return self.answer_read(now, connection, &packet, now, tree, out);
         }
-        // A copy: the packet is a piece of a larger buffer, which must not wait with it.
+        // Copy the packet so that it does not pin the larger receive buffer.
         let packet = Bytes::copy_from_slice(&packet);
         self.wait(connection, Waiting::Read { packet, arrived: now, gate });
     }
 
-    /// A write is numbered, and leaves at once; others may be on their way.
+    /// Assigns a sequence number to a write and proposes it without waiting for earlier writes.
     fn propose(
         &mut self,
         now: Time,
@@ -212,7 +212,7 @@ impl Server {
         }
     }
 
-    /// A client that sends faster than its requests are answered is not read from for a while (ZK-20).
+    /// Backpressure: pauses a connection that has too many queued requests (ZK-20).
     fn hold_back(&mut self, connection: ConnectionId, out: &mut Outputs) {
         let config = &self.config;
         if let Some(known) = self.connections.get_mut(&connection)
@@ -226,7 +226,7 @@ impl Server {
         }
     }
 
-    /// Something was answered: the client is read from again, or its half-closed connection ends.
+    /// Resumes a paused connection whose queue has drained, or closes a half-closed one that is finished.
     pub(super) fn let_go_on(&mut self, connection: ConnectionId, out: &mut Outputs) {
         self.close_if_answered(connection, out);
         let config = &self.config;
@@ -242,7 +242,7 @@ impl Server {
         }
     }
 
-    /// Only `digest` (and `ip`, which proves nothing new) are known; several add up.
+    /// Handles an auth request. Each `digest` request adds an identity, and `ip` is accepted without effect.
     fn authenticate(
         &mut self,
         connection: ConnectionId,
@@ -255,7 +255,7 @@ impl Server {
         let proven = match scheme {
             "digest" => std::str::from_utf8(data).ok().map(digest_identity).map(Some),
             "ip" => Some(None),
-            // No identity, but a wish: that this session's reads are linearizable (ZK-8), or as others' again.
+            // This scheme adds no identity. It selects linearizable or default reads (ZK-8).
             "quorate" => self.wished(connection, data).then_some(None),
             _ => None,
         };
@@ -272,7 +272,7 @@ impl Server {
         self.write(connection, packet(ReplyHeader::ok(header.xid, Zxid(0)), |_| {}), out);
     }
 
-    /// What a client wishes of its reads; says whether that means anything.
+    /// Sets the connection's read consistency. Returns false for an unknown mode.
     fn wished(&mut self, connection: ConnectionId, wish: &[u8]) -> bool {
         let linearizable = match wish {
             b"linearizable" => true,
@@ -294,7 +294,8 @@ impl Server {
         }
     }
 
-    /// An empty token asks for a challenge, any other one answers it. Who does not prove what it says is sent away.
+    /// Handles a SASL token. An empty token requests a challenge, and any other token answers it. Failure closes the
+    /// connection.
     fn sasl(
         &mut self,
         connection: ConnectionId,
@@ -319,7 +320,7 @@ impl Server {
 
     fn sasl_challenge(&mut self, connection: ConnectionId) -> Option<Vec<u8>> {
         let known = self.connections.get_mut(&connection)?;
-        // The connection's random bytes name nothing else; those that prove a session cannot be told from this.
+        // Hash the connection's secret, so that the nonce is unique but does not reveal the session password.
         let nonce = Sha1::new().chain_update(known.secret).chain_update("sasl").finalize();
         let nonce = base64::engine::general_purpose::STANDARD.encode(nonce);
         Some(known.sasl.insert(Exchange::new(nonce)).challenge())
@@ -334,7 +335,7 @@ impl Server {
         Some(proven.answer)
     }
 
-    /// Says that a request was carried out, where there is nothing else to say.
+    /// Sends a success reply without a body.
     pub(super) fn reply_done(
         &mut self,
         connection: ConnectionId,
@@ -346,7 +347,7 @@ impl Server {
         self.write(connection, packet(header, |_| {}), out);
     }
 
-    /// Refuses a request: the reply has no record.
+    /// Sends an error reply.
     pub(super) fn reply_error(
         &mut self,
         connection: ConnectionId,
@@ -361,7 +362,8 @@ impl Server {
     }
 }
 
-/// `user:password` as the scheme knows it: `user:base64(sha1(user:password))`. Without a colon all of it is the user.
+/// Converts `user:password` to the digest identity `user:base64(sha1(user:password))`. Without a colon, the whole
+/// string is the user.
 pub(crate) fn digest_identity(user_and_password: &str) -> Identity {
     let user = user_and_password.split(':').next().unwrap_or_default();
     let hash = Sha1::digest(user_and_password.as_bytes());

@@ -1,14 +1,14 @@
-//! The server's half of SASL DIGEST-MD5 (RFC 2831), as ZooKeeper's `DigestLoginModule` clients speak it: the server sends a
-//! challenge, the client proves that it knows the password, the server proves that it does too.
+//! The server side of SASL DIGEST-MD5 (RFC 2831), for ZooKeeper's `DigestLoginModule` clients. The server sends a
+//! challenge, and then both sides prove that they know the password.
 //!
-//! Only the proof: no encryption of what follows (`qop=auth`). Left out: GSSAPI.
+//! Only authentication is supported (`qop=auth`). Encryption and GSSAPI are not implemented.
 
 use std::collections::BTreeMap;
 
 use md5::{Digest, Md5};
 use quorate_contracts::hex;
 
-/// What ZooKeeper's servers call themselves here.
+/// The realm that ZooKeeper servers use.
 const REALM: &str = "zk-sasl-md5";
 
 /// An exchange with one client.
@@ -17,11 +17,11 @@ pub(super) struct Exchange {
     nonce: String,
 }
 
-/// What the client sent was not what it takes.
+/// Authentication failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct NotProven;
 
-/// The user that was proven, and the last word to the client.
+/// The authenticated user and the server's final message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Proven {
     pub(super) user: String,
@@ -29,19 +29,19 @@ pub(super) struct Proven {
 }
 
 impl Exchange {
-    /// `nonce` must never be used twice, and nobody may guess it.
+    /// `nonce` must be unique and unpredictable.
     pub(super) fn new(nonce: String) -> Self {
         Self { nonce }
     }
 
-    /// The first word to the client.
+    /// The challenge to send to the client.
     pub(super) fn challenge(&self) -> Vec<u8> {
         let nonce = &self.nonce;
         format!("realm=\"{REALM}\",nonce=\"{nonce}\",qop=\"auth\",charset=utf-8,algorithm=md5-sess")
             .into_bytes()
     }
 
-    /// Judges the client's proof.
+    /// Verifies the client's response.
     pub(super) fn judge(
         &self,
         response: &[u8],
@@ -73,7 +73,7 @@ impl Exchange {
     }
 }
 
-/// What goes into a digest (RFC 2831, 2.1.2.1).
+/// The inputs of a digest (RFC 2831, 2.1.2.1).
 struct Terms<'a> {
     user: &'a str,
     password: &'a str,
@@ -84,7 +84,7 @@ struct Terms<'a> {
 }
 
 impl Terms<'_> {
-    /// The proof of the client (`AUTHENTICATE`) or of the server (nothing).
+    /// Computes the digest. `who` is `AUTHENTICATE` for the client and empty for the server.
     fn digest(&self, who: &str) -> String {
         let Self { user, password, nonce, cnonce, uri, authzid } = self;
         let mut a1 = Md5::digest(format!("{user}:{REALM}:{password}")).to_vec();
@@ -95,12 +95,12 @@ impl Terms<'_> {
     }
 }
 
-/// Whether two digests are the same, in a time that does not tell where they differ.
+/// Compares two digests in constant time.
 fn same(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().zip(b.bytes()).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
 }
 
-/// `key=value` and `key="value"`, separated by commas; none if it does not read, or says a thing twice.
+/// Parses comma-separated `key=value` and `key="value"` pairs. Returns `None` on a syntax error or duplicate key.
 fn directives(text: &str) -> Option<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     let mut rest = text.trim();
@@ -122,7 +122,7 @@ fn directives(text: &str) -> Option<BTreeMap<String, String>> {
     Some(found)
 }
 
-/// The value up to the closing quote, and what follows; a backslash takes the next character as it is.
+/// Returns the value up to the closing quote and the remaining text. A backslash escapes the next character.
 fn quoted_value(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();
@@ -144,7 +144,7 @@ mod tests {
         BTreeMap::from([("bob".to_string(), "secret".to_string())])
     }
 
-    /// What a client of the RFC answers to a challenge.
+    /// Builds a client's response to a challenge.
     fn response(user: &str, password: &str, nonce: &str, nc: &str) -> String {
         let (cnonce, uri) = ("c", "zookeeper/zk-sasl-md5");
         let terms = Terms { user, password, nonce, cnonce, uri, authzid: None };
@@ -155,7 +155,7 @@ mod tests {
         )
     }
 
-    /// The example of RFC 2831, section 4, with its realm and service: the digests are the RFC's own arithmetic.
+    /// Reproduces the example in section 4 of RFC 2831.
     #[test]
     fn the_arithmetic_is_that_of_the_rfc() {
         let a1 = Md5::digest("chris:elwood.innosoft.com:secret").to_vec();
@@ -167,8 +167,8 @@ mod tests {
         assert_eq!(proof, "d388dad90d4bbd760a152321f2143af7");
     }
 
-    /// ZK-18: who knows the password is let in; a wrong one, an unknown user, another nonce, or a proof that was used
-    /// before are not.
+    /// ZK-18: the correct password is accepted. A wrong password, unknown user, wrong nonce or replayed response is
+    /// rejected.
     #[test]
     fn only_a_fresh_proof_of_the_password_counts() {
         let exchange = Exchange::new("n1".into());

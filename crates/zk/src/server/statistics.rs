@@ -1,4 +1,4 @@
-//! What is counted: of a server, and of each connection.
+//! Per-server and per-connection statistics.
 
 use std::fmt;
 
@@ -43,7 +43,7 @@ impl Latencies {
     }
 }
 
-/// Sizes of what was encoded, in bytes; -1 before the first.
+/// Encoded sizes in bytes, or -1 before the first sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
     pub(super) last: i64,
@@ -73,24 +73,24 @@ impl fmt::Display for Sizes {
     }
 }
 
-/// What was counted of a server.
+/// A server's statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Statistics {
-    /// Packets of clients.
+    /// Packets received from clients.
     pub received: u64,
-    /// Packets to clients.
+    /// Packets sent to clients.
     pub sent: u64,
-    /// How long clients waited for their answers, from the arrival of the request.
+    /// Request latency, from arrival to reply.
     pub answers: Histogram,
-    /// Of those, reads ...
+    /// Read latency.
     pub(super) reads: Histogram,
-    /// ... and writes.
+    /// Write latency.
     pub(super) writes: Histogram,
-    /// The commands that this server sent into the log.
+    /// The sizes of this server's proposals.
     pub(super) proposals: Sizes,
-    /// Its packets to clients.
+    /// The sizes of packets sent to clients.
     pub(super) responses: Sizes,
-    /// Proofs of who a client is that proved nothing.
+    /// Failed authentication attempts.
     pub(super) auth_failed: u64,
     pub(super) latencies: Latencies,
 }
@@ -104,12 +104,12 @@ impl Statistics {
     }
 }
 
-/// What was counted of a connection.
+/// A connection's statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ConnectionStatistics {
     pub(super) received: u64,
     pub(super) sent: u64,
-    /// Time of day when its session was attached, milliseconds since 1970.
+    /// When the session was attached, in Unix milliseconds.
     pub(super) established_unix_ms: i64,
     pub(super) last: Option<LastRequest>,
     pub(super) latencies: Latencies,
@@ -129,7 +129,7 @@ impl ConnectionStatistics {
         self.last = Some(last);
     }
 
-    /// As the word `crst` asks.
+    /// Resets the counters for the `crst` command.
     pub(super) fn reset(&mut self) {
         *self = Self { established_unix_ms: self.established_unix_ms, ..Self::default() };
     }
@@ -154,7 +154,7 @@ fn is_write(opcode: i32) -> bool {
     )
 }
 
-/// The four letters by which ZooKeeper's `cons` names an operation.
+/// The abbreviation that ZooKeeper's `cons` uses for an operation.
 pub(super) fn operation_name(opcode: i32) -> &'static str {
     match opcode {
         opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => "CREA",

@@ -1,27 +1,28 @@
-//! The time of day that a command carries, and that znodes keep as `ctime` and `mtime`.
+//! Command timestamps, which become the `ctime` and `mtime` of znodes.
 //!
-//! The server that takes a request gives its command the time. The clocks of servers disagree, so the leader looks at each command
-//! before it enters the log:
+//! The server that receives a request timestamps its command. Clocks differ between servers, so the leader clamps each
+//! timestamp before appending the command:
 //!
 //! ```text
 //! time of the command before it  <=  time of a command  <=  the leader's own clock
 //! ```
 //!
-//! Hence times never go back in the order of the zxids, whichever servers took the writes and whoever leads. If the two limits
-//! contradict each other, the first one counts; but a clock that was wrong by more than [`AHEAD_MAX`] is not followed, or it would
-//! stop all times for years.
+//! Timestamps therefore never decrease in zxid order, even across leaders. If the two bounds conflict, the lower bound
+//! wins, unless it is more than [`AHEAD_MAX_MS`] ahead. Otherwise one badly wrong clock could freeze all timestamps for
+//! years.
 //!
-//! Not here: how time passes for sessions (`liveness`).
+//! Session timeouts use a separate clock (`liveness`).
 
 use bytes::BytesMut;
 use quorate_contracts::{PROPOSAL_HEADER_BYTES, Proposal, Time};
 
 use crate::codec::{TIME_BYTES, time_of};
 
-/// How far times in the log may be ahead of the leader's clock. Beyond, an earlier leader's clock was wrong and has been corrected.
+/// How far timestamps in the log may be ahead of the leader's clock. A greater lead is attributed to an earlier
+/// leader's wrong clock.
 const AHEAD_MAX_MS: i64 = 24 * 3_600 * 1_000;
 
-/// A clock that is set once a second and counts on in between.
+/// A wall clock that is set once a second and extrapolated in between.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TimeOfDay {
     /// Milliseconds since 1970 when it was set; 0 until then.
@@ -40,8 +41,7 @@ impl TimeOfDay {
     }
 }
 
-/// A proposal with the time that it has in the log, where the newest command so far has the time `newest` and the leader's clock
-/// shows `now`.
+/// Clamps a proposal's timestamp between that of the `newest` command and the leader's clock `now`.
 pub(super) fn dated(proposal: Proposal, newest: i64, now: i64) -> Proposal {
     let Some(made) = time_of(proposal.command()) else { return proposal };
     let newest = if newest - now > AHEAD_MAX_MS { i64::MIN } else { newest };
@@ -49,7 +49,7 @@ pub(super) fn dated(proposal: Proposal, newest: i64, now: i64) -> Proposal {
     if time == made { proposal } else { with_time(proposal, time) }
 }
 
-/// The same command with another time. Its bytes are copied if somebody else holds them too.
+/// Replaces a command's timestamp, copying the bytes only if they are shared.
 fn with_time(proposal: Proposal, unix_ms: i64) -> Proposal {
     let data = proposal.into_data();
     let mut data = data.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(TimeOfDay::default().unix_ms(Time::from_millis(5)), 0);
     }
 
-    /// ZK-1: times in the log never go back, nor beyond the leader's clock; nothing else of a command changes.
+    /// ZK-1: timestamps never decrease or pass the leader's clock, and the rest of the command is unchanged.
     #[test]
     fn a_command_gets_a_time_between_the_one_before_it_and_the_leaders_clock() {
         let now = 100 * DAY_MS;

@@ -1,4 +1,4 @@
-//! Clients and watches, for people to look at. Nothing here changes anything.
+//! Read-only views of clients and watches, for status pages.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,21 +17,21 @@ pub struct ClientView {
     pub port: u16,
     /// Its session, once it has one.
     pub session: Option<SessionId>,
-    /// The session expires after this silence.
+    /// The session timeout in milliseconds.
     pub timeout_ms: u32,
-    /// How long nothing was heard of it.
+    /// The time since the client was last active.
     pub idle: Duration,
     /// Requests that are not answered yet.
     pub outstanding: usize,
-    /// Packets that it sent.
+    /// Packets received from the client.
     pub received: u64,
-    /// Packets that it was sent.
+    /// Packets sent to the client.
     pub sent: u64,
     /// Watches that it has set here.
     pub watches: usize,
-    /// What it asked last, in the four letters of the word `cons`.
+    /// The last operation, abbreviated as in `cons`.
     pub last_operation: &'static str,
-    /// How long it waited for its answers on average, in milliseconds.
+    /// The mean request latency in milliseconds.
     pub mean_latency_ms: f64,
 }
 
@@ -40,17 +40,17 @@ pub struct ClientView {
 pub struct WatchView {
     /// `data`, `children`, `persistent` or `recursive`.
     pub kind: &'static str,
-    /// Whose it is, if the client has a session.
+    /// The watching session, if the client has one.
     pub session: Option<SessionId>,
 }
 
 impl Server {
-    /// The clients that are connected here, in the order in which they came.
+    /// This server's clients, in connection order.
     pub fn clients_view(&self) -> impl Iterator<Item = ClientView> {
         self.connections.keys().filter_map(|connection| self.client_view(*connection))
     }
 
-    /// Who on this server watches a path itself.
+    /// This server's watches on exactly this path.
     pub fn watches_at(&self, path: &str) -> impl Iterator<Item = WatchView> {
         self.watches.at(path).map(|(table, connection)| WatchView {
             kind: kind(table),

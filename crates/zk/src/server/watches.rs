@@ -1,5 +1,4 @@
-//! Who watches what, on this server. Watches belong to a connection and end with it; clients set them
-//! again on the next server.
+//! The watches on this server. They are dropped with their connection, and clients restore them after reconnecting.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +10,13 @@ use crate::path::{self, ByPath};
 /// The kinds of watches.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) enum Table {
-    /// One-shot, by getData and exists.
+    /// A one-shot watch set by getData or exists.
     Data,
-    /// One-shot, by getChildren.
+    /// A one-shot watch set by getChildren.
     Child,
-    /// Stays; data and children.
+    /// A persistent watch on data and children.
     Persistent,
-    /// Stays; a path and all below it, without news of children.
+    /// A persistent watch on a subtree, without children-changed events.
     Recursive,
 }
 
@@ -25,7 +24,7 @@ pub(super) enum Table {
 const DELETED: i32 = 2;
 const CHILDREN_CHANGED: i32 = 4;
 
-/// The tables that a request to check or remove watches means: 1 children, 2 data, 3 any, 4 persistent, 5 recursive.
+/// The tables selected by a watcher type: 1 children, 2 data, 3 any, 4 persistent, 5 recursive.
 fn tables(kind: i32) -> &'static [Table] {
     match kind {
         1 => &[Table::Child],
@@ -37,7 +36,7 @@ fn tables(kind: i32) -> &'static [Table] {
     }
 }
 
-/// What a watch costs besides its path, about.
+/// The approximate memory size of a watch, excluding its path.
 const OVERHEAD: usize = 200;
 
 /// All watches of a server.
@@ -61,17 +60,17 @@ impl Watches {
         self.count
     }
 
-    /// How many connections have any, and how many paths are watched.
+    /// The number of watching connections and of watched paths.
     pub(super) fn summary(&self) -> (usize, usize) {
         (self.by_connection.len(), self.by_path.len())
     }
 
-    /// Who watches a path itself, and how.
+    /// The watches on exactly this path.
     pub(super) fn at(&self, path: &str) -> impl Iterator<Item = (Table, ConnectionId)> {
         self.by_path.get(path).into_iter().flatten().copied()
     }
 
-    /// The paths that each connection watches, each once.
+    /// The distinct paths that each connection watches.
     pub(super) fn by_connection(
         &self,
     ) -> impl Iterator<Item = (ConnectionId, impl Iterator<Item = Rc<str>>)> {
@@ -82,7 +81,7 @@ impl Watches {
         })
     }
 
-    /// Who watches each path, each once; paths in order.
+    /// The distinct watchers of each path, ordered by path.
     pub(super) fn by_path(&self) -> impl Iterator<Item = (Rc<str>, BTreeSet<ConnectionId>)> {
         let paths: BTreeSet<Rc<str>> = self.by_path.keys().cloned().collect();
         paths.into_iter().map(|path| {
@@ -96,7 +95,7 @@ impl Watches {
         self.by_connection.get(&connection).map_or(0, |own| own.watches.len())
     }
 
-    /// Bytes that a connection's watches take, about.
+    /// The approximate memory size of a connection's watches.
     pub(super) fn bytes_of(&self, connection: ConnectionId) -> usize {
         self.by_connection.get(&connection).map_or(0, |own| own.bytes)
     }
@@ -114,7 +113,7 @@ impl Watches {
         }
     }
 
-    /// Whoever is to be told of this event, each once. One-shot watches that it fires are gone.
+    /// Returns the connections to notify of an event, and removes the one-shot watches that it fires.
     pub(super) fn fire(&mut self, kind: i32, at: &str) -> BTreeSet<ConnectionId> {
         let mut told = BTreeSet::new();
         if self.count == 0 {
@@ -164,7 +163,7 @@ impl Watches {
         tables(kind).iter().any(has)
     }
 
-    /// A connection is gone.
+    /// Removes all watches of a connection.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         for (table, path) in self.by_connection.remove(&connection).unwrap_or_default().watches {
             self.drop_by_path(connection, table, &path);
@@ -204,7 +203,7 @@ mod tests {
     const A: ConnectionId = ConnectionId(1);
     const B: ConnectionId = ConnectionId(2);
 
-    /// ZK-12: one-shot watches fire once; a delete tells a connection once, however it watches.
+    /// ZK-12: one-shot watches fire once, and a delete notifies each connection once even if it has several watches.
     #[test]
     fn one_event_a_connection() {
         let mut watches = Watches::default();
@@ -216,7 +215,7 @@ mod tests {
         assert_eq!((watches.fire(2, "/x"), watches.len()), (BTreeSet::new(), 0));
     }
 
-    /// ZK-12: persistent watches stay; recursive ones see all below, but no news of children.
+    /// ZK-12: persistent watches survive firing. Recursive ones cover the subtree but get no children-changed events.
     #[test]
     fn persistent_watches_stay() {
         let mut watches = Watches::default();

@@ -1,35 +1,35 @@
-//! Which four-letter words there are, and which of them whoever reaches the clients' port may ask (ZooKeeper's
-//! `4lw.commands.whitelist`). Administrators ask by HTTP, where the list does not count.
+//! The allowlist of four-letter commands on the client port (ZooKeeper's `4lw.commands.whitelist`). It does not apply
+//! to the HTTP admin interface.
 
 use std::collections::BTreeSet;
 
-/// A word.
+/// A four-letter command.
 pub type Word = [u8; 4];
 
-/// All words that are answered.
+/// All supported commands.
 const ALL: [&Word; 15] = [
     b"ruok", b"srvr", b"stat", b"mntr", b"envi", b"conf", b"isro", b"cons", b"dump", b"dirs",
     b"wchs", b"srst", b"crst", b"wchc", b"wchp",
 ];
-/// Those that take as long as there are watches, and tell what they are on: closed unless asked for.
+/// Disabled by default, because they reveal watched paths and their cost grows with the number of watches.
 const CLOSED: [&Word; 2] = [b"wchc", b"wchp"];
 
-/// Open whatever a list says: ZooKeeper's own `zkServer.sh status` asks it.
+/// Always allowed, because ZooKeeper's `zkServer.sh status` uses it.
 const ALWAYS_OPEN: Word = *b"srvr";
 
-/// The words that clients may ask.
+/// The four-letter commands that clients may run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenWords(BTreeSet<Word>);
 
 impl Default for OpenWords {
-    /// The safe ones.
+    /// Allows only the safe commands.
     fn default() -> Self {
         Self(ALL.into_iter().filter(|word| !CLOSED.contains(word)).copied().collect())
     }
 }
 
 impl OpenWords {
-    /// Those of a list, `*` for all.
+    /// Allows the named commands, or all of them for `*`.
     ///
     /// # Errors
     /// The first one that is no word.
@@ -45,12 +45,12 @@ impl OpenWords {
         Ok(Self(open))
     }
 
-    /// Whether a client may ask it.
+    /// Whether clients may run this command.
     pub fn contains(&self, word: Word) -> bool {
         word == ALWAYS_OPEN || self.0.contains(&word)
     }
 
-    /// Their names.
+    /// The names of the allowed commands.
     pub fn names(&self) -> Vec<String> {
         self.0.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect()
     }
@@ -60,7 +60,7 @@ impl OpenWords {
 mod tests {
     use super::*;
 
-    /// ZK-18: safe words are open by default; a list opens what it names, and nothing else.
+    /// ZK-18: safe commands are allowed by default, and an explicit list replaces that default.
     #[test]
     fn words_are_open_as_the_list_says() {
         let safe = OpenWords::default();

@@ -1,4 +1,4 @@
-//! Access control: the table of distinct lists, and what they allow.
+//! Access control lists: interning, validation and permission checks.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use crate::command::{AclEntry, AclList, ErrorCode, Identity};
 
 /// Permission bits.
 pub mod perms {
-    /// Read data, children and the list itself.
+    /// Read the data, children and ACL.
     pub const READ: i32 = 1;
     /// Set data.
     pub const WRITE: i32 = 2;
@@ -15,25 +15,25 @@ pub mod perms {
     pub const CREATE: i32 = 4;
     /// Delete children.
     pub const DELETE: i32 = 8;
-    /// Set the list.
+    /// Set the ACL.
     pub const ADMIN: i32 = 16;
-    /// All of them.
+    /// All permissions.
     pub const ALL: i32 = 31;
 }
 
-/// Everybody, by the scheme `world`.
+/// The identity `world:anyone`.
 pub fn anyone() -> Identity {
     Identity { scheme: "world".into(), id: "anyone".into() }
 }
 
-/// A distinct list's number. The lowest free one is given first, so that numbers, which the digest covers, depend on
-/// the lists in use alone.
+/// The id of an interned ACL. The digest covers ids, so the lowest free id is always assigned to keep replicas
+/// identical.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(crate) struct AclId(pub(crate) u32);
 
-/// Lists that znodes share: most znodes of a tree have one of a few.
+/// Interned ACLs. Most znodes in a tree share a few of them.
 ///
-/// Invariants: `ids` and the taken places of `lists` hold the same; `free` holds the others.
+/// Invariants: `ids` mirrors the occupied slots of `lists`, and `free` contains the other slots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AclTable {
     lists: Vec<Option<Shared>>,
@@ -56,7 +56,7 @@ impl AclTable {
         &shared.unwrap_or_else(|| panic!("{id:?} is not in use")).list
     }
 
-    /// The number of a list, used once more.
+    /// Interns a list, increments its reference count and returns its id.
     pub(crate) fn intern(&mut self, list: &AclList) -> AclId {
         let id = self.ids.get(list).copied().unwrap_or_else(|| {
             let id = self.free.first().copied().unwrap_or(AclId(self.lists.len() as u32));
@@ -67,7 +67,7 @@ impl AclTable {
         id
     }
 
-    /// A list is used once less.
+    /// Decrements a list's reference count.
     pub(crate) fn release(&mut self, id: AclId) {
         let place = &mut self.lists[id.0 as usize];
         if let Some(shared) = place {
@@ -81,7 +81,7 @@ impl AclTable {
         }
     }
 
-    /// Puts a list under its number, used by nobody yet.
+    /// Stores a list under `id` with a reference count of zero.
     pub(crate) fn put(&mut self, id: AclId, list: AclList) {
         let end = self.lists.len() as u32;
         if id.0 >= end {
@@ -94,7 +94,7 @@ impl AclTable {
         self.lists[id.0 as usize] = Some(Shared { list, users: 0 });
     }
 
-    /// One more znode has it; false if there is no such list.
+    /// Increments a list's reference count. Returns false if the id is unknown.
     pub(crate) fn use_again(&mut self, id: AclId) -> bool {
         let shared = self.lists.get_mut(id.0 as usize).and_then(Option::as_mut);
         shared.map(|shared| shared.users += 1).is_some()
@@ -121,7 +121,7 @@ fn digest_of(id: AclId, list: &[AclEntry]) -> u64 {
     })
 }
 
-/// Whether somebody with these identities may do what `perm` stands for. A superuser may everything.
+/// Whether the ACL grants `perm` to any of these identities. A superuser has all permissions.
 pub fn permits(list: &[AclEntry], identities: &[Identity], perm: i32) -> bool {
     identities.iter().any(|identity| identity.scheme == "super")
         || list.iter().any(|entry| entry.perms & perm != 0 && names(&entry.identity, identities))
@@ -135,7 +135,7 @@ fn names(wanted: &Identity, identities: &[Identity]) -> bool {
     }
 }
 
-/// Whether `address` lies in `range`: an address, or one with a number of leading bits that count.
+/// Whether `address` is in `range`, which is a single address or a CIDR block.
 fn ip_matches(range: &str, address: &str) -> bool {
     let Some((network, bits)) = parse_range(range) else { return false };
     let Ok(address) = address.parse::<IpAddr>() else { return false };
@@ -155,11 +155,11 @@ fn parse_range(range: &str) -> Option<(IpAddr, u32)> {
     (bits <= all).then_some((address, bits))
 }
 
-/// Entries that a list may have. ZooKeeper has no limit but the packet's; every access reads the whole list.
+/// The maximum number of ACL entries, because every access scans the list. ZooKeeper limits only the packet size.
 const ENTRIES_MAX: usize = 1_000;
 
-/// The list as it is stored: entries that are there twice go, and `auth` stands for everything that the caller
-/// has proven. A list that is empty or too long, or names a scheme that is not known, is refused.
+/// Normalizes an ACL: removes duplicates and expands `auth` to the caller's authenticated identities. Rejects a list
+/// that is empty, too long or uses an unknown scheme.
 pub(crate) fn fix_up(list: &[AclEntry], identities: &[Identity]) -> Result<AclList, ErrorCode> {
     let mut seen = hashbrown::HashSet::new();
     let mut fixed: Vec<AclEntry> = Vec::new();
@@ -173,7 +173,7 @@ pub(crate) fn fix_up(list: &[AclEntry], identities: &[Identity]) -> Result<AclLi
     if fixed.is_empty() { Err(ErrorCode::InvalidAcl) } else { Ok(fixed.into()) }
 }
 
-/// Whom an entry names; nobody if it makes no sense.
+/// The identities that an entry expands to. Empty if the entry is invalid.
 fn meant_by(wanted: &Identity, identities: &[Identity]) -> Vec<Identity> {
     let itself = |valid: bool| if valid { vec![wanted.clone()] } else { Vec::new() };
     match wanted.scheme.as_str() {
@@ -182,7 +182,7 @@ fn meant_by(wanted: &Identity, identities: &[Identity]) -> Vec<Identity> {
             let proven = |i: &&Identity| ["digest", "sasl", "x509"].contains(&i.scheme.as_str());
             identities.iter().filter(proven).cloned().collect()
         }
-        // As Java splits: empty parts at the end do not count.
+        // Ignore trailing empty parts, as Java's `split` does.
         "digest" => itself(wanted.id.trim_end_matches(':').split(':').count() == 2),
         "ip" => itself(parse_range(&wanted.id).is_some()),
         "x509" | "sasl" => itself(!wanted.id.is_empty()),
@@ -190,7 +190,7 @@ fn meant_by(wanted: &Identity, identities: &[Identity]) -> Vec<Identity> {
     }
 }
 
-/// The list as somebody without ADMIN sees it: password hashes are masked.
+/// The ACL with password hashes masked, for callers without ADMIN permission.
 pub(crate) fn masked(list: &[AclEntry]) -> Vec<AclEntry> {
     let mask = |entry: &AclEntry| {
         let mut entry = entry.clone();
@@ -235,7 +235,7 @@ mod tests {
         assert!(permits(&[entry(0, "digest", "x:y")], &[id("super", "")], 31));
     }
 
-    /// Nobody but a superuser gets past a list without entries.
+    /// An empty ACL admits only a superuser.
     #[test]
     fn an_empty_list_lets_nobody_in() {
         assert!(!permits(&[], &[id("digest", "bob:h")], perms::READ));
@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(fix_up(&[], &bob), Err(ErrorCode::InvalidAcl));
     }
 
-    /// ZK-20: a list that fills a packet is not compared entry by entry with itself, and is refused.
+    /// ZK-20: an oversized ACL is rejected without quadratic work.
     #[test]
     fn a_list_has_a_limit() {
         let list = |n: usize| (0..n).map(|i| entry(1, "digest", &format!("u{i}:h"))).collect();
@@ -269,8 +269,8 @@ mod tests {
         assert_eq!(fix_up(&more, &[]), Err(ErrorCode::InvalidAcl));
     }
 
-    /// A list's number is the lowest that is free, however the table came to be what it is; a list is found
-    /// without comparing it with the others (with 100,000 of them that would take minutes).
+    /// A new list always gets the lowest free id. Lookups do not scan the table, which would take minutes with 100,000
+    /// lists.
     #[test]
     fn distinct_lists_are_numbered_by_what_is_in_use() {
         let list = |i: usize| -> AclList { [entry(1, "digest", &format!("u{i}:h"))].into() };

@@ -1,8 +1,7 @@
-//! Trees that begin a new cluster with what another one held: imported from ZooKeeper, or restored from a backup (ZK-19).
+//! Builds a new cluster's initial tree from a ZooKeeper import or a backup (ZK-19).
 //!
-//! Sessions stay behind, and their ephemerals with them, as if every one had ended with the founding: its clients are
-//! told so when they come, and make anew what they need. Every transaction after it is above all that the old cluster
-//! gave out, so that no client has seen a later one.
+//! All sessions and their ephemerals are dropped. Reconnecting clients see an expired session and recreate what they
+//! need. New zxids are higher than any that the old cluster issued, so no client is ahead of the new cluster.
 
 use quorate_contracts::LogIndex;
 
@@ -15,28 +14,28 @@ use crate::path;
 /// Where a new cluster's history begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Founding {
-    /// The log index that the state stands for.
+    /// The log index of the initial state.
     pub index: LogIndex,
-    /// The transaction that it stands for: the founding itself.
+    /// The zxid of the initial state.
     pub zxid: Zxid,
 }
 
 impl Founding {
-    /// A founding above everything up to `seen`: the next epoch, in the way in which ZooKeeper's own zxids grow, whose
-    /// upper half counts leaders. What the old cluster does meanwhile stays below it.
+    /// Starts at the epoch after that of `seen`. ZooKeeper keeps the leader's epoch in the upper half of a zxid, so
+    /// further writes in the old epoch stay below it.
     pub fn above(seen: Zxid) -> Self {
         Self { index: LogIndex(1), zxid: Zxid(((seen.0 >> 32) + 1) << 32) }
     }
 }
 
 impl Tree {
-    /// The tree of a new cluster that goes on with an imported one; an error tells which znode does not belong.
+    /// Builds a new cluster's tree from an imported one. An error names the inconsistent znode.
     pub fn found(imported: &ImportedTree, founding: Founding) -> Result<Self, String> {
         if let Some(flaw) = imported.flaw() {
             return Err(flaw);
         }
         let mut tree = Self::empty();
-        // The configuration is the old ensemble's: the new one has its own.
+        // Skip the old ensemble's configuration.
         for (path, znode) in imported.znodes.iter().filter(|(path, _)| *path != CONFIG) {
             let kept = !matches!(znode.owner, Owner::Session(_));
             if kept {
@@ -46,13 +45,13 @@ impl Tree {
             }
         }
         tree.add_system_znodes();
-        // ZooKeeper counts in memory, and its files lag behind.
+        // Recount quota usage, because ZooKeeper tracks it in memory and its files are stale.
         imported.znodes.keys().for_each(|path| tree.begin_count(path));
         tree.begin(founding);
         Ok(tree)
     }
 
-    /// Ends all sessions and begins a new history: what a restored backup needs.
+    /// Ends all sessions and starts a new history, after restoring a backup.
     pub fn begin_anew(&mut self, founding: Founding) {
         let at = At { zxid: founding.zxid, unix_ms: 0 };
         let sessions: Vec<SessionId> = self.sessions.keys().copied().collect();

@@ -1,9 +1,9 @@
 //! The replicated state: the znode tree, its access control lists, and the sessions.
 //!
-//! Invariants: every znode but the root has a parent; a znode is ephemeral exactly if its session is
-//! there and lists it; the digest is the sum of the hashes of all znodes, sessions and lists.
+//! Invariants: every znode except the root has a parent. A znode is ephemeral if and only if a live session lists it.
+//! The digest is the sum of the hashes of all znodes, sessions and ACLs.
 //!
-//! Not here: who is connected and who watches what (`server`).
+//! Connections and watches are in `server`.
 
 mod acl;
 mod found;
@@ -42,7 +42,7 @@ use crate::command::{
 };
 use crate::ensemble::config_version;
 
-/// Where clients read which servers there are; it can be neither deleted nor, but by a superuser, set.
+/// The znode that lists the servers. It cannot be deleted, and only a superuser can set it.
 pub const CONFIG: &str = "/zookeeper/config";
 
 /// The coordination service's state.
@@ -51,13 +51,13 @@ pub struct Tree {
     nodes: Nodes,
     acls: AclTable,
     sessions: Sessions,
-    /// What created them.
+    /// The proposals that created the live sessions.
     creations: BTreeSet<(NodeId, RequestId)>,
     last_zxid: Zxid,
-    /// The time of the last command, or the newest time in the snapshot that it began with: for the times of those to come, and so
-    /// no part of digest or snapshot.
+    /// The timestamp of the last command, or the newest one in the restored snapshot. It only bounds future timestamps,
+    /// so it is not part of the digest or snapshot.
     newest_ms: i64,
-    /// zxid = log index + this.
+    /// The offset added to a log index to get its zxid.
     zxid_offset: i64,
     digest: u64,
     bytes: u64,
@@ -74,7 +74,7 @@ impl Default for Tree {
     }
 }
 
-/// One command's place in the order, and when it was asked for.
+/// A command's zxid and timestamp.
 #[derive(Clone, Copy, Debug)]
 struct At {
     zxid: Zxid,
@@ -82,14 +82,14 @@ struct At {
 }
 
 impl Tree {
-    /// The tree of a new cluster: the root, and what clients expect to find below it.
+    /// Creates a tree with the root and the system znodes.
     pub fn new() -> Self {
         let mut tree = Self::empty();
         tree.add_system_znodes();
         tree
     }
 
-    /// What is not there yet of the znodes that every tree has.
+    /// Adds any missing system znodes.
     fn add_system_znodes(&mut self) {
         let list = |perms| -> AclList { [AclEntry { perms, identity: anyone() }].into() };
         let (all, read) = (list(perms::ALL), list(perms::READ));
@@ -172,7 +172,7 @@ impl Tree {
                 self.write(at, (*session, *attachment, *sequence), identities, op, events)
             }
             Body::Publish { config } => {
-                // An older configuration, of a leader that has not heard of the newer one, is no news.
+                // Ignore an outdated configuration from a leader that had not seen the newer one.
                 let version = config_version(Some(config.as_bytes()));
                 let is_news = |node: &Node| {
                     node.data() != Some(config.as_bytes()) && config_version(node.data()) <= version
@@ -259,7 +259,7 @@ impl Tree {
         }
     }
 
-    /// Ends a session; its ephemerals go in the same transaction, in order of their paths.
+    /// Ends a session and deletes its ephemerals in the same transaction, in path order.
     fn end_session(&mut self, at: At, id: SessionId, expired: bool, events: &mut Vec<Event>) {
         let ephemerals: Vec<Rc<str>> =
             self.sessions.get(&id).map_or(Vec::new(), |s| s.ephemerals.iter().cloned().collect());

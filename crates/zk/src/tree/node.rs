@@ -1,7 +1,7 @@
-//! Znodes and how they hang together: a slab of nodes, an index of slots by the hash of their paths, and children as a
-//! list that runs through the nodes themselves. A node costs its path, its data and about 120 bytes.
+//! Znode storage: a slab of nodes, a hash index by path, and intrusive lists of children. Each node uses about 120
+//! bytes in addition to its path and data.
 //!
-//! Slab and index grow a little at a time: nobody waits while a million nodes are moved to a larger place.
+//! The slab and index grow incrementally, so no request waits for a large reallocation.
 
 use std::hash::BuildHasher;
 
@@ -22,21 +22,21 @@ impl Slot {
     }
 }
 
-/// What kind of znode it is, beyond its name.
+/// The kind of a znode, which determines its lifetime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     /// Stays until it is deleted.
     Persistent,
-    /// Goes with its session.
+    /// Deleted when its session ends.
     Ephemeral(SessionId),
-    /// Goes once it has had children and has none.
+    /// Deleted after its last child is deleted.
     Container,
-    /// Goes once it has no children and its data was not set for so many milliseconds.
+    /// Deleted once it is childless and unmodified for this many milliseconds.
     Ttl(i64),
 }
 
 impl Kind {
-    /// Session ids and times to live are positive.
+    /// Packs the kind into one number. This relies on session ids and TTLs being positive.
     fn number(self) -> i64 {
         match self {
             Self::Persistent => 0,
@@ -65,7 +65,7 @@ impl Kind {
     }
 }
 
-/// What a checksum takes in a node's text.
+/// The size of the checksum in `Node::text`.
 const CHECKSUM_BYTES: usize = size_of::<u32>();
 
 fn text(path: &[u8], data: Option<&[u8]>) -> Box<[u8]> {
@@ -75,26 +75,26 @@ fn text(path: &[u8], data: Option<&[u8]>) -> Box<[u8]> {
     }
 }
 
-/// What only a znode that has, or had, children needs: most have none.
+/// Fields allocated only for znodes that have had children. Most never do.
 #[derive(Clone, Debug)]
 struct Family {
     pzxid: Zxid,
     /// Children ever created: the next sequential suffix.
     created: u64,
     children: u32,
-    /// Znodes below it.
+    /// The number of descendants.
     descendants: u32,
     first_child: Slot,
 }
 
-/// A znode. There are millions of them, so it is packed: path and data are one piece of memory.
+/// A znode. A tree can have millions, so the path and data share one allocation.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    /// The path; then, unless the data are null, their checksum (a change of anything else need not read them all
-    /// again) and the data.
+    /// The path, followed by a checksum and the data unless the data is null. The checksum avoids rehashing the data
+    /// when other fields change.
     text: Box<[u8]>,
     path_length: u32,
-    /// What `Kind` says, in one number.
+    /// The packed `Kind`.
     kind: i64,
     pub(crate) acl: AclId,
     pub(crate) czxid: Zxid,
@@ -198,14 +198,14 @@ impl Node {
         })
     }
 
-    /// Notes that a child came or went.
+    /// Records the creation or deletion of a child.
     pub(crate) fn child_changed(&mut self, zxid: Zxid, created: bool) {
         let family = self.family_mut();
         family.pzxid = zxid;
         family.created += u64::from(created);
     }
 
-    /// What became of its children so far; its `czxid` is known by now.
+    /// Restores `pzxid` and the child creation count. `czxid` must be set first.
     pub(crate) fn set_past(&mut self, pzxid: Zxid, created: u64) {
         if (pzxid, created) != (self.pzxid(), self.created()) {
             let family = self.family_mut();
@@ -213,7 +213,7 @@ impl Node {
         }
     }
 
-    /// What clients see. `cversion` counts creations and deletions of children alike.
+    /// The Stat that clients see. `cversion` counts both creations and deletions of children.
     pub(crate) fn stat(&self) -> Stat {
         let ephemeral_owner = match self.kind() {
             Kind::Ephemeral(session) => session.0,
@@ -234,7 +234,7 @@ impl Node {
         }
     }
 
-    /// A hash of everything that is the same on all replicas.
+    /// A hash of the znode's replicated state.
     pub(crate) fn digest(&self) -> u64 {
         let data = self.data_checksum().map_or(1, |checksum| 2 + u64::from(checksum));
         let owner = match self.kind() {
@@ -269,20 +269,21 @@ impl Node {
     }
 }
 
-/// Slots in a piece of the slab.
+/// The number of slots per slab chunk.
 const PIECE_SLOTS: usize = 1 << 10;
-/// Parts of the index: one grows at a time.
+/// The number of index shards. Each shard resizes independently.
 const INDEX_PARTS: u64 = 1 << 8;
 
 /// All znodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
-    /// The slab, in pieces that stay where they are.
+    /// The slab, in chunks, so that growth never moves all nodes.
     pieces: Vec<Vec<Option<Node>>>,
     free: Vec<Slot>,
-    /// Slots by the hash of their paths, which stand in the nodes alone. Looked up only: no order can leak.
+    /// Slots by path hash. The paths are stored only in the nodes. The index is never iterated, so its order cannot
+    /// affect behaviour.
     by_path: Vec<HashTable<Slot>>,
-    /// A hash that withstands names that clients choose to collide.
+    /// A hasher that resists collisions chosen by clients.
     hasher: DefaultHashBuilder,
 }
 
@@ -297,7 +298,7 @@ impl Default for Nodes {
     }
 }
 
-/// Which part of the index a hash belongs to. Not by its highest or lowest bits: the tables use those.
+/// The shard for a hash. It uses the middle bits, because the tables use the highest and lowest.
 fn part(hash: u64) -> usize {
     (hash >> 40 & (INDEX_PARTS - 1)) as usize
 }
@@ -426,7 +427,7 @@ impl Nodes {
         self.siblings_since(self.node(slot).first_child())
     }
 
-    /// Those of them that are older than this one.
+    /// The siblings that are older than this node.
     pub(crate) fn older_siblings(&self, slot: Slot) -> impl Iterator<Item = &Node> {
         self.siblings_since(self.node(slot).next_sibling)
     }

@@ -1,4 +1,4 @@
-//! Carries out what was planned. Nothing here can fail.
+//! Applies validated operations. This phase cannot fail.
 
 use super::node::{Kind, Node, Slot};
 use super::plan::{Planned, next_version};
@@ -58,13 +58,13 @@ impl Tree {
         }
     }
 
-    /// Adds a znode, and everything that is counted of it.
+    /// Adds a znode and updates the digest, counters and indexes.
     pub(super) fn add(&mut self, node: Node) {
         let parent = path::parent(node.path()).and_then(|parent| self.nodes.find(parent));
         self.add_below(parent, node);
     }
 
-    /// Likewise, if its parent is known already.
+    /// Like `add`, with the parent already looked up.
     pub(super) fn add_below(&mut self, parent: Option<Slot>, node: Node) -> Slot {
         let slot = self.nodes.next_slot();
         self.set_aside(slot);
@@ -115,7 +115,7 @@ impl Tree {
         self.acls.release(node.acl);
     }
 
-    /// The parent of `path` gained or lost a child. Its version and mzxid stay.
+    /// Records that the parent of `path` gained or lost a child. Its version and mzxid do not change.
     fn child_changed(&mut self, at: At, path: &str, created: bool, events: &mut Vec<Event>) {
         let Some(parent) = path::parent(path) else { return };
         self.change(parent, |node| node.child_changed(at.zxid, created));
@@ -127,7 +127,7 @@ impl Tree {
         self.acls.list(self.nodes.node(self.slot(path)).acl).clone()
     }
 
-    /// Changes a znode, and everything that is counted of it.
+    /// Modifies a znode and updates the digest, counters and indexes.
     pub(super) fn change(
         &mut self,
         path: &str,

@@ -1,7 +1,7 @@
 //! Checks a write against the tree, in ZooKeeper's order, before anything is changed.
 //!
-//! A multi is checked op by op, each seeing what the ones before it would do; those effects are kept
-//! in an overlay of the few facts that checks look at. So a multi that fails has changed nothing.
+//! The operations of a multi are checked in order. A small overlay shows each one the effects of those before it, so a
+//! failed multi leaves the tree unchanged.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(crate) enum Planned<'a> {
     Check,
 }
 
-/// What checks need to know of a znode.
+/// The fields of a znode that validation needs.
 #[derive(Clone, Debug)]
 struct Facts {
     version: i32,
@@ -34,25 +34,25 @@ struct Facts {
     acl: AclList,
 }
 
-/// Who asks, and what the checks so far would have changed.
+/// Validates a caller's operations and tracks their pending effects.
 pub(crate) struct Planner<'t> {
     tree: &'t Tree,
     session: SessionId,
     identities: &'t [Identity],
     /// Znodes touched by earlier ops of the same multi; `None` is deleted.
     overlay: BTreeMap<String, Option<Facts>>,
-    /// By how much they would make subtrees with limits grow.
+    /// The pending growth of each subtree that has a quota.
     growth: BTreeMap<String, Usage>,
     /// There are later ops that must see the effects.
     keep: bool,
 }
 
-/// Whether a version that a client expects is there; -1 expects any.
+/// Checks the client's expected version. -1 matches any version.
 fn version_fits(expected: i32, found: i32) -> Result<(), ErrorCode> {
     if expected == -1 || expected == found { Ok(()) } else { Err(ErrorCode::BadVersion) }
 }
 
-/// A time to live is less than this, in milliseconds: ZooKeeper has 40 bits for it.
+/// The exclusive upper bound of a TTL in milliseconds. ZooKeeper stores it in 40 bits.
 const TTL_END_MS: i64 = 1 << 40;
 
 fn length(data: Option<&[u8]>) -> i64 {
@@ -63,15 +63,14 @@ fn validate(path: &str) -> Result<(), ErrorCode> {
     if path::is_valid(path) { Ok(()) } else { Err(ErrorCode::BadArguments) }
 }
 
-/// What stands before the last slash. Whether that makes sense shows when it is looked up: a path that is
-/// malformed further up has no parent.
+/// The part of the path before the last slash. It needs no validation, because looking up a malformed parent fails.
 fn parent_of(path: &str) -> Result<&str, ErrorCode> {
     let nul = path.contains('\0');
     let parent = path.rsplit_once('/').filter(|_| !nul).map(|(parent, _)| parent);
     parent.map(|p| if p.is_empty() { "/" } else { p }).ok_or(ErrorCode::BadArguments)
 }
 
-/// After the highest version comes 0: -1 means "any" (ZOOKEEPER-4743).
+/// Increments a version, skipping -1 because it means "any" (ZOOKEEPER-4743).
 pub(crate) fn next_version(version: i32) -> i32 {
     match version.wrapping_add(1) {
         -1 => 0,
@@ -210,7 +209,7 @@ impl<'t> Planner<'t> {
         if permits(&facts.acl, self.identities, perm) { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
-    /// Whether a subtree with limits may grow so; if it may, later operations of a multi see it grown.
+    /// Checks the growth against the quota and records it for later operations of a multi.
     fn fits_quota(&mut self, path: &str, growth: Usage) -> Result<(), ErrorCode> {
         let Some(limited) = self.tree.quotas.nearest(path) else { return Ok(()) };
         let before = self.growth.get(limited).copied().unwrap_or_default();

@@ -1,13 +1,13 @@
-//! Quotas (ZK-18): a client writes what a subtree may hold into znodes of its own, and the tree keeps the count beside it.
+//! Quotas (ZK-18). A client stores a subtree's limits in a special znode, and the tree maintains the usage next to it.
 //!
 //! ```text
 //! /zookeeper/quota<path>/zookeeper_limits   count=5,bytes=100=;byteHardLimit=200;countHardLimit=10
 //! /zookeeper/quota<path>/zookeeper_stats    count=3,bytes=42
 //! ```
 //!
-//! `count` and `bytes` are soft: whoever looks can see that they are exceeded. The hard limits refuse what would
-//! exceed them; ZooKeeper enforces those only if a server is told to, here a limit that was set is a limit.
-//! -1, or nothing, is no limit. Of limits on several levels the nearest one counts, as in ZooKeeper.
+//! `count` and `bytes` are soft limits and are not enforced. Writes that would exceed a hard limit always fail, whereas
+//! ZooKeeper enforces hard limits only if configured to. A missing value or -1 means unlimited. As in ZooKeeper, the
+//! nearest ancestor's quota applies.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -19,13 +19,13 @@ const ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 
-/// Which subtrees have limits. Follows from the znodes, and so is no part of digest or snapshot.
+/// The subtrees that have quotas. Derived from the znodes, so not part of the digest or snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
     limited: BTreeSet<Rc<str>>,
 }
 
-/// What a subtree holds, its root included: znodes, and bytes of their data.
+/// The znode count and data size of a subtree, including its root.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Usage {
     pub(super) count: i64,
@@ -46,7 +46,7 @@ impl Usage {
 }
 
 impl Quotas {
-    /// The nearest path with limits, from `path` up.
+    /// The nearest path with a quota: `path` itself or an ancestor.
     pub(super) fn nearest<'p>(&self, path: &'p str) -> Option<&'p str> {
         if self.limited.is_empty() || path.starts_with("/zookeeper/") {
             return None;
@@ -55,14 +55,14 @@ impl Quotas {
             .find(|path| self.limited.contains(*path))
     }
 
-    /// A znode has come: it may be somebody's limits.
+    /// Registers a quota if the new znode defines one.
     pub(super) fn added(&mut self, path: &str) {
         if let Some(limited) = subject(path, LIMITS) {
             self.limited.insert(limited.into());
         }
     }
 
-    /// A znode has gone.
+    /// Removes a quota if the deleted znode defined one.
     pub(super) fn removed(&mut self, path: &str) {
         if let Some(limited) = subject(path, LIMITS) {
             self.limited.remove(limited);
@@ -70,13 +70,13 @@ impl Quotas {
     }
 }
 
-/// Whose limits or count a znode holds, if that is what it is for.
+/// The subtree that a quota znode refers to, if `path` is such a znode.
 fn subject<'p>(path: &'p str, name: &str) -> Option<&'p str> {
     let (subject, last) = path.strip_prefix(ROOT)?.rsplit_once('/')?;
     (last == name && !subject.is_empty()).then_some(subject)
 }
 
-/// A value of `key=value` pairs; -1 if it is not there.
+/// Looks up `key` in `key=value` pairs. Returns -1 if it is missing.
 fn value(data: &[u8], key: &str) -> i64 {
     let text = std::str::from_utf8(data).unwrap_or_default();
     let mut pairs = text.split([',', ';']).map(|pair| pair.split('='));
@@ -85,7 +85,7 @@ fn value(data: &[u8], key: &str) -> i64 {
 }
 
 impl Tree {
-    /// Whether a subtree with limits that has grown by `before` may grow by so much more.
+    /// Whether the quota allows `growth` in addition to the pending growth `before`.
     pub(super) fn has_room(&self, limited: &str, before: Usage, growth: Usage) -> bool {
         let read = |name: &str| self.nodes.get(&format!("{ROOT}{limited}/{name}"));
         let limits = read(LIMITS).and_then(|node| node.data()).unwrap_or_default();
@@ -99,7 +99,7 @@ impl Tree {
             && fits(growth.bytes, after.bytes, "byteHardLimit")
     }
 
-    /// A subtree has grown, or shrunk: the count beside its limits follows, without a version or an event.
+    /// Updates a quota's usage znode without changing its version or firing watches.
     pub(super) fn count_quota(&mut self, path: &str, growth: Usage) {
         let Some(limited) = self.quotas.nearest(path) else { return };
         let stats = format!("{ROOT}{limited}/{STATS}");
@@ -110,7 +110,7 @@ impl Tree {
         self.write_usage(&stats, after);
     }
 
-    /// A znode was created: if it is to hold a count, it gets the present one.
+    /// Initializes a new usage znode with the subtree's current usage. Ignores other znodes.
     pub(super) fn begin_count(&mut self, path: &str) {
         if let Some(slot) = subject(path, STATS).and_then(|subject| self.nodes.find(subject)) {
             let usage = self.usage_of(slot);

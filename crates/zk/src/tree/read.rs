@@ -1,4 +1,4 @@
-//! What the service reads, between two applies.
+//! Read access to the tree between commands.
 
 use std::ops::Bound;
 
@@ -7,7 +7,7 @@ use quorate_contracts::LogIndex;
 use super::{Node, Session, Tree, masked, permits, perms};
 use crate::command::{AclEntry, ErrorCode, Identity, SessionId, Stat, Zxid};
 
-/// A znode, to be read.
+/// A read-only view of a znode.
 #[derive(Clone, Copy, Debug)]
 pub struct Znode<'t> {
     tree: &'t Tree,
@@ -30,7 +30,7 @@ impl<'t> Znode<'t> {
         self.tree.acl(self.node.acl)
     }
 
-    /// The list as somebody with these identities may see it; without READ or ADMIN, not at all.
+    /// The ACL as this caller may see it. Requires READ or ADMIN permission.
     pub fn acl_for(&self, identities: &[Identity]) -> Result<Vec<AclEntry>, ErrorCode> {
         if permits(self.acl(), identities, perms::ADMIN) {
             Ok(self.acl().to_vec())
@@ -48,7 +48,7 @@ impl<'t> Znode<'t> {
         tree.nodes.children(slot).map(|child| crate::path::name(child.path()))
     }
 
-    /// The same, from behind a child on; `None` if there is no such child (any more).
+    /// The names of the children listed after `name`, or `None` if that child does not exist.
     pub fn children_after(&self, name: &str) -> Option<impl Iterator<Item = &'t str> + use<'t>> {
         let tree = self.tree;
         let child = match self.node.path() {
@@ -67,19 +67,19 @@ impl<'t> Znode<'t> {
 }
 
 impl Tree {
-    /// The time of day that the last command had.
+    /// The timestamp of the last command.
     pub(crate) fn newest_ms(&self) -> i64 {
         self.newest_ms
     }
 
     /// The znode at `path`.
     pub fn znode(&self, path: &str) -> Option<Znode<'_>> {
-        // ZooKeeper takes an empty path for the root.
+        // ZooKeeper treats an empty path as the root.
         let path = if path.is_empty() { "/" } else { path };
         self.nodes.get(path).map(|node| Znode { tree: self, node })
     }
 
-    /// The znode at `path`, if it is there and may be read.
+    /// The znode at `path`, if it exists and the caller may read it.
     pub fn readable(&self, path: &str, identities: &[Identity]) -> Result<Znode<'_>, ErrorCode> {
         let znode = self.znode(path).ok_or(ErrorCode::NoNode)?;
         if permits(znode.acl(), identities, perms::READ) {
@@ -94,7 +94,7 @@ impl Tree {
         self.last_zxid
     }
 
-    /// The transaction that an entry of the log is.
+    /// The zxid of the log entry at `index`.
     pub fn zxid_at(&self, index: LogIndex) -> Zxid {
         Zxid(index.0 as i64 + self.zxid_offset)
     }
@@ -118,12 +118,12 @@ impl Tree {
         })
     }
 
-    /// How many znodes there are.
+    /// The number of znodes.
     pub fn znodes(&self) -> usize {
         self.nodes.len()
     }
 
-    /// How many of them are ephemeral.
+    /// The number of ephemeral znodes.
     pub fn ephemerals(&self) -> u64 {
         self.ephemerals
     }

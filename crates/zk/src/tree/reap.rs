@@ -1,7 +1,7 @@
-//! Znodes that go by themselves: containers that are empty again, and znodes whose time to live is over (ZK-2).
+//! Automatic deletion of emptied containers and expired TTL znodes (ZK-2).
 //!
-//! The tree knows at any time which ones could go; the leader proposes to remove them, and apply looks again. So a
-//! child that comes in between keeps its parent, and every server removes the same.
+//! The tree tracks the candidates, the leader proposes their deletion, and the condition is checked again on apply. A
+//! child created in between therefore keeps its parent, and all servers delete the same znodes.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,16 @@ use super::node::{Kind, Node, Slot};
 use super::{At, Tree};
 use crate::command::{Event, Zxid};
 
-/// Who could go. Follows from the znodes, and so is no part of digest or snapshot.
+/// The candidates for deletion. Derived from the znodes, so not part of the digest or snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Reapable {
-    /// Containers that had children and have none.
+    /// Containers whose last child was deleted.
     spent: BTreeSet<Slot>,
-    /// Childless znodes with a time to live, by when it is over (milliseconds since 1970).
+    /// Childless TTL znodes, ordered by expiry time in Unix milliseconds.
     due: BTreeSet<(i64, Slot)>,
 }
 
-/// When a znode's time to live is over; none for others, or while it has children.
+/// The expiry time of a childless TTL znode. `None` for all other znodes.
 fn due(node: &Node) -> Option<i64> {
     match node.kind() {
         Kind::Ttl(ttl) if node.children() == 0 => Some(node.mtime.saturating_add(ttl)),
@@ -31,7 +31,7 @@ fn is_spent(node: &Node) -> bool {
 }
 
 impl Tree {
-    /// A znode is about to change, or to go.
+    /// Removes a znode from the candidates before it is changed or deleted.
     pub(super) fn unmark_reapable(&mut self, slot: Slot) {
         let node = self.nodes.node(slot);
         if is_spent(node) {
@@ -42,7 +42,7 @@ impl Tree {
         }
     }
 
-    /// A znode has come, or has changed.
+    /// Adds a new or changed znode to the candidates if it qualifies.
     pub(super) fn mark_reapable(&mut self, slot: Slot) {
         let node = self.nodes.node(slot);
         if is_spent(node) {
@@ -53,7 +53,7 @@ impl Tree {
         }
     }
 
-    /// Znodes that could go at this time of day, at most `limit` of each kind.
+    /// The znodes that can be deleted at this time, at most `limit` of each kind.
     pub fn reapable(&self, unix_ms: i64, limit: usize) -> Vec<(&str, Zxid)> {
         let due = self.reapable.due.iter().take_while(|(due, _)| *due < unix_ms);
         let slots =
@@ -61,7 +61,7 @@ impl Tree {
         slots.map(|slot| self.nodes.node(*slot)).map(|node| (node.path(), node.czxid)).collect()
     }
 
-    /// Removes a znode if it still could go; says whether.
+    /// Deletes a znode if it still qualifies. Returns whether it was deleted.
     pub(super) fn reap(
         &mut self,
         at: At,

@@ -1,5 +1,5 @@
-//! A tree read back from a snapshot (`snapshot` has its form), slice by slice. No more of it is in memory than the thing that is
-//! being read needs.
+//! Restores a tree from a snapshot in slices, buffering only what the current item needs. `snapshot` describes the
+//! format.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,7 +14,7 @@ use crate::codec::decode_acl;
 use crate::command::{Attachment, SessionId, Zxid};
 use crate::path;
 
-/// The highest number of a list that is believed: far more lists than fit into memory.
+/// The highest ACL id accepted. It far exceeds the number of lists that fit in memory.
 const LISTS_MAX: u32 = 1 << 28;
 
 /// A tree that is being read.
@@ -22,18 +22,18 @@ const LISTS_MAX: u32 = 1 << 28;
 pub(super) struct Restoring {
     items: Items,
     part: Part,
-    /// Slots are reused, so that a child may come before its parent: those wait.
+    /// Children waiting for their parent. Slots are reused, so a child can come first in the snapshot.
     waiting: BTreeMap<String, Vec<Node>>,
-    /// The parent of the last znode: most often the next one's as well.
+    /// The previous znode's parent, cached because the next znode usually shares it.
     parent: Option<Slot>,
 }
 
-/// What comes next.
+/// The section being read.
 #[derive(Clone, Copy, Debug)]
 enum Part {
-    /// So many lists, and then the sessions.
+    /// The number of ACLs left. The sessions follow.
     Lists(u32),
-    /// So many sessions.
+    /// The number of sessions left.
     Sessions(u32),
     Nodes,
 }
@@ -63,7 +63,7 @@ impl Tree {
     }
 }
 
-/// Reads the numbers at the head.
+/// Reads the header.
 fn begin(reader: &mut dyn Read) -> Result<(Tree, Restoring), BadSnapshot> {
     let mut items = Items::default();
     let found = items.next(reader, |input| input.u32())?;
@@ -131,7 +131,7 @@ impl Restoring {
         Ok(())
     }
 
-    /// Adds a znode, and what waits for it.
+    /// Adds a znode and the descendants that were waiting for it.
     fn add_with_waiting(&mut self, tree: &mut Tree, node: Node, parent: Option<Slot>) {
         let mut ready = vec![(node, parent)];
         while let Some((node, parent)) = ready.pop() {
@@ -150,7 +150,7 @@ impl Restoring {
     }
 }
 
-/// `None` after the last one.
+/// Decodes a znode, or returns `None` at the end marker.
 fn decode_node(input: &mut WireReader<'_>) -> Result<Option<Node>, Malformed> {
     if !input.bool()? {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Sessions as all servers agree on them.
+//! The replicated state of sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -10,22 +10,21 @@ use crate::command::{Attachment, SessionId};
 /// A session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Session {
-    /// What a client must show to attach.
+    /// The password required to attach.
     pub password: [u8; 16],
-    /// It expires after this silence.
+    /// The session timeout in milliseconds.
     pub timeout_ms: u32,
-    /// How often it was attached.
+    /// The current attachment number.
     pub attachment: Attachment,
-    /// The next write of this attachment.
+    /// The sequence number of this attachment's next write.
     pub next_sequence: u64,
     /// The server that it is attached to.
     pub server: NodeId,
-    /// The proposal that created it, and its server: it is recognised when it comes again.
+    /// The server and proposal that created the session, for duplicate detection.
     pub(crate) creation: (NodeId, RequestId),
-    /// The last proposal of each server that attached it: it is recognised when it comes again, also after
-    /// the session was attached elsewhere.
+    /// Each server's last attach proposal, so that duplicates are detected even after the session has moved.
     pub(crate) nonces: BTreeMap<NodeId, RequestId>,
-    /// The znodes that go with it, by path: the order in which they do.
+    /// The paths of the session's ephemerals, in deletion order.
     pub(crate) ephemerals: BTreeSet<Rc<str>>,
 }
 
@@ -33,12 +32,12 @@ pub struct Session {
 pub(crate) type Sessions = BTreeMap<SessionId, Session>;
 
 impl Session {
-    /// How many znodes go with it.
+    /// The number of ephemerals that the session owns.
     pub fn ephemerals(&self) -> usize {
         self.ephemerals.len()
     }
 
-    /// A hash of everything that is the same on all replicas; the znodes have their own.
+    /// A hash of the session's replicated state. Its ephemerals are hashed separately.
     pub(crate) fn digest(&self, id: SessionId) -> u64 {
         let mut hash = id.0 as u64 ^ u64::from(crc32c::crc32c(&self.password));
         let (creator, creation) = self.creation;

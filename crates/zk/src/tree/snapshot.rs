@@ -1,8 +1,8 @@
-//! Snapshots in slices: the state as it was when the snapshot began, while writes go on. `restore` reads them.
+//! Writes a point-in-time snapshot in slices while writes continue. `restore` reads it back.
 //!
-//! Sessions are written in the order of their ids, then nodes slot by slot. The first change of one that was not written yet sets
-//! its old content aside, encoded; so a write pays at most for its session and the nodes that it touches, however large the
-//! tree is. Access control lists never change: those in use are noted when the snapshot begins, and encoded when their turn comes.
+//! Sessions are written in id order, then nodes in slot order. The snapshot is copy-on-write: the first change to an
+//! unwritten item saves its old encoding. A write therefore copies at most its session and the nodes it touches,
+//! regardless of the tree's size. ACLs are immutable, so those in use are collected at the start and encoded later.
 //!
 //! ```text
 //! version 4 | last zxid 8 | zxid offset 8
@@ -29,7 +29,7 @@ pub(super) const VERSION: u32 = 1;
 /// A snapshot being taken.
 #[derive(Debug)]
 pub(super) struct Snapshotting {
-    /// The numbers at its head, until they are written.
+    /// The header, until it is written.
     head: Vec<u8>,
     /// The lists that are not written yet.
     lists: std::vec::IntoIter<(AclId, AclList)>,
@@ -38,19 +38,19 @@ pub(super) struct Snapshotting {
     cursor: u32,
     /// Slots from here on did not exist when the snapshot began.
     end: u32,
-    /// What changed slots held: empty if they were free.
+    /// The original content of changed slots, empty for slots that were free.
     pub(super) aside: BTreeMap<Slot, Vec<u8>>,
 }
 
 /// The sessions that are not written yet.
 #[derive(Debug)]
 pub(super) struct SessionsLeft {
-    /// How many there were when the snapshot began, until that is written.
+    /// The initial number of sessions, until it is written.
     count: Option<u32>,
     /// The last one that was written.
     last: Option<SessionId>,
     all_written: bool,
-    /// What changed ones were: nothing if they are new.
+    /// The original content of changed sessions, `None` for new ones.
     pub(super) aside: BTreeMap<SessionId, Option<Vec<u8>>>,
 }
 
@@ -73,7 +73,7 @@ impl Tree {
         });
     }
 
-    /// A slot is about to change.
+    /// Saves a slot's content for the running snapshot before it changes.
     pub(super) fn set_aside(&mut self, slot: Slot) {
         let Some(snapshotting) = &mut self.snapshotting else { return };
         if slot.0 >= snapshotting.cursor && slot.0 < snapshotting.end {
@@ -85,7 +85,7 @@ impl Tree {
         }
     }
 
-    /// A session is about to change, to come or to go.
+    /// Saves a session for the running snapshot before it is created, changed or removed.
     pub(super) fn set_session_aside(&mut self, id: SessionId) {
         let Some(Snapshotting { sessions: left, .. }) = &mut self.snapshotting else { return };
         if !left.all_written && left.last.is_none_or(|last| id > last) {
@@ -137,7 +137,7 @@ impl Snapshotting {
 }
 
 impl SessionsLeft {
-    /// Writes their number, or the next one as it was when the snapshot began; false if all are written.
+    /// Writes the session count, or the next session as of the snapshot's start. Returns false when all are written.
     fn write_next(&mut self, sessions: &Sessions, out: &mut Vec<u8>) -> bool {
         if let Some(count) = self.count.take() {
             out.extend_from_slice(&count.to_be_bytes());

@@ -1,5 +1,5 @@
-//! A tree, driven by one session: snapshots in slices hold the state at their beginning, whatever changes while they are taken
-//! (RAFT-19), and a parent's counter has no end.
+//! Tests that snapshots capture the state at their start despite concurrent writes (RAFT-19), and that sequence
+//! counters do not overflow.
 
 use quorate_contracts::{LogIndex, NodeId, Progress, Random, RequestId, StateMachine, WireWriter};
 
@@ -51,7 +51,7 @@ impl Driver {
         self.write(Op::Create { path, data: Some(&[7; 100]), acl, mode })
     }
 
-    /// So many znodes with the same parent.
+    /// Creates this many znodes under one parent.
     fn fill(&mut self, znodes: u64) {
         for number in 0..znodes {
             self.create(&format!("/n{number}"), CreateMode::Persistent);
@@ -63,7 +63,7 @@ impl Driver {
         aside.map_or((0, 0), |aside| (aside.len(), aside.values().map(Vec::len).sum()))
     }
 
-    /// A session of another client.
+    /// Creates a session for another client.
     fn another_session(&mut self, nonce: u64) -> SessionId {
         let (server, nonce) = (NodeId(2), RequestId(nonce));
         let body = Body::CreateSession { server, nonce, password: [2; 16], timeout_ms: 4_000 };
@@ -97,7 +97,7 @@ impl Driver {
         most
     }
 
-    /// Some change, which may also be refused.
+    /// Applies a random operation, which may fail.
     fn change(&mut self, random: &mut Random) {
         let parent = random.below(30);
         let path = match random.below(3) {
@@ -153,9 +153,8 @@ fn a_snapshot_is_the_state_at_its_beginning() {
     }
 }
 
-/// RAFT-19: sessions come, write, move and go, and access control lists come and go, while a snapshot is taken. It holds those of
-/// its beginning, no slice is larger than was asked for but for the last thing in it, and each command sets aside no session but its
-/// own.
+/// RAFT-19: a snapshot keeps its initial sessions and ACLs while they change. A slice exceeds its budget by at most one
+/// item, and a command copies only its own session.
 #[test]
 fn sessions_and_lists_are_written_in_slices_too() {
     const SLICE: usize = 1_000;
@@ -207,7 +206,7 @@ fn sessions_and_lists_are_written_in_slices_too() {
     assert_ne!(driver.tree.digest(), digest);
 }
 
-/// Two trees that took different ways to the same state have the same digest, and go on alike.
+/// A restored tree and its original have the same digest after the same further operations.
 #[test]
 fn a_restored_tree_goes_on_like_the_one_it_was_taken_from() {
     for seed in 0..50 {
@@ -231,7 +230,7 @@ fn a_restored_tree_goes_on_like_the_one_it_was_taken_from() {
     }
 }
 
-/// RAFT-20: a slice takes no more of a snapshot than was asked for, but for what is read ahead, however large the tree is.
+/// RAFT-20: apart from read-ahead, restoring a slice stays within its byte budget regardless of the tree's size.
 #[test]
 fn a_tree_is_read_in_slices() {
     const SLICE: usize = 1_000;
@@ -250,7 +249,7 @@ fn a_tree_is_read_in_slices() {
     assert_eq!(tree.digest(), driver.tree.digest());
 }
 
-/// A snapshot that was cut or altered anywhere is refused, never half taken.
+/// A truncated snapshot, or one with an unknown version, is rejected.
 #[test]
 fn a_damaged_snapshot_is_refused() {
     let mut random = Random::new(1);
@@ -267,8 +266,8 @@ fn a_damaged_snapshot_is_refused() {
     assert_eq!(error.to_string(), "the snapshot has format 9; this build reads up to 1");
 }
 
-/// RAFT-19: while a snapshot is taken, a write sets aside the znodes that it touches, the parent among them, and no more: as
-/// much in a tree of fifty thousand as in one of a hundred.
+/// RAFT-19: during a snapshot, a write copies only the znodes it touches, including the parent. The cost is the same
+/// with 100 znodes as with 50,000.
 #[test]
 fn no_write_pays_for_the_size_of_the_tree() {
     let work = |znodes| {
@@ -281,7 +280,7 @@ fn no_write_pays_for_the_size_of_the_tree() {
     assert_eq!(large, small);
 }
 
-/// ZK-2: a parent's counter goes on where ZooKeeper's, of 32 bits, starts again below zero.
+/// ZK-2: sequence numbers keep increasing where ZooKeeper's 32-bit counter turns negative.
 #[test]
 fn sequence_numbers_do_not_overflow() {
     let mut driver = Driver::new();

@@ -1,4 +1,4 @@
-//! Cuts a stream of bytes into packets, or finds that it is a four-letter word.
+//! Splits a byte stream into packets and detects four-letter commands.
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
@@ -6,7 +6,7 @@ use thiserror::Error;
 /// ZooKeeper's own default for `jute.maxbuffer`.
 pub const PACKET_BYTES_MAX: usize = 0xf_ffff;
 
-/// What a stream of bytes holds.
+/// A unit of client input.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Frame {
     /// One packet, without its length.
@@ -15,16 +15,16 @@ pub enum Frame {
     FourLetterWord([u8; 4]),
 }
 
-/// The stream cannot go on.
+/// A fatal framing error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum BadFrame {
     /// A packet announces a negative length.
     #[error("a packet of {0} bytes was announced")]
     Negative(i32),
-    /// A packet announces more than is allowed.
+    /// A packet's length exceeds the limit.
     #[error("a packet of {length} bytes was announced; {limit} are allowed (jute.maxbuffer)")]
     TooLong {
-        /// As announced.
+        /// The declared length.
         length: usize,
         /// The limit.
         limit: usize,
@@ -35,7 +35,7 @@ pub enum BadFrame {
 #[derive(Debug)]
 pub struct Framer {
     limit: usize,
-    /// Nothing was cut yet: a four-letter word may come.
+    /// Whether no frame has been read yet, so that a four-letter command is possible.
     fresh: bool,
 }
 
@@ -45,8 +45,7 @@ impl Framer {
         Self { limit, fresh: true }
     }
 
-    /// Takes the next frame from the front of `input`, if it is whole. A length is refused before anything
-    /// waits for that many bytes.
+    /// Removes the next complete frame from `input`. An invalid length is rejected before the body is buffered.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<Frame>, BadFrame> {
         let Some(head) = input.first_chunk::<4>().copied() else { return Ok(None) };
         if self.fresh && head.iter().all(u8::is_ascii_lowercase) {
@@ -92,7 +91,7 @@ mod tests {
         assert_eq!(frames(b"ruok"), Ok(vec![Frame::FourLetterWord(*b"ruok")]));
     }
 
-    /// ZK-4, ZK-20: an oversized or negative length ends the connection before memory is taken.
+    /// ZK-4, ZK-20: an oversized or negative length closes the connection before any allocation.
     #[test]
     fn a_length_beyond_the_limit_is_refused_at_once() {
         assert_eq!(frames(b"\0\0\0\x65"), Err(BadFrame::TooLong { length: 101, limit: 100 }));

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use crate::command::{AclEntry, Identity, Stat};
 
-/// A packet that does not read; its connection is closed.
+/// A malformed packet. Its connection is closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("malformed packet: {0}")]
 pub struct BadPacket(pub &'static str);
@@ -73,8 +73,8 @@ impl<'a> JuteReader<'a> {
         Ok(self.nullable_str()?.unwrap_or_default())
     }
 
-    /// How many items follow; -1 (null) is none. Each takes at least `item_bytes_min` bytes, so that a
-    /// hostile count reserves nothing that the packet does not pay for.
+    /// Reads an item count, treating -1 (null) as zero. Each item needs at least `item_bytes_min` bytes of input, so a
+    /// malicious count cannot cause a large allocation.
     pub fn count(&mut self, item_bytes_min: usize) -> Result<usize, BadPacket> {
         let count = usize::try_from(self.int()?.max(0)).unwrap_or(0);
         if count.saturating_mul(item_bytes_min) > self.input.len() {
@@ -83,7 +83,7 @@ impl<'a> JuteReader<'a> {
         Ok(count)
     }
 
-    /// A list of texts.
+    /// A list of strings.
     pub fn strs(&mut self) -> Result<Vec<&'a str>, BadPacket> {
         (0..self.count(4)?).map(|_| self.str()).collect()
     }
@@ -127,7 +127,7 @@ impl<'a> JuteReader<'a> {
     }
 }
 
-/// Builds a packet; the length goes in front when it is finished.
+/// Builds a length-prefixed packet.
 #[derive(Debug)]
 pub struct JuteWriter {
     out: BytesMut,
@@ -202,12 +202,12 @@ impl JuteWriter {
         self.long(stat.pzxid.0);
     }
 
-    /// Bytes so far, the length in front included.
+    /// The size so far, including the length prefix.
     pub(crate) fn len(&self) -> usize {
         self.out.len()
     }
 
-    /// The packet with its length in front.
+    /// Returns the packet with its length prefix.
     pub fn finish(mut self) -> Bytes {
         let length = i32::try_from(self.out.len() - 4).expect("a packet is far below 2 GiB");
         self.out[..4].copy_from_slice(&length.to_be_bytes());

@@ -1,4 +1,4 @@
-//! What servers send.
+//! The encoding of server replies.
 
 use bytes::Bytes;
 
@@ -12,14 +12,14 @@ pub struct ConnectResponse {
     pub timeout_ms: i32,
     /// The session; 0 if it is refused.
     pub session: i64,
-    /// What to show when attaching again.
+    /// The password required to reattach.
     pub password: [u8; 16],
-    /// Only told to clients that asked.
+    /// Whether the server is read-only. Present only if the request had the flag.
     pub read_only: Option<bool>,
 }
 
 impl ConnectResponse {
-    /// The packet.
+    /// Encodes the packet.
     pub fn encode(&self) -> Bytes {
         let mut out = JuteWriter::with_capacity(48);
         out.int(0);
@@ -44,19 +44,19 @@ impl ConnectResponse {
     }
 }
 
-/// What every reply begins with.
+/// The header of every reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplyHeader {
-    /// As asked.
+    /// Echoed from the request.
     pub xid: i32,
     /// Last zxid applied by the server.
     pub zxid: Zxid,
-    /// 0, or why not.
+    /// The error code, or 0 on success.
     pub error: i32,
 }
 
 impl ReplyHeader {
-    /// The header of a reply that is no error.
+    /// The header of a successful reply.
     pub(crate) fn ok(xid: i32, zxid: Zxid) -> Self {
         Self { xid, zxid, error: 0 }
     }
@@ -83,7 +83,7 @@ pub fn packet(header: ReplyHeader, body: impl FnOnce(&mut JuteWriter)) -> Bytes 
     out.finish()
 }
 
-/// A watch event of the transaction `zxid`; of [`Zxid::UNKNOWN`] if it tells of what happened while the client was away.
+/// Encodes a watch event. `zxid` is [`Zxid::UNKNOWN`] for an event that the client missed while disconnected.
 pub fn notification(kind: i32, path: &str, zxid: Zxid) -> Bytes {
     const SYNC_CONNECTED: i32 = 3;
     let header = ReplyHeader { xid: xid::NOTIFICATION, zxid, error: 0 };
@@ -122,8 +122,8 @@ pub fn multi_reply(
     multi_end(out);
 }
 
-/// Inside a multi, creates of containers and with a time to live come back as create2, with a Stat; create2 itself
-/// comes back as create, without one.
+/// The opcode of a multi result. Container and TTL creates are reported as create2, with a Stat. create2 itself is
+/// reported as create, without one.
 fn result_opcode(opcode: i32) -> i32 {
     match opcode {
         opcode::CREATE2 => opcode::CREATE,
@@ -139,7 +139,7 @@ pub(crate) fn multi_end(out: &mut JuteWriter) {
     out.int(-1);
 }
 
-/// One result of a multi that failed, and how.
+/// Writes an error result of a multi.
 pub(crate) fn multi_error(error: i32, out: &mut JuteWriter) {
     multi_header(out, opcode::ERROR, error);
     out.int(error);

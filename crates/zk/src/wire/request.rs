@@ -1,4 +1,4 @@
-//! What clients send. Requests decode for the server and encode for our own client.
+//! Client requests: decoding for the server and encoding for Quorate's client.
 
 use super::{BadPacket, JuteReader, JuteWriter};
 use crate::command::{CreateMode, Op};
@@ -34,13 +34,13 @@ pub mod opcode {
     pub const SET_WATCHES2: i32 = 105;
     pub const ADD_WATCH: i32 = 106;
     pub const WHO_AM_I: i32 = 107;
-    /// Our own: a listing in pieces, for directories that are too large for one packet.
+    /// A Quorate extension that lists children in pages, for listings too large for one packet.
     pub const LIST_AFTER: i32 = 1001;
     pub const CLOSE_SESSION: i32 = -11;
     pub const ERROR: i32 = -1;
 }
 
-/// Xids with a meaning of their own.
+/// Reserved xids.
 pub mod xid {
     /// A watch event.
     pub const NOTIFICATION: i32 = -1;
@@ -57,13 +57,13 @@ pub mod xid {
 pub struct ConnectRequest {
     /// Highest zxid that the client has seen.
     pub last_zxid_seen: i64,
-    /// Wanted session timeout in milliseconds.
+    /// The requested session timeout in milliseconds.
     pub timeout_ms: i32,
     /// 0 for a new session.
     pub session: i64,
     /// Sixteen bytes, for an existing session.
     pub password: Vec<u8>,
-    /// Whether the client is content with a read-only server; absent in old clients.
+    /// Whether the client accepts a read-only server. Old clients omit it.
     pub read_only: Option<bool>,
 }
 
@@ -96,12 +96,12 @@ impl ConnectRequest {
     }
 }
 
-/// What every later packet begins with.
+/// The header of every request after the handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestHeader {
-    /// Comes back with the reply.
+    /// Echoed in the reply.
     pub xid: i32,
-    /// What is asked.
+    /// The requested operation.
     pub opcode: i32,
 }
 
@@ -111,30 +111,30 @@ pub type MultiOp<'a> = (i32, Op<'a>);
 /// Watches that a client had on another server.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SetWatches<'a> {
-    /// Up to here the client has seen everything.
+    /// The last zxid that the client has seen.
     pub relative_zxid: i64,
-    /// On data that existed.
+    /// Data watches on existing znodes.
     pub data: Vec<&'a str>,
-    /// On znodes that did not exist.
+    /// Watches on znodes that did not exist.
     pub exist: Vec<&'a str>,
-    /// On children.
+    /// Child watches.
     pub child: Vec<&'a str>,
-    /// Persistent ones.
+    /// Persistent watches.
     pub persistent: Vec<&'a str>,
-    /// Persistent and recursive ones.
+    /// Persistent recursive watches.
     pub recursive: Vec<&'a str>,
 }
 
-/// Which servers there are to be, in ZooKeeper's words.
+/// A reconfig request in ZooKeeper's text format.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reconfig<'a> {
-    /// Servers that come, separated by commas.
+    /// The servers to add, separated by commas.
     pub joining: Option<&'a str>,
-    /// Numbers of those that go.
+    /// The ids of the servers to remove.
     pub leaving: Option<&'a str>,
-    /// Or: all of them, one a line.
+    /// Alternatively, the full server list, one per line.
     pub members: Option<&'a str>,
-    /// The version that this is meant to follow; -1 is any.
+    /// The expected configuration version. -1 matches any version.
     pub from_version: i64,
 }
 
@@ -162,7 +162,7 @@ pub enum Request<'a> {
     GetAcl {
         path: &'a str,
     },
-    /// `stat`: opcode 12 also wants the Stat.
+    /// `stat` is set for opcode 12, which also returns the Stat.
     GetChildren {
         path: &'a str,
         watch: bool,
@@ -193,29 +193,29 @@ pub enum Request<'a> {
     /// Paths, each with the opcode of getData or getChildren.
     MultiRead(Vec<(i32, &'a str)>),
     Reconfig(Reconfig<'a>),
-    /// Everything that goes through the log, but for a multi.
+    /// Any logged operation except a multi.
     Write(Op<'a>),
     Multi(Vec<MultiOp<'a>>),
     /// An opcode that this server does not know, or that clients may not send.
     Unknown,
-    /// A create with flags that mean nothing.
+    /// A create with invalid flags.
     BadFlags,
-    /// As many names of a znode's children as one packet takes, from behind this one on, or from the newest if it is empty.
+    /// Lists one page of children after `name`, or from the newest child if `name` is empty.
     ListAfter {
         /// The parent.
         path: &'a str,
-        /// The last name of the piece before.
+        /// The last name of the previous page.
         name: &'a str,
     },
-    /// A multi with an operation that no multi may hold.
+    /// A multi that contains a forbidden operation.
     BadMulti,
-    /// A record that does not read.
+    /// A request with a malformed body.
     Malformed,
 }
 
 impl<'a> Request<'a> {
-    /// Reads a packet. One whose header reads has a place in the order of replies, and so a record that does not
-    /// read is a request of its own.
+    /// Decodes a packet. A valid header with a malformed body yields [`Request::Malformed`], so that the error reply is
+    /// sent in order.
     ///
     /// # Errors
     /// The packet is too short for a header.
@@ -287,7 +287,7 @@ fn decode_set_watches<'a>(
     Ok(watches)
 }
 
-/// The writes that may also stand inside a multi.
+/// Decodes a single write, either standalone or part of a multi.
 fn decode_write<'a>(opcode: i32, input: &mut JuteReader<'a>) -> Result<Request<'a>, BadPacket> {
     Ok(Request::Write(match opcode {
         opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
@@ -342,7 +342,7 @@ fn decode_multi_read<'a>(input: &mut JuteReader<'a>) -> Result<Request<'a>, BadP
     }
 }
 
-/// What a create's flags mean. A time to live goes with the kinds that have one, and only with those.
+/// Decodes create flags. A TTL is required for the TTL modes and forbidden for the others.
 fn create_mode(flags: i32, ttl: Option<i64>) -> Option<CreateMode> {
     Some(match (flags, ttl) {
         (0, None) => CreateMode::Persistent,

@@ -1,4 +1,4 @@
-//! What an access control list hides stays hidden, whichever way it is asked for.
+//! Tests that ACLs are enforced on every access path.
 
 use quorate_zk::command::{AclEntry, CreateMode, Identity, Op};
 use quorate_zk::tree::{anyone, perms};
@@ -11,12 +11,12 @@ fn entry(perms: i32, scheme: &str, id: &str) -> AclEntry {
     AclEntry { perms, identity: Identity { scheme: scheme.into(), id: id.into() } }
 }
 
-/// Whoever the caller has proven to be, and nobody else.
+/// An ACL that admits only the caller's authenticated identities.
 fn own() -> Vec<AclEntry> {
     vec![entry(perms::ALL, "auth", "")]
 }
 
-/// Someone with a secret, and somebody who is not to see it.
+/// An authenticated owner and a client without access.
 fn owner_and_stranger(bench: &mut Bench) -> (Client, Client) {
     let ((owner, _), (stranger, _)) = (bench.client(0), bench.client(0));
     bench.auth(owner, "owner:pw");
@@ -35,7 +35,7 @@ fn add_watch(bench: &mut Bench, client: Client, path: &str, mode: i32) {
     assert_eq!(bench.story(client), ["1 ok"]);
 }
 
-/// ZK-18: events of a znode are told only to those who may read it; also its last one.
+/// ZK-18: only clients that may read a znode receive its events, including its deletion.
 #[test]
 fn a_hidden_znode_goes_unseen() {
     let mut bench = Bench::new(1);
@@ -51,8 +51,7 @@ fn a_hidden_znode_goes_unseen() {
     assert_eq!(bench.story(stranger), [""; 0]);
 }
 
-/// ZK-18: within one transaction a list that is no longer used may give its number to another: each event is
-/// judged by the list that its own znode had.
+/// ZK-18: an ACL id can be reused within a transaction. Each event is still checked against its own znode's ACL.
 #[test]
 fn an_event_is_judged_by_its_own_list() {
     let mut bench = Bench::new(1);
@@ -71,7 +70,7 @@ fn an_event_is_judged_by_its_own_list() {
     assert_eq!((bench.story(owner), bench.story(stranger)), (vec!["2 ok".to_string()], vec![]));
 }
 
-/// ZK-12, ZK-18: who sets watches again learns nothing of znodes that are hidden.
+/// ZK-12, ZK-18: restoring watches reveals nothing about unreadable znodes.
 #[test]
 fn watches_set_again_show_nothing_hidden() {
     let mut bench = Bench::new(1);
@@ -94,8 +93,7 @@ fn watches_set_again_show_nothing_hidden() {
     assert_eq!(bench.story(owner), ["event 3 /data", "event 1 /exist", "event 4 /child", "-8 ok"]);
 }
 
-/// ZK-18: `auth` stands for what the caller has proven, but not for being the superuser: that would let every
-/// superuser in by name.
+/// ZK-18: `auth` expands to the caller's identities but not to the superuser identity, which all superusers share.
 #[test]
 fn auth_does_not_stand_for_the_superuser() {
     let mut bench = Bench::new(1);
@@ -111,7 +109,7 @@ fn auth_does_not_stand_for_the_superuser() {
     assert_eq!(acl, [entry(perms::ALL, "digest", "super:D/InIHSb7yEEbrWz8b9l71RjZJU=")]);
 }
 
-/// ZK-3: which refusal comes first, as in ZooKeeper's `PrepRequestProcessor`.
+/// ZK-3: errors have the same precedence as in ZooKeeper's `PrepRequestProcessor`.
 #[test]
 fn checks_come_in_zookeepers_order() {
     let mut bench = Bench::new(1);
@@ -128,7 +126,7 @@ fn checks_come_in_zookeepers_order() {
     let made = |path, acl| Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
     let set = |path, version| Op::SetData { path, data: None, version };
     let cases: [(Op<'_>, i32, i32); 21] = [
-        // create: list, parent, permission, path, existence
+        // create: ACL, parent, permission, path, existence
         (made("/none/c", vec![]), opcode::CREATE, -114),
         (made("/none/", anybody()), opcode::CREATE, -101),
         (made("/p/", anybody()), opcode::CREATE, -102),
@@ -149,7 +147,7 @@ fn checks_come_in_zookeepers_order() {
         (set("a", -1), opcode::SET_DATA, -8),
         (set("/none", 9), opcode::SET_DATA, -101),
         (set("/p", 9), opcode::SET_DATA, -102),
-        // setACL: path, list, existence, permission
+        // setACL: path, ACL, existence, permission
         (Op::SetAcl { path: "/p/", acl: vec![], version: -1 }, opcode::SET_ACL, -8),
         (Op::SetAcl { path: "/none", acl: vec![], version: -1 }, opcode::SET_ACL, -114),
         (Op::SetAcl { path: "/p", acl: anybody(), version: 9 }, opcode::SET_ACL, -102),
@@ -167,8 +165,8 @@ fn checks_come_in_zookeepers_order() {
     }
 }
 
-/// ZK-3: a multi may not hold a setACL, nor anything else that ZooKeeper does not take there (-5); flags
-/// that mean nothing are refused where they stand (-8).
+/// ZK-3: a multi rejects setACL and the other operations that ZooKeeper forbids there (-5). Invalid flags fail at their
+/// own operation (-8).
 #[test]
 fn a_multi_holds_only_what_it_may() {
     let mut bench = Bench::new(1);
@@ -198,7 +196,7 @@ fn a_multi_holds_only_what_it_may() {
     assert!(bench.tree(0).znode("/a").is_none());
 }
 
-/// ZK-18: a client that answers the SASL challenge with something else than the proof is sent away (-115).
+/// ZK-18: an invalid SASL response closes the connection (-115).
 #[test]
 fn sasl_without_a_proof() {
     let mut bench = Bench::new(1);
@@ -213,7 +211,7 @@ fn sasl_without_a_proof() {
     assert!(bench.is_closed(client));
 }
 
-/// ZK-17: most clients number auth -4, but the registry's Rust client numbers it like any other request, and waits for that number.
+/// ZK-17: most clients send auth with xid -4, but one Rust client uses an ordinary xid and expects it back.
 #[test]
 fn auth_is_answered_under_the_number_that_it_came_with() {
     let mut bench = Bench::new(1);
@@ -228,7 +226,7 @@ fn auth_is_answered_under_the_number_that_it_came_with() {
     }
 }
 
-/// ZK-18: which schemes prove something: digest, also without a colon; world and unknown ones end the connection.
+/// ZK-18: digest authentication works even without a colon. `world` and unknown schemes close the connection.
 #[test]
 fn schemes_of_auth() {
     let mut bench = Bench::new(1);
@@ -250,8 +248,7 @@ fn schemes_of_auth() {
     }
 }
 
-/// ZK-18: the subject of a client's certificate is its identity in the scheme `x509`, also where a list says `auth`; others
-/// are kept out.
+/// ZK-18: a certificate's subject is the client's `x509` identity, and `auth` expands to it. Other clients are denied.
 #[test]
 fn a_certificate_is_an_identity() {
     let mut bench = Bench::new(1);
@@ -274,7 +271,7 @@ fn a_certificate_is_an_identity() {
     }
 }
 
-/// ZK-18: whoever owns the certificate of the superuser is kept out of nothing.
+/// ZK-18: the superuser's certificate bypasses all ACLs.
 #[test]
 fn the_owner_of_one_certificate_is_the_superuser() {
     let subject = "CN=root,O=Example";

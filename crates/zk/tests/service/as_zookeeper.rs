@@ -1,5 +1,5 @@
-//! What administrators' tools read, line by line and field by field beside what ZooKeeper 3.9.3 said in the same situation: one client with a
-//! znode, an ephemeral child and watches. Numbers differ; names, their order and their types do not.
+//! Compares admin output with output recorded from ZooKeeper 3.9.3, for one client with a znode, an ephemeral child and
+//! watches. Names, order and types must match; numbers may differ.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use crate::order::create;
 const SERVERS: &str = "server.1=127.0.0.1:2888:3888:participant;127.0.0.1:2181\n\
                        server.2=127.0.0.1:2889:3889:participant;127.0.0.1:2182\n\
                        server.3=127.0.0.1:2890:3890:participant;127.0.0.1:2183\nversion=0";
-/// What the driver gives as the configuration.
+/// The configuration keys that the driver supplies.
 const CONF: &str = "clientPort secureClientPort dataDir dataLogDir tickTime maxClientCnxns minSessionTimeout maxSessionTimeout \
                     clientPortListenBacklog serverId initLimit syncLimit electionAlg electionPort quorumPort";
 
-/// What ZooKeeper said in a role.
+/// ZooKeeper's recorded output for a role.
 fn reference(role: &str) -> Value {
     let all: Value = serde_json::from_str(include_str!("zookeeper-3.9.3.json")).unwrap();
     all[role].clone()
 }
 
-/// The same situation here; the server to ask.
+/// Recreates the recorded scenario and returns the server to query.
 fn bench(role: &str) -> (Bench, usize) {
     let size = if role == "standalone" { 1 } else { 3 };
     let mut bench = Bench::configured(size, |config| {
@@ -66,14 +66,14 @@ fn shape(line: &str) -> String {
     words.map(blank).collect::<String>().replace("-#", "#")
 }
 
-/// The shapes of a text's lines; connections and expiries come in any order and number, and so once each, in the end.
+/// Normalizes the lines of a text. Connection and expiry lines vary in order and number, so they are returned as a set.
 fn shapes<'a>(lines: impl Iterator<Item = &'a str>) -> (Vec<String>, BTreeSet<String>) {
     let any = |line: &String| line.starts_with(" /") || line.starts_with('\t') || line == "#";
     let (any, ordered): (Vec<String>, Vec<String>) = lines.map(shape).partition(any);
     (ordered, any.into_iter().collect())
 }
 
-/// Lines come in ZooKeeper's order, and as many as there; of `mntr`, which has no order, there are more.
+/// The lines match ZooKeeper's in order and number. `mntr` is unordered and has extra lines.
 #[test]
 fn words_have_zookeepers_lines() {
     for role in ["leader", "follower", "standalone"] {
@@ -93,7 +93,7 @@ fn words_have_zookeepers_lines() {
     }
 }
 
-/// Notes what is there and not here, or of another type.
+/// Records the ZooKeeper fields that are missing here or have a different type.
 fn compare(theirs: &Value, ours: &Value, place: &str, complaints: &mut Vec<String>) {
     let is_id = |key: &String| key.starts_with(|first: char| first.is_ascii_digit());
     match (theirs, ours) {
@@ -138,7 +138,7 @@ fn admin_commands_have_zookeepers_fields() {
     }
 }
 
-/// Ids and modes are what scripts compare.
+/// Ids and modes have the correct values, because scripts compare them.
 #[test]
 fn admin_commands_say_what_is_so() {
     let (mut bench, server) = bench("follower");

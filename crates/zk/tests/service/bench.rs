@@ -1,5 +1,5 @@
-//! Servers, one replicated tree, and clients that speak bytes. The log between them is a list: a test decides
-//! when what was proposed is applied, and what is lost.
+//! A test cluster with clients that use the wire protocol. The log is a plain list, so a test controls when proposals
+//! are applied or lost.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -23,7 +23,7 @@ use quorate_zk::wire::{
 /// A cluster without Raft.
 pub(crate) struct Bench {
     servers: Vec<Site>,
-    /// What was proposed and is not in the log yet.
+    /// Proposals that are not in the log yet.
     pub(crate) proposed: Vec<Proposal>,
     log: Vec<Proposal>,
     messages: Vec<(NodeId, NodeId, ServerMessage)>,
@@ -32,21 +32,21 @@ pub(crate) struct Bench {
     replies: BTreeMap<ConnectionId, Vec<u8>>,
     closed: Vec<ConnectionId>,
     paused: Vec<ConnectionId>,
-    /// Clients that do not take what they are sent.
+    /// Clients that have stopped reading.
     stalled: Vec<ConnectionId>,
-    /// Whose taking was asked about.
+    /// Pending `TellWhenOut` requests.
     asked: Vec<(usize, ConnectionId)>,
-    /// Barriers that were asked for, and where.
+    /// Pending read barriers and their servers.
     pub(crate) barriers: Vec<(usize, RequestId)>,
-    /// Reconfigs for the driver to carry out, and whose.
+    /// Pending reconfigs and their servers.
     pub(crate) reconfigures: Vec<(usize, RequestId, Reconfiguration)>,
-    /// Nothing gets into the log.
+    /// Whether to hold back all proposals.
     pub(crate) keep_proposals: bool,
-    /// Writes of clients do not get into the log.
+    /// Whether to drop client writes.
     pub(crate) lossy: bool,
 }
 
-/// One server: its own copy of the tree.
+/// A server with its own copy of the tree.
 struct Site {
     server: Server,
     tree: Tree,
@@ -60,7 +60,7 @@ pub(crate) struct Client {
     pub(crate) server: usize,
 }
 
-/// What a client reads.
+/// A message received by a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Heard {
     /// xid, error, and the record.
@@ -70,7 +70,7 @@ pub(crate) enum Heard {
 }
 
 impl Bench {
-    /// Servers 0, 1, ... of which number 0 leads.
+    /// Creates servers numbered from 0, with server 0 as leader.
     pub(crate) fn new(servers: u64) -> Self {
         Self::without_leader(servers).led()
     }
@@ -81,12 +81,12 @@ impl Bench {
         self
     }
 
-    /// Servers with some settings of their own, of which number 0 leads.
+    /// Like `new`, with custom settings.
     pub(crate) fn configured(servers: u64, change: impl Fn(&mut ServerConfig)) -> Self {
         Self::leaderless(servers, change).led()
     }
 
-    /// The same without a leader.
+    /// Like `configured`, but without a leader.
     pub(crate) fn configured_without_leader(
         servers: u64,
         change: impl Fn(&mut ServerConfig),
@@ -94,7 +94,7 @@ impl Bench {
         Self::leaderless(servers, change)
     }
 
-    /// Servers of which none leads.
+    /// Creates servers without a leader.
     pub(crate) fn without_leader(servers: u64) -> Self {
         Self::leaderless(servers, |_| {})
     }
@@ -131,7 +131,7 @@ impl Bench {
         }
     }
 
-    /// Everybody learns of a leader.
+    /// Announces a leader to all servers.
     pub(crate) fn elect(&mut self, leader: u64, term: u64) {
         for at in 0..self.servers.len() {
             let leader = Some(NodeId(leader + 1));
@@ -139,7 +139,7 @@ impl Bench {
         }
     }
 
-    /// The oldest barrier is passed, or refused.
+    /// Completes or fails the oldest barrier.
     pub(crate) fn end_barrier(&mut self, passed: bool) {
         let (at, id) = self.barriers.remove(0);
         let reason = Refusal::NoLeader;
@@ -153,7 +153,7 @@ impl Bench {
         );
     }
 
-    /// The oldest reconfig comes to nothing.
+    /// Fails the oldest reconfig.
     pub(crate) fn end_reconfig(&mut self) {
         if !self.reconfigures.is_empty() {
             let (at, id, _) = self.reconfigures.remove(0);
@@ -162,7 +162,7 @@ impl Bench {
         }
     }
 
-    /// The members are these from now on, by their ids.
+    /// Announces a new membership.
     pub(crate) fn members(&mut self, voters: &[u64], learners: &[u64]) {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
         for at in 0..self.servers.len() {
@@ -171,7 +171,7 @@ impl Bench {
         }
     }
 
-    /// The driver tells a server something.
+    /// Delivers a driver input to a server.
     pub(crate) fn tell(&mut self, at: usize, request: ClientRequest) {
         self.step(at, ServiceInput::Requested(request));
     }
@@ -209,7 +209,7 @@ impl Bench {
         }
     }
 
-    /// What was proposed is in the log.
+    /// Moves pending proposals into the log.
     pub(crate) fn commit(&mut self) {
         if self.keep_proposals {
             return;
@@ -222,25 +222,25 @@ impl Bench {
         self.log.extend(self.proposed.drain(..).filter(|proposal| !(lossy && is_write(proposal))));
     }
 
-    /// The leader does not take a proposal, and says so.
+    /// Makes the leader refuse a proposal.
     pub(crate) fn refuse(&mut self, nth: usize) {
         self.refuse_for(nth, Refusal::Busy);
     }
 
-    /// ... for this reason.
+    /// Like `refuse`, with a specific reason.
     pub(crate) fn refuse_for(&mut self, nth: usize, reason: Refusal) {
         let proposal = self.proposed.remove(nth);
         let id = proposal.id();
         self.step(proposal.origin().0 as usize - 1, ServiceInput::Refused { id, reason });
     }
 
-    /// The client takes nothing of what it is sent, or takes it again.
+    /// Makes a client stop or resume reading.
     pub(crate) fn stall(&mut self, client: Client, stalled: bool) {
         self.stalled.retain(|connection| *connection != client.connection);
         self.stalled.extend(stalled.then_some(client.connection));
     }
 
-    /// Clients take what they were sent; returns whether somebody was asked about.
+    /// Answers pending `TellWhenOut` requests of reading clients. Returns whether there were any.
     fn take_all(&mut self) -> bool {
         let (kept, asked): (Vec<_>, Vec<_>) = std::mem::take(&mut self.asked)
             .into_iter()
@@ -258,7 +258,7 @@ impl Bench {
         self.replies.get(&client.connection).map_or(0, Vec::len)
     }
 
-    /// A server applies what is in the log.
+    /// Applies the log on one server.
     pub(crate) fn apply(&mut self, at: usize) {
         while let Some(proposal) = self.log.get(self.servers[at].applied).cloned() {
             let site = &mut self.servers[at];
@@ -272,7 +272,7 @@ impl Bench {
         }
     }
 
-    /// Everything proposed is committed and applied everywhere, messages arrive, until all is quiet.
+    /// Commits and applies proposals and delivers messages until the cluster is idle.
     pub(crate) fn settle(&mut self) {
         while (!self.proposed.is_empty() && !self.keep_proposals)
             || !self.messages.is_empty()
@@ -286,7 +286,7 @@ impl Bench {
         }
     }
 
-    /// Time passes for everybody, a quarter of a second at a time.
+    /// Advances time on all servers in steps of 250 ms.
     pub(crate) fn pass(&mut self, millis: u64) {
         for _ in 0..millis / 250 {
             self.now += std::time::Duration::from_millis(250);
@@ -317,12 +317,12 @@ impl Bench {
         self.paused.contains(&client.connection)
     }
 
-    /// A connection that says nothing yet.
+    /// Opens a connection without a handshake.
     pub(crate) fn open(&mut self, server: usize) -> Client {
         self.open_as(server, None)
     }
 
-    /// A client that proved to own a certificate with this subject, and has a session.
+    /// Connects a client with a verified certificate for this subject and creates its session.
     pub(crate) fn client_with_certificate(&mut self, server: usize, subject: &str) -> Client {
         let client = self.open_as(server, Some(subject.to_string()));
         let request =
@@ -347,7 +347,7 @@ impl Bench {
         self.step(client.server, ServiceInput::Requested(closed));
     }
 
-    /// The client sends nothing more, and still reads.
+    /// Half-closes the client's connection.
     pub(crate) fn half_close(&mut self, client: Client) {
         let half_closed = ClientRequest::HalfClosed { connection: client.connection };
         self.step(client.server, ServiceInput::Requested(half_closed));
@@ -364,7 +364,7 @@ impl Bench {
         self.ask_word(server, word, false)
     }
 
-    /// The same, as an administrator asks it.
+    /// Runs a four-letter command as an administrator.
     pub(crate) fn administrators_word(&mut self, server: usize, word: [u8; 4]) -> String {
         self.ask_word(server, word, true)
     }
@@ -391,7 +391,7 @@ impl Bench {
         String::from_utf8(self.replies.remove(&connection).unwrap_or_default()).expect("it is text")
     }
 
-    /// The handshake, to its answer.
+    /// Performs the handshake and returns the response.
     pub(crate) fn join(
         &mut self,
         client: Client,
@@ -412,7 +412,7 @@ impl Bench {
         (client, response)
     }
 
-    /// A request whose record `body` writes.
+    /// Sends a request whose body is written by `body`.
     pub(crate) fn ask(
         &mut self,
         client: Client,
@@ -427,7 +427,7 @@ impl Bench {
         self.send(client, out.finish().slice(4..));
     }
 
-    /// The client proves to be `user:password`.
+    /// Authenticates the client as `user:password`.
     pub(crate) fn auth(&mut self, client: Client, user_and_password: &str) {
         self.ask(client, -4, opcode::AUTH, |out| {
             out.int(0);
@@ -484,7 +484,7 @@ impl Bench {
         });
     }
 
-    /// What the client has read since the last time, in order.
+    /// The messages that the client received since the last call, in order.
     pub(crate) fn heard(&mut self, client: Client) -> Vec<Heard> {
         let bytes = self.replies.remove(&client.connection).unwrap_or_default();
         let mut input = BytesMut::from(&bytes[..]);
@@ -516,7 +516,7 @@ impl Bench {
     }
 }
 
-/// Data and Stat of a getData's answer.
+/// The data and Stat in a getData reply.
 pub(crate) fn data_of(heard: &Heard) -> (String, Stat) {
     let Heard::Reply(_, 0, record) = heard else { panic!("{heard:?}") };
     let mut reader = JuteReader::new(record);
@@ -524,7 +524,7 @@ pub(crate) fn data_of(heard: &Heard) -> (String, Stat) {
     (String::from_utf8_lossy(data).into_owned(), reader.stat().expect("stat"))
 }
 
-/// The zxid that a session asks a server to have reached.
+/// A last seen zxid that is ahead of `zxid`.
 pub(crate) fn beyond(zxid: Zxid) -> i64 {
     zxid.0 + 1
 }

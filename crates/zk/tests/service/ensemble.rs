@@ -1,4 +1,4 @@
-//! Clients change the servers, and read which there are.
+//! Tests reconfig and the published server list.
 
 use quorate_zk::command::ErrorCode;
 use quorate_zk::ensemble::EnsembleEdit;
@@ -37,15 +37,15 @@ fn root(bench: &mut Bench) -> Client {
     client
 }
 
-/// Every server's driver says what is to be published.
+/// Gives every server a new configuration to publish.
 fn publish(bench: &mut Bench, config: &str) {
     for at in [0, 1] {
         bench.tell(at, ClientRequest::Ensemble { config: config.into() });
     }
 }
 
-/// ZK-18: what ZooKeeper refuses is refused with its code and in its order: switched off, another version, what does not
-/// read, and who may not write `/zookeeper/config`.
+/// ZK-18: errors match ZooKeeper's codes and precedence: reconfig disabled, wrong version, malformed request, then no
+/// write permission on `/zookeeper/config`.
 #[test]
 fn what_is_refused_at_once() {
     let mut off = Bench::new(2);
@@ -72,8 +72,8 @@ fn what_is_refused_at_once() {
     assert!(bench.reconfigures.is_empty());
 }
 
-/// ZK-18: a reconfig is answered, with the configuration and its Stat, once it is published; what the connection asked
-/// after it waits until then, and who watches the configuration is told.
+/// ZK-18: a reconfig returns the configuration and its Stat once it is published. Later requests on the connection wait
+/// until then, and watchers are notified.
 #[test]
 fn a_reconfig_is_answered_once_it_is_published() {
     let mut bench = bench();
@@ -104,14 +104,14 @@ fn a_reconfig_is_answered_once_it_is_published() {
     let (data, stat) = data_of(&heard[0]);
     assert_eq!((data, stat.version), (text.clone(), 1));
     assert_eq!(heard.len(), 3, "then the write, then the read: {heard:?}");
-    // A leader that has not heard of it publishes nothing older over it.
+    // A leader with an older configuration does not overwrite the new one.
     publish(&mut bench, "server.1=h1:1:2:participant;c1:3\nversion=1");
     bench.settle();
     bench.read(watcher, 2, opcode::GET_DATA, CONFIG, false);
     assert_eq!(data_of(&bench.heard(watcher)[0]).0, text);
 }
 
-/// ZK-18: what the driver refuses has its own codes, and the connection goes on.
+/// ZK-18: driver errors have their own codes and leave the connection open.
 #[test]
 fn what_the_driver_refuses() {
     let mut bench = bench();
@@ -127,7 +127,7 @@ fn what_the_driver_refuses() {
     }
 }
 
-/// ZK-18: an observer serves clients and says what it is; a server that was removed has nothing to say to them.
+/// ZK-18: an observer serves clients and reports its mode. A removed server accepts no clients.
 #[test]
 fn observers_and_those_that_left() {
     let mut bench = bench();

@@ -1,4 +1,4 @@
-//! The leader's disk is full: writes are refused clearly, everything else goes on.
+//! Tests that a full disk on the leader makes writes fail explicitly while other requests continue.
 
 use quorate_contracts::{Refusal, Room, Service};
 use quorate_zk::command::{CreateMode, Op};
@@ -8,20 +8,20 @@ use quorate_zk::wire::{ConnectRequest, opcode};
 use crate::bench::{Bench, Client};
 use crate::order::create;
 
-/// A write that is refused where it came in.
+/// Sends a write that the local server refuses.
 fn write_in_vain(bench: &mut Bench, client: Client, xid: i32, path: &str) {
     bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
     bench.refuse_for(0, Refusal::NoRoom);
 }
 
-/// The driver says what room the server's disk has.
+/// Reports the disk space level to the server.
 fn room_is(bench: &mut Bench, room: Room) {
     let facts = HostFacts { room, ..HostFacts::default() };
     bench.tell(0, ClientRequest::HostFacts(Box::new(facts)));
 }
 
-/// ZK-6: each write is answered with -127, which says that nothing happened; reads between them are answered; and the
-/// writes that come once there is room follow on each other as if nothing had been.
+/// ZK-6: each write fails with -127 and has no effect, while reads succeed. Once there is space, writes resume without
+/// a sequence gap.
 #[test]
 fn writes_are_refused_at_once_and_leave_no_gap() {
     let mut bench = Bench::new(1);
@@ -37,7 +37,7 @@ fn writes_are_refused_at_once_and_leave_no_gap() {
     assert!(bench.tree(0).znode("/b").is_none());
 }
 
-/// A write that had left before it was known may have happened: it waits for room, and so do those behind it ...
+/// A write that was already forwarded may have taken effect, so it waits for space along with the writes behind it.
 #[test]
 fn a_write_that_had_left_waits_for_room() {
     let mut bench = Bench::new(1);
@@ -54,7 +54,7 @@ fn a_write_that_had_left_waits_for_room() {
     assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
 }
 
-/// ... but not for ever: its connection ends, which says that its outcome is not known.
+/// If space does not return, the connection is closed to signal an unknown outcome.
 #[test]
 fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
     let mut bench = Bench::new(1);
@@ -72,8 +72,8 @@ fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
     assert_eq!(bench.story(client), [""; 0]);
 }
 
-/// ZK-11: a server on its reserve sends away who begins a session or moves one here, at once: the next server may take them.
-/// Those whom it has it keeps, and monitoring is answered. With room all come in again.
+/// ZK-11: a server that is down to its reserve rejects new and moving sessions until it has space again. Existing
+/// sessions and monitoring keep working.
 #[test]
 fn a_server_on_its_reserve_sends_new_clients_away() {
     let mut bench = Bench::new(1);
@@ -95,7 +95,7 @@ fn a_server_on_its_reserve_sends_new_clients_away() {
     assert!(!knock(&mut bench, 0));
 }
 
-/// ... and so is who had just come: what would let them in is decided, and never gets here.
+/// A client in the middle of its handshake is disconnected too, because its session entry cannot reach this server.
 #[test]
 fn who_waits_to_be_let_in_is_sent_away_with_the_reserve() {
     let mut bench = Bench::new(1);
@@ -114,7 +114,7 @@ fn who_waits_to_be_let_in_is_sent_away_with_the_reserve() {
     assert!(!bench.is_closed(old));
 }
 
-/// Sessions are made, moved and ended with the little room that is left; nothing else is.
+/// The remaining space is used only to create, move and end sessions.
 #[test]
 fn what_sessions_need_is_vital_and_writes_are_not() {
     let mut bench = Bench::new(1);

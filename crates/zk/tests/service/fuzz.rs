@@ -1,6 +1,5 @@
-//! Hostile packets, by mutation of a corpus (ZK-20): the decoder and the sessions' state machine take whatever comes, and
-//! what one client sends harms no other. The same number of rounds is the same run; FUZZ_ROUNDS makes it longer, and
-//! FUZZ_SEED another one.
+//! Mutation fuzzing of client packets (ZK-20). The decoder and session logic must survive any input without affecting
+//! other clients. Runs are deterministic: `FUZZ_ROUNDS` sets the length and `FUZZ_SEED` the seed.
 
 use bytes::Bytes;
 use quorate_contracts::{Random, StateMachine};
@@ -30,10 +29,10 @@ fn corpus() -> Vec<(&'static str, Vec<u8>)> {
     lines.map(packet).collect()
 }
 
-/// Numbers that break what believes them.
+/// Boundary values that expose missing validation.
 const EVIL: [i32; 8] = [0, -1, 1, 0x7fff_ffff, i32::MIN, 0x00ff_ffff, 1_000, 0x6765_7420];
 
-/// Changes a packet a little, or a lot.
+/// Applies a random mutation to a packet.
 fn mutate(packet: &mut Vec<u8>, corpus: &[(&str, Vec<u8>)], random: &mut Random) {
     for _ in 0..random.between(1, 5) {
         let at = random.below(packet.len() as u64 + 1) as usize;
@@ -66,7 +65,7 @@ fn any_packet(corpus: &[(&str, Vec<u8>)], random: &mut Random) -> Vec<u8> {
     packet
 }
 
-/// The corpus itself reads: mutations begin with what makes sense.
+/// The corpus decodes, so mutations start from valid packets.
 #[test]
 fn the_corpus_makes_sense() {
     for (name, packet) in corpus() {
@@ -80,7 +79,7 @@ fn the_corpus_makes_sense() {
     }
 }
 
-/// ZK-20: no bytes make a decoder panic, whichever end they are meant for.
+/// ZK-20: no input makes a client or server decoder panic.
 #[test]
 fn decoders_take_whatever_comes() {
     let (corpus, mut random) = (corpus(), random("decoders"));
@@ -96,14 +95,14 @@ fn decoders_take_whatever_comes() {
     }
 }
 
-/// One hostile client, that connects now and then.
+/// A misbehaving client that reconnects occasionally.
 struct Hostile {
     client: Client,
     joined: bool,
 }
 
-/// ZK-20: sessions whose clients send anything in any order, hang up and come back: nobody panics, all servers have the
-/// same tree, and a client that behaves is answered throughout.
+/// ZK-20: clients send arbitrary packets, disconnect and return. No server panics, all trees stay identical, and a
+/// well-behaved client is served throughout.
 #[test]
 fn sessions_take_whatever_comes() {
     let (corpus, mut random) = (corpus(), random("sessions"));
@@ -156,7 +155,7 @@ fn act(
         }
         2 => bench.end_reconfig(),
         3 if !bench.barriers.is_empty() => bench.end_barrier(random.below(2) == 0),
-        // Most sessions begin well, so that what follows reaches further.
+        // Most sessions start with a valid handshake, so that later packets reach deeper code.
         _ if !*joined && random.below(4) > 0 => {
             bench.send(*client, corpus[0].1.clone());
             bench.settle();

@@ -1,4 +1,4 @@
-//! Clients that half-close their connection after the last request, as scripts around `nc` do: each request is answered.
+//! Tests that every request is answered when a client half-closes its connection, as scripts using `nc` do.
 
 use quorate_zk::command::CreateMode;
 use quorate_zk::wire::{ConnectRequest, opcode};
@@ -31,8 +31,8 @@ fn a_client_without_open_requests_is_gone_and_keeps_its_session() {
     assert_eq!(bench.tree(0).sessions().len(), 1);
 }
 
-/// A whole conversation may come in one piece. A client that leaves before it has a session, and asked nothing else, is not
-/// waited for: its session ends at once.
+/// The handshake and all requests can arrive together. If a client leaves during the handshake without other requests,
+/// its session ends immediately.
 #[test]
 fn requests_behind_the_first_packet_are_answered_too() {
     let hello = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };

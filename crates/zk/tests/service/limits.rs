@@ -1,4 +1,4 @@
-//! What a client is protected from.
+//! Tests the limits that protect clients.
 
 use quorate_zk::command::CreateMode;
 use quorate_zk::wire::{JuteReader, opcode};
@@ -17,8 +17,8 @@ fn names(bench: &mut Bench, client: Client, after: &str) -> Vec<String> {
     names.into_iter().map(str::to_string).collect()
 }
 
-/// ZK-4: a listing that is larger than the clients' buffers is refused, which they can handle, and sets no watch; what it holds can
-/// be asked for in pieces, also while it changes.
+/// ZK-4: a listing too large for a client's buffer returns an error and sets no watch. It can be read in pages, even
+/// while it changes.
 #[test]
 fn a_huge_directory_breaks_nobodys_buffer() {
     let mut bench = Bench::configured(1, |config| config.listing_bytes_max = 400);

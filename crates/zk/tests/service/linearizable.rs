@@ -1,4 +1,4 @@
-//! Reads that see everything that was acknowledged before them, on whichever server (ZK-8).
+//! Tests linearizable reads, which see all earlier acknowledged writes on any server (ZK-8).
 
 use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::wire::opcode;
@@ -14,8 +14,8 @@ fn wish(bench: &mut Bench, client: Client, wish: &str) -> Vec<String> {
     bench.story(client)
 }
 
-/// ZK-8: by auth scheme `quorate`, credential `linearizable`, each read of the session waits for a barrier that begins
-/// after it came; other sessions' reads ask nobody.
+/// ZK-8: after auth with scheme `quorate` and credential `linearizable`, each read waits for a new barrier. Other
+/// sessions still read locally.
 #[test]
 fn a_session_asks_for_linearizable_reads() {
     let mut bench = Bench::new(2);
@@ -27,7 +27,7 @@ fn a_session_asks_for_linearizable_reads() {
     bench.read(client, 1, opcode::GET_DATA, "/", false);
     bench.read(client, 2, opcode::EXISTS, "/", false);
     assert_eq!((bench.story(client).len(), bench.barriers.len()), (0, 2));
-    // The second barrier is passed first: the order of replies stays.
+    // Replies stay in order even if the second barrier completes first.
     bench.barriers.swap(0, 1);
     bench.end_barrier(true);
     assert_eq!(bench.story(client).len(), 0);
@@ -39,8 +39,8 @@ fn a_session_asks_for_linearizable_reads() {
     assert_eq!(wish(&mut bench, client, "faster"), ["-4 error -115"]);
 }
 
-/// ZK-6, ZK-8: a linearizable read between writes sees exactly those before it: the ones behind it are proposed once it
-/// is answered, and a leader change in between loses nothing.
+/// ZK-6, ZK-8: a linearizable read sees exactly the writes before it. Later writes are proposed after it is answered
+/// and survive a leader change.
 #[test]
 fn a_linearizable_read_keeps_its_place_between_writes() {
     let mut bench = Bench::configured(1, |config| config.linearizable_reads = true);
@@ -65,7 +65,7 @@ fn a_linearizable_read_keeps_its_place_between_writes() {
     assert_eq!(data_of(&bench.heard(client)[0]).0, "two");
 }
 
-/// A barrier that no leader answered is asked for again; nobody asks for a client that is gone.
+/// A failed barrier is retried unless its client has disconnected.
 #[test]
 fn a_refused_barrier_is_asked_for_again() {
     let mut bench = Bench::configured(1, |config| config.linearizable_reads = true);
@@ -84,7 +84,7 @@ fn a_refused_barrier_is_asked_for_again() {
     assert_eq!(bench.barriers.len(), 0);
 }
 
-/// ZK-19: whoever copies the state of a server waits until it has everything that was acknowledged.
+/// ZK-19: a backup can wait until the server has applied all acknowledged writes.
 #[test]
 fn a_barrier_alone_is_told_when_it_is_passed() {
     let mut bench = Bench::new(2);

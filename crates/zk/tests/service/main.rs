@@ -1,4 +1,4 @@
-//! What clients see of a server: stories in bytes, without sockets and without Raft.
+//! Wire-level tests of the ZooKeeper service, without sockets or Raft.
 
 mod access;
 mod as_zookeeper;

@@ -1,4 +1,4 @@
-//! What a client asks takes effect and is answered in the order asked, and what it sends wrongly harms nobody.
+//! Tests that requests are applied and answered in order, and that invalid ones affect no other client.
 
 use quorate_zk::command::{AclEntry, CreateMode, Op};
 use quorate_zk::tree::{anyone, perms};
@@ -11,8 +11,7 @@ pub(crate) fn create<'a>(path: &'a str, mode: CreateMode) -> Op<'a> {
     Op::Create { path, data: Some(b""), acl, mode }
 }
 
-/// ZK-6: reads between writes see exactly the writes before them, and replies keep the order, also when all were
-/// sent before anything was answered.
+/// ZK-6: pipelined reads see exactly the writes before them, and replies stay in request order.
 #[test]
 fn a_pipeline_is_answered_in_order() {
     let mut bench = Bench::new(1);
@@ -31,8 +30,7 @@ fn a_pipeline_is_answered_in_order() {
     assert_eq!((data_of(&heard[2]).0, data_of(&heard[4]).0), ("one".into(), "two".into()));
 }
 
-/// ZK-6: a new leader may have lost what was proposed: it is proposed again, and what the old one did commit
-/// takes effect once.
+/// ZK-6: pending writes are repeated after a leader change, and those already committed take effect only once.
 #[test]
 fn writes_in_flight_survive_a_leader_change_once() {
     let mut bench = Bench::new(2);
@@ -64,7 +62,7 @@ fn a_gap_is_filled() {
     assert!(!bench.is_closed(client));
 }
 
-/// ZK-6: what is proposed to a new leader is lost too, and a later write is not: the gap is filled a moment later.
+/// ZK-6: a repeated write is lost again while a later one arrives. The gap is filled shortly afterwards.
 #[test]
 fn a_gap_after_a_leader_change() {
     let mut bench = Bench::new(2);
@@ -78,7 +76,7 @@ fn a_gap_after_a_leader_change() {
     assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
 }
 
-/// ZK-6: a busy leader refuses some of a pipeline: its client notices only that it takes longer.
+/// ZK-6: if a busy leader refuses part of a pipeline, the client sees only a delay.
 #[test]
 fn a_refusal_in_the_middle_of_a_pipeline() {
     let mut bench = Bench::new(2);
@@ -105,8 +103,8 @@ fn a_refusal_in_the_middle_of_a_pipeline() {
     assert_eq!(bench.story(client), ["10 ok", "11 ok"], "a new leader is asked at once");
 }
 
-/// ZK-1, ZK-2: a znode's Stat follows ZooKeeper's rules: cversion counts creations and deletions, the suffix
-/// creations only.
+/// ZK-1, ZK-2: as in ZooKeeper, cversion counts creations and deletions, while the sequential suffix counts only
+/// creations.
 #[test]
 fn stats_and_suffixes() {
     let mut bench = Bench::new(1);
@@ -131,7 +129,7 @@ fn stats_and_suffixes() {
     assert_eq!((stat.cversion, stat.num_children, stat.version), (4, 2, 0));
 }
 
-/// ZK-3: refusals, with ZooKeeper's codes, and nothing changed.
+/// ZK-3: failed operations return ZooKeeper's error codes and change nothing.
 #[test]
 fn refusals_have_zookeepers_codes() {
     let mut bench = Bench::new(1);
@@ -170,8 +168,8 @@ fn a_path_with_a_nul() {
     assert_eq!(bench.story(client), ["1 error -8"]);
 }
 
-/// ZK-20: a record that does not read is refused (-5), a packet without a header ends its own connection; an unknown
-/// opcode gets its code first.
+/// ZK-20: a malformed body returns -5. A missing header closes the connection, and an unknown opcode does so after an
+/// error reply.
 #[test]
 fn nonsense_ends_its_own_connection_only() {
     let mut bench = Bench::new(1);
@@ -194,7 +192,7 @@ fn nonsense_ends_its_own_connection_only() {
     assert!(bench.is_closed(fresh) && !bench.is_closed(bystander));
 }
 
-/// ZK-20: a client with too much in flight, by number or by bytes, is not read from until it was answered.
+/// ZK-20: a client with too many requests or bytes in flight is paused until they are answered.
 #[test]
 fn back_pressure() {
     let mut bench = Bench::new(1);
@@ -221,8 +219,7 @@ fn large_znode(bench: &mut Bench, client: Client) {
     bench.heard(client);
 }
 
-/// ZK-20, ZK-6: a client that asks faster than it takes its answers is answered as fast as it takes them, and
-/// in order; its writes wait for the reads before them.
+/// ZK-20, ZK-6: a slow reader gets its replies in order at its own pace, and its writes wait for earlier reads.
 #[test]
 fn replies_wait_for_a_slow_client() {
     let mut bench = Bench::new(1);
@@ -250,7 +247,7 @@ fn replies_wait_for_a_slow_client() {
     assert_eq!(told, expected);
 }
 
-/// ZK-20: a client that takes nothing, and is owed more and more, is given up.
+/// ZK-20: a client that stops reading is disconnected as its backlog grows.
 #[test]
 fn a_client_that_never_reads() {
     let mut bench = Bench::new(1);
@@ -270,7 +267,7 @@ fn a_client_that_never_reads() {
     assert!(bench.unread(deaf) < 210_000);
 }
 
-/// ZK-18: what scripts read.
+/// ZK-18: the four-letter commands produce the output that scripts expect.
 #[test]
 fn four_letter_words() {
     let mut bench = Bench::new(2);
@@ -289,7 +286,7 @@ fn four_letter_words() {
     assert!(bench.word(0, *b"nope").contains("not in the whitelist"));
 }
 
-/// ZK-18: what takes as long as there are watches is closed to clients; administrators ask it by HTTP, and whoever opens it.
+/// ZK-18: commands that list all watches are available over HTTP, but to clients only if enabled.
 #[test]
 fn words_of_watches_are_open_to_administrators() {
     let mut bench = Bench::new(1);
@@ -309,7 +306,7 @@ fn words_of_watches_are_open_to_administrators() {
     );
 }
 
-/// ZK-18: how long reads and writes took, and how large what was proposed is, under ZooKeeper's names.
+/// ZK-18: latencies and proposal sizes are reported under ZooKeeper's metric names.
 #[test]
 fn distributions_in_words() {
     let mut bench = Bench::new(2);
@@ -330,7 +327,7 @@ fn distributions_in_words() {
     assert!(!bench.word(1, *b"srvr").contains("Proposal sizes"));
 }
 
-/// ZK-18: who is connected, and what was counted of it.
+/// ZK-18: connections are listed with their statistics.
 #[test]
 fn connections_in_words() {
     let mut bench = Bench::new(1);
@@ -351,7 +348,7 @@ fn connections_in_words() {
     assert_eq!(bench.word(0, *b"srst"), "Server stats reset.\n");
 }
 
-/// ZK-18: a server that knows no leader says so, as scripts expect, and claims no mode.
+/// ZK-18: a server without a leader reports that it is not serving and shows no mode.
 #[test]
 fn words_without_a_leader() {
     let mut bench = Bench::without_leader(2);
@@ -363,8 +360,7 @@ fn words_without_a_leader() {
     assert!(bench.word(0, *b"envi").starts_with("Environment:\n"));
 }
 
-/// ZK-9: a write that reaches a follower is answered by that follower, once it has applied the entry itself; that the
-/// leader has is not enough.
+/// ZK-9: a follower answers a write only after applying it locally, even if the leader has already applied it.
 #[test]
 fn the_server_that_was_asked_answers_after_it_has_applied() {
     let mut bench = Bench::new(2);

@@ -41,7 +41,7 @@ fn limited(limits: &str) -> (Bench, Client) {
     (bench, client)
 }
 
-/// ZK-18: a soft limit refuses nothing; the count beside it follows every change, without a version.
+/// ZK-18: a soft limit refuses nothing. The usage znode tracks every change without a version increase.
 #[test]
 fn a_soft_limit_counts() {
     let (mut bench, client) = limited("count=3,bytes=20");
@@ -57,7 +57,7 @@ fn a_soft_limit_counts() {
     assert_eq!(usage(&mut bench, client), ("count=4,bytes=7".into(), 0));
 }
 
-/// ZK-18: a hard limit refuses what would exceed it (-125), also as the sum of a multi, and nothing that shrinks.
+/// ZK-18: a write or multi that would exceed a hard limit fails (-125). Writes that reduce usage always pass.
 #[test]
 fn a_hard_limit_refuses() {
     let (mut bench, client) = limited("count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=4");

@@ -1,4 +1,4 @@
-//! What is left for clients while there is no quorum (ZK-18).
+//! Tests read-only mode while there is no quorum (ZK-18).
 
 use quorate_contracts::{ServiceInput, Term};
 use quorate_zk::server::ClientRequest;
@@ -10,8 +10,8 @@ fn request(read_only: Option<bool>) -> ConnectRequest {
     ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], read_only, ..Default::default() }
 }
 
-/// ZK-18: without a quorum who asks for it reads, is told so, and can change nothing; others are sent away. Once there is
-/// a leader again it finds a server for everything.
+/// ZK-18: without a quorum, read-only clients can read but not write, and other clients are rejected. Once there is a
+/// leader, read-only clients are disconnected so that they regain full access.
 #[test]
 fn clients_that_ask_for_it_read_while_there_is_no_quorum() {
     let mut bench = Bench::configured_without_leader(1, |config| config.read_only_mode = true);
@@ -39,8 +39,8 @@ fn clients_that_ask_for_it_read_while_there_is_no_quorum() {
     assert_eq!(joined.read_only, Some(false));
 }
 
-/// ZK-18: a session that was there before goes on reading under its own id, if the client knows its password; an election
-/// alone makes nothing read-only.
+/// ZK-18: an existing session keeps its id in read-only mode if the password matches. A normal election does not
+/// trigger the mode.
 #[test]
 fn a_session_goes_on_reading() {
     let mut bench = Bench::configured(1, |config| config.read_only_mode = true);

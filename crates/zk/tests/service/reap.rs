@@ -1,4 +1,4 @@
-//! Znodes that go by themselves (ZK-2).
+//! Tests the automatic deletion of containers and TTL znodes (ZK-2).
 
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::wire::opcode;
@@ -23,7 +23,7 @@ fn gone(bench: &mut Bench, client: Client, path: &str) {
     bench.heard(client);
 }
 
-/// Lets a minute pass, with the client alive.
+/// Advances time by a minute while keeping the session alive.
 fn a_minute(bench: &mut Bench, client: Client) {
     for _ in 0..31 {
         bench.ask(client, -2, opcode::PING, |_| {});
@@ -32,7 +32,7 @@ fn a_minute(bench: &mut Bench, client: Client) {
     bench.heard(client);
 }
 
-/// ZK-2: a container goes once it had children and has none; one that never had any stays.
+/// ZK-2: a container is deleted after its last child, but stays if it never had one.
 #[test]
 fn containers_go_when_they_are_empty_again() {
     let mut bench = Bench::new(2);
@@ -55,7 +55,7 @@ fn containers_go_when_they_are_empty_again() {
     }
 }
 
-/// ZK-2: a znode with a time to live goes when its data was not set for that long and it has no children.
+/// ZK-2: a childless TTL znode is deleted once its data has been unmodified for the TTL.
 #[test]
 fn times_to_live_end() {
     let mut bench = Bench::new(1);
@@ -80,7 +80,7 @@ fn times_to_live_end() {
     assert_eq!(left(&bench), [false, false, false, true]);
 }
 
-/// ZK-2: what could go when the leader looked is looked at again when it is applied.
+/// ZK-2: the deletion condition is checked again when the command is applied.
 #[test]
 fn a_child_that_comes_in_between_keeps_its_parent() {
     let mut bench = Bench::new(1);
@@ -102,7 +102,7 @@ fn a_child_that_comes_in_between_keeps_its_parent() {
     assert!(bench.tree(0).znode("/box/b").is_some());
 }
 
-/// ZK-3: a time to live has bounds; createTTL makes no other kind of znode.
+/// ZK-3: TTLs must be within bounds, and createTTL accepts only TTL modes.
 #[test]
 fn times_to_live_have_bounds() {
     let mut bench = Bench::new(1);

@@ -1,4 +1,4 @@
-//! Sessions: created, kept, moved, expired.
+//! Tests the creation, renewal, movement and expiry of sessions.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn again(session: &ConnectResponse) -> ConnectRequest {
     }
 }
 
-/// ZK-11: timeouts are negotiated, sessions have ids and passwords of their own.
+/// ZK-11: each session gets a negotiated timeout, a unique id and its own password.
 #[test]
 fn a_session_is_created() {
     let mut bench = Bench::new(1);
@@ -33,8 +33,7 @@ fn a_session_is_created() {
     assert_eq!(bench.tree(0).sessions().len(), 4);
 }
 
-/// ZK-11: a session moves to another server and keeps its ephemerals; what its old connection writes is refused,
-/// and takes no effect.
+/// ZK-11: a session keeps its ephemerals when it moves. Writes on its old connection fail and have no effect.
 #[test]
 fn a_session_moves() {
     let mut bench = Bench::new(2);
@@ -54,7 +53,7 @@ fn a_session_moves() {
     assert_eq!(bench.tree(0).znode("/e").expect("it lives").data(), Some(&b"fresh"[..]));
 }
 
-/// ZK-13: a wrong password, or a session that is no more, gets the answer that clients take for the end.
+/// ZK-13: a wrong password or unknown session gets the response that clients interpret as expiry.
 #[test]
 fn a_session_is_refused() {
     let mut bench = Bench::new(1);
@@ -70,7 +69,7 @@ fn a_session_is_refused() {
     }
 }
 
-/// ZK-7: who has seen a newer state waits for this server to catch up, or is sent away without a word.
+/// ZK-7: a client that has seen a newer state waits for the server to catch up, or is disconnected without a reply.
 #[test]
 fn nobody_is_shown_the_past() {
     let mut bench = Bench::new(1);
@@ -93,8 +92,8 @@ fn nobody_is_shown_the_past() {
     assert!(bench.is_closed(hopeless) && bench.heard(hopeless).is_empty());
 }
 
-/// ZK-6, ZK-11: a client may send its proofs and requests right behind its first packet, as Java's does over Netty. They have their turn
-/// once it has its session, also if the server has to catch up first.
+/// ZK-6, ZK-11: a client can send credentials and requests right after its connect request, as the Java Netty client
+/// does. They run once the session exists, even if the server must catch up first.
 #[test]
 fn a_client_may_speak_before_it_is_answered() {
     let mut bench = Bench::new(1);
@@ -123,7 +122,7 @@ fn a_client_may_speak_before_it_is_answered() {
     }
 }
 
-/// ZK-2, ZK-11, ZK-13: a session that nobody hears expires, with its ephemerals, everywhere; one that pings lives.
+/// ZK-2, ZK-11, ZK-13: a silent session and its ephemerals expire on all servers. Pings keep a session alive.
 #[test]
 fn silence_ends_a_session() {
     let mut bench = Bench::new(2);
@@ -146,7 +145,7 @@ fn silence_ends_a_session() {
     assert!(!bench.is_closed(lively));
 }
 
-/// ZK-11: a client may rely on its session for its whole timeout, whenever the leader last looked at its clock.
+/// ZK-11: a session never expires early, regardless of when the leader last read its clock.
 #[test]
 fn a_session_never_ends_before_its_time() {
     let mut bench = Bench::new(1);
@@ -186,8 +185,8 @@ fn a_client_closes_its_session() {
     assert!(bench.is_closed(client) && bench.tree(0).znode("/e").is_none());
 }
 
-/// ZK-11: a proposal to create a session that is made twice, since the first one may be lost, creates one; one for
-/// a client that is gone meanwhile leaves none behind.
+/// ZK-11: a repeated proposal creates only one session, and a client that disconnects meanwhile leaves no session
+/// behind.
 #[test]
 fn a_session_is_created_once() {
     let mut bench = Bench::new(2);
@@ -204,8 +203,7 @@ fn a_session_is_created_once() {
     assert!(!bench.is_closed(patient) && bench.unread(patient) > 0);
 }
 
-/// ZK-11: a proposal to attach a session that comes once more after the session has moved on does not take it
-/// back.
+/// ZK-11: a duplicate attach proposal does not move a session back to its previous server.
 #[test]
 fn an_old_attachment_does_not_come_back() {
     let mut bench = Bench::new(2);
@@ -223,7 +221,7 @@ fn an_old_attachment_does_not_come_back() {
     assert_eq!(bench.story(second), ["1 ok"]);
 }
 
-/// ZK-20: a connection that never says who it is ends, and so does one whose session went elsewhere, once it is silent.
+/// ZK-20: an idle connection is closed if it never sent a handshake or its session has moved.
 #[test]
 fn silent_connections_end() {
     let mut bench = Bench::new(2);
@@ -239,7 +237,7 @@ fn silent_connections_end() {
     assert!(bench.is_closed(mute) && bench.is_closed(left) && !bench.is_closed(new));
 }
 
-/// ZK-11: a client that is not read from, since it has too much in flight, is not expired for its silence.
+/// ZK-11: a session does not expire while backpressure pauses its connection.
 #[test]
 fn back_pressure_expires_nobody() {
     let mut bench = Bench::new(2);
@@ -272,7 +270,7 @@ fn a_shorter_timeout_counts_at_once() {
     assert_eq!(bench.tree(0).sessions().len(), 0);
 }
 
-/// ZK-11, ZK-20: a client that is not read from because it takes nothing of what it is sent is as silent as any other.
+/// ZK-11, ZK-20: a client that is paused because it stopped reading still times out.
 #[test]
 fn a_client_that_takes_nothing_is_silent() {
     let mut bench = Bench::new(1);

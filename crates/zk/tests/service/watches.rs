@@ -1,4 +1,4 @@
-//! Watches: told once, in time, in order, and also to who comes from elsewhere (ZK-12).
+//! Tests that watches fire once, promptly and in order, including after a reconnect (ZK-12).
 
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::wire::{JuteWriter, opcode};
@@ -30,8 +30,8 @@ fn the_event_comes_before_its_effect_is_seen() {
     );
 }
 
-/// ZK-12, the ready-file protocol: who saw `ready` with a watch is told before it can read any of the new
-/// configuration, on whichever server.
+/// ZK-12, the ready-file protocol: on any server, a client watching `ready` is notified before it can read the new
+/// configuration.
 #[test]
 fn the_ready_file() {
     let mut bench = Bench::new(2);
@@ -48,7 +48,7 @@ fn the_ready_file() {
     assert_eq!(bench.story(reader), ["1 ok", "event 2 /ready", "2 ok"]);
 }
 
-/// ZK-12: what a client watched elsewhere: what happened since is told at once, the rest is set.
+/// ZK-12: after a reconnect, watches on changed znodes fire immediately and the others are restored.
 #[test]
 fn watches_are_set_again_elsewhere() {
     let mut bench = Bench::new(1);
@@ -109,7 +109,7 @@ fn watches_that_stay() {
     }
 }
 
-/// ZK-20: the watches of a connection take only so much memory; those beyond are refused, the others stay.
+/// ZK-20: watches beyond a connection's memory limit are refused, and existing ones remain.
 #[test]
 fn watches_have_a_limit() {
     let mut bench = Bench::new(1);
@@ -132,7 +132,7 @@ fn watches_have_a_limit() {
     assert!(bench.is_closed(client), "it must not believe that it is told of everything");
 }
 
-/// ZK-18: clients read in `/zookeeper/config` which servers there are, and are told when that changes.
+/// ZK-18: clients can read and watch the server list in `/zookeeper/config`.
 #[test]
 fn the_servers_are_published() {
     let ensemble = "server.1=h:1:1:participant;h:2";
