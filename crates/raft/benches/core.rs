@@ -110,7 +110,10 @@ impl Group {
     fn propose(&mut self, commands: Vec<Bytes>) {
         // Advance one microsecond per entry, so that heartbeats and quorum checks are measured too.
         self.now += Duration::from_micros(commands.len() as u64);
-        self.step(0, Input::Requested(Request::Propose(commands)));
+        for command in commands {
+            assert_eq!(self.servers[0].raft.proposal_refusal(), None);
+            self.step(0, Input::Requested(Request::Propose(command)));
+        }
         self.settle();
     }
 

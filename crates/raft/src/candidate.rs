@@ -22,7 +22,7 @@ pub(crate) struct Candidate {
 
 impl Raft {
     /// Starts a pre-vote after the leader has timed out or a campaign has failed.
-    pub(crate) fn election_timeout(&mut self, now: Time, out: &mut Outputs) {
+    pub(crate) fn handle_election_timeout(&mut self, now: Time, out: &mut Outputs) {
         self.leader = None;
         self.pre_campaign(now, out);
     }
@@ -62,7 +62,7 @@ impl Raft {
         self.sleeping = false;
         self.hard_state = HardState { term: self.term().next(), voted_for: Some(self.config.node) };
         self.vote_told = None;
-        self.durability.hard_state_changed();
+        self.durability.mark_hard_state_dirty();
         self.persist(Record::default(), out);
         let own_vote = self.durability.mark();
         self.role =
@@ -109,7 +109,7 @@ impl Raft {
         last >= self.log.last()
     }
 
-    pub(crate) fn pre_vote_requested(
+    pub(crate) fn handle_pre_vote_request(
         &mut self,
         now: Time,
         from: NodeId,
@@ -123,14 +123,14 @@ impl Raft {
             && self.is_up_to_date(last);
         // A granted pre-vote echoes the requested term. A refusal carries this server's term.
         let term = if granted { campaign_term } else { self.term() };
-        let when = self.when_term_is_durable(out);
+        let when = self.gate_on_term(out);
         let body = Body::Vote { pre_vote: true, granted };
         let message = Message { term, life: self.config.life, body };
         out.push(Output::Send { when, to: from, message });
     }
 
     /// Grants at most one vote per term, first come, first served. The vote is durable before it is sent (RAFT-4).
-    pub(crate) fn vote_requested(
+    pub(crate) fn handle_vote_request(
         &mut self,
         now: Time,
         (from, life): (NodeId, Incarnation),
@@ -146,16 +146,16 @@ impl Raft {
         if granted && self.hard_state.voted_for.is_none() {
             self.hard_state.voted_for = Some(from);
             self.vote_told = candidate;
-            self.durability.hard_state_changed();
+            self.durability.mark_hard_state_dirty();
         }
         if granted {
             self.reset_election(now);
         }
-        let when = self.when_term_is_durable(out);
+        let when = self.gate_on_term(out);
         self.send(out, when, from, Body::Vote { pre_vote: false, granted });
     }
 
-    pub(crate) fn vote_received(
+    pub(crate) fn handle_vote(
         &mut self,
         now: Time,
         from: NodeId,
@@ -174,7 +174,7 @@ impl Raft {
     }
 
     /// Counts the candidate's own vote if it has become durable.
-    pub(crate) fn own_vote_durable(&mut self, now: Time, out: &mut Outputs) {
+    pub(crate) fn count_own_vote(&mut self, now: Time, out: &mut Outputs) {
         let node = self.config.node;
         let Role::Candidate(candidate) = &mut self.role else { return };
         if !candidate.pre_vote

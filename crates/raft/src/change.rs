@@ -22,7 +22,11 @@ use std::collections::BTreeSet;
 
 use quorate_contracts::{EntryId, EntryKind, Incarnation, LogIndex, NodeId, Time, Wire};
 
-use crate::node::{Outputs, Raft, Role};
+use crate::config::Config;
+use crate::context::Context;
+use crate::leader::{Leader, Tenure};
+use crate::membership::Memberships;
+use crate::node::{Outputs, Raft};
 use crate::progress::Progress;
 use crate::{Membership, Reply};
 
@@ -99,83 +103,16 @@ impl Membership {
 }
 
 impl Raft {
-    /// Starts a membership change. The outcome is reported when the change is committed or refused.
-    pub(crate) fn change_members(&mut self, now: Time, wanted: Members) {
-        let current = self.membership();
-        let outcome = match self.refuses_change(now, &wanted) {
-            Some(refused) => refused,
-            None if (&current.voters, &current.learners) == (&wanted.voters, &wanted.learners) => {
-                ChangeOutcome::Done { at: self.memberships.newest().0 }
-            }
-            None => {
-                let heard = |node| self.life_heard(node);
-                self.append_membership(now, current.towards(wanted, heard));
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.change_asked = true;
-                }
-                return;
-            }
-        };
-        self.answers.push(Reply::Members(outcome));
-    }
-
-    fn refuses_change(&self, now: Time, wanted: &Members) -> Option<ChangeOutcome> {
-        let Role::Leader(leader) = &self.role else {
-            return Some(ChangeOutcome::NotLeader { leader: self.leader });
-        };
-        let (since, current) = self.memberships.newest();
-        let under_way = since > self.commit || current.is_joint() || leader.transfer.is_some();
-        if under_way || self.commit < leader.first {
-            return Some(ChangeOutcome::Busy);
-        }
-        if wanted.voters.is_empty() || !wanted.voters.is_disjoint(&wanted.learners) {
-            return Some(ChangeOutcome::Meaningless);
-        }
-        let mut new = wanted.voters.difference(&current.voters);
-        let behind = new.find(|node| !self.has_caught_up(now, **node))?;
-        let matched = leader.progress.get(behind).map_or(LogIndex::ZERO, |p| p.matched);
-        Some(ChangeOutcome::NotCaughtUp { node: *behind, matched, last: self.log.last() })
-    }
-
     /// Whether the learner is reachable and has caught up enough to be promoted without stalling the group. Always
     /// false unless this server is the leader.
     pub fn has_caught_up(&self, now: Time, node: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let (lag, patience) = (self.config.limits.promotion_lag, self.config.timing.election_min);
-        leader.progress.get(&node).is_some_and(|progress| {
-            // Require an acknowledgement: with a short log, even a server that never responded has little lag.
-            let behind = self.log.last().index.distance_from(progress.matched);
-            let known = progress.matched != LogIndex::ZERO;
-            // A hibernating server is up to date and silent. It counts as reachable until its connection is lost.
-            let is_there = progress.asleep || now < progress.heard + patience;
-            known && behind <= lag && is_there
-        })
+        let last = self.log.last().index;
+        self.as_leader().is_some_and(|leader| leader.has_caught_up(&self.config, last, now, node))
     }
 
-    /// The incarnation that responds under this id.
-    fn life_heard(&self, node: NodeId) -> Incarnation {
-        let Role::Leader(leader) = &self.role else { return Incarnation::FOUNDER };
-        let heard = leader.progress.get(&node).and_then(|progress| progress.life);
-        heard.unwrap_or(Incarnation::FOUNDER)
-    }
-
-    /// Appends a membership, which takes effect immediately (section 6).
-    fn append_membership(&mut self, now: Time, membership: Membership) {
-        let (last, node) = (self.log.last().index, self.config.node);
-        let stays_until = now + self.config.timing.election_max;
-        let everyone = membership.everyone();
-        self.append_own(EntryKind::Membership, membership.to_bytes());
-        let Role::Leader(leader) = &mut self.role else { return };
-        // A member that is added again may be a different server with a different log.
-        leader.progress.retain(|member, progress| {
-            let leaves = !everyone.contains(member);
-            let stays = leaves || progress.leaving.is_none();
-            progress.leaving = leaves.then_some(stays_until);
-            stays
-        });
-        let round = leader.rounds.begin(now);
-        for member in everyone.into_iter().filter(|member| *member != node) {
-            leader.progress.entry(member).or_insert_with(|| Progress::new(last, now, round));
+    pub(crate) fn request_change(&mut self, now: Time, wanted: Members) {
+        if self.lead(|leader, cx| leader.change_members(cx, now, wanted)).is_none() {
+            self.answers.push(Reply::Members(ChangeOutcome::NotLeader { leader: self.leader }));
         }
     }
 
@@ -186,55 +123,140 @@ impl Raft {
         let leaving = || self.is_voter_in(self.memberships.before(since));
         self.is_voter_in(newest) || (since > self.commit && leaving())
     }
+}
+
+impl Leader {
+    /// Starts a membership change. The outcome is reported when the change is committed or refused.
+    fn change_members(&mut self, cx: &mut Context<'_>, now: Time, wanted: Members) {
+        let current = cx.membership();
+        let outcome = match self.change_refusal(cx, now, &wanted) {
+            Some(refused) => refused,
+            None if (&current.voters, &current.learners) == (&wanted.voters, &wanted.learners) => {
+                ChangeOutcome::Done { at: cx.memberships.newest().0 }
+            }
+            None => {
+                let heard = |node| self.life_heard(node);
+                let next = current.towards(wanted, heard);
+                self.append_membership(cx, now, next);
+                self.change_asked = true;
+                return;
+            }
+        };
+        cx.answers.push(Reply::Members(outcome));
+    }
+
+    fn change_refusal(
+        &self,
+        cx: &Context<'_>,
+        now: Time,
+        wanted: &Members,
+    ) -> Option<ChangeOutcome> {
+        let (since, current) = cx.memberships.newest();
+        let under_way = since > *cx.commit || current.is_joint() || self.transfer.is_some();
+        if under_way || *cx.commit < self.first {
+            return Some(ChangeOutcome::Busy);
+        }
+        if wanted.voters.is_empty() || !wanted.voters.is_disjoint(&wanted.learners) {
+            return Some(ChangeOutcome::Meaningless);
+        }
+        let mut new = wanted.voters.difference(&current.voters);
+        let behind =
+            new.find(|node| !self.has_caught_up(cx.config, cx.log.last().index, now, **node))?;
+        let matched = self.progress.get(behind).map_or(LogIndex::ZERO, |p| p.matched);
+        Some(ChangeOutcome::NotCaughtUp { node: *behind, matched, last: cx.log.last() })
+    }
+
+    fn has_caught_up(&self, config: &Config, last: LogIndex, now: Time, node: NodeId) -> bool {
+        let (lag, patience) = (config.limits.promotion_lag, config.timing.election_min);
+        self.progress.get(&node).is_some_and(|progress| {
+            // Require an acknowledgement: with a short log, even a server that never responded has little lag.
+            let behind = last.distance_from(progress.matched);
+            let known = progress.matched != LogIndex::ZERO;
+            // A hibernating server is up to date and silent. It counts as reachable until its connection is lost.
+            let is_there = progress.asleep || now < progress.heard + patience;
+            known && behind <= lag && is_there
+        })
+    }
+
+    /// The incarnation that responds under this id.
+    fn life_heard(&self, node: NodeId) -> Incarnation {
+        let heard = self.progress.get(&node).and_then(|progress| progress.life);
+        heard.unwrap_or(Incarnation::FOUNDER)
+    }
+
+    /// Appends a membership, which takes effect immediately (section 6).
+    fn append_membership(&mut self, cx: &mut Context<'_>, now: Time, membership: Membership) {
+        let (last, node) = (cx.log.last().index, cx.config.node);
+        let stays_until = now + cx.config.timing.election_max;
+        let everyone = membership.everyone();
+        self.append_own(cx, EntryKind::Membership, membership.to_bytes());
+        // A member that is added again may be a different server with a different log.
+        self.progress.retain(|member, progress| {
+            let leaves = !everyone.contains(member);
+            let stays = leaves || progress.leaving.is_none();
+            progress.leaving = leaves.then_some(stays_until);
+            stays
+        });
+        let round = self.rounds.begin(now);
+        for member in everyone.into_iter().filter(|member| *member != node) {
+            self.progress.entry(member).or_insert_with(|| Progress::new(last, now, round));
+        }
+    }
 
     /// Whether the newest membership is committed and requires a further step.
-    pub(crate) fn change_is_due(&self) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let (since, membership) = self.memberships.newest();
-        since <= self.commit
-            && leader.first <= self.commit
-            && (membership.is_joint()
-                || leader.change_asked
-                || !membership.voters.contains(&self.config.node))
+    pub(crate) fn change_is_due(
+        &self,
+        node: NodeId,
+        memberships: &Memberships,
+        commit: LogIndex,
+    ) -> bool {
+        let (since, membership) = memberships.newest();
+        since <= commit
+            && self.first <= commit
+            && (membership.is_joint() || self.change_asked || !membership.voters.contains(&node))
     }
 
     /// Takes the next step after a membership is committed: leaves joint consensus, or reports completion. Resigns if
     /// the change removed this server from the voters.
-    pub(crate) fn go_on_with_change(&mut self, now: Time, out: &mut Outputs) {
-        if !self.change_is_due() {
-            return;
+    pub(crate) fn advance_change(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Time,
+        out: &mut Outputs,
+    ) -> Tenure {
+        if !self.change_is_due(cx.config.node, cx.memberships, *cx.commit) {
+            return Tenure::Continues;
         }
-        let (at, membership) = self.memberships.newest();
+        let (at, membership) = cx.memberships.newest();
         if membership.is_joint() {
-            self.append_membership(now, membership.left());
-            return;
+            let next = membership.left();
+            self.append_membership(cx, now, next);
+            return Tenure::Continues;
         }
-        let removed = !membership.voters.contains(&self.config.node);
-        if let Role::Leader(leader) = &mut self.role
-            && std::mem::take(&mut leader.change_asked)
-        {
-            self.answers.push(Reply::Members(ChangeOutcome::Done { at }));
+        let removed = !membership.voters.contains(&cx.config.node);
+        if std::mem::take(&mut self.change_asked) {
+            cx.answers.push(Reply::Members(ChangeOutcome::Done { at }));
         }
         if removed {
-            self.resign(now, out);
+            self.resign(cx, now, out);
+            return Tenure::Ends;
         }
+        Tenure::Continues
     }
 
-    /// Steps down after this leader's removal. First sends the commit index to all followers and asks the most
+    /// Prepares a removed leader to step down. Sends the commit index to all followers and asks the most
     /// up-to-date voter to campaign.
-    fn resign(&mut self, now: Time, out: &mut Outputs) {
-        self.feed_everyone(now, out);
-        if let Some(successor) = self.best_successor(now) {
-            self.ask_to_campaign(successor, out);
+    fn resign(&mut self, cx: &Context<'_>, now: Time, out: &mut Outputs) {
+        self.feed_everyone(cx, now, out);
+        if let Some(successor) = self.best_successor(cx, now) {
+            self.ask_to_campaign(cx, successor, out);
         }
-        self.step_down(now);
     }
 
     /// Stops replicating to removed servers that know of their removal or whose grace period has ended.
-    pub(crate) fn forget_those_that_left(&mut self, now: Time) {
-        let (since, _) = self.memberships.newest();
-        let Role::Leader(leader) = &mut self.role else { return };
-        leader.progress.retain(|_, progress| match progress.leaving {
+    pub(crate) fn forget_removed(&mut self, cx: &Context<'_>, now: Time) {
+        let (since, _) = cx.memberships.newest();
+        self.progress.retain(|_, progress| match progress.leaving {
             Some(until) => {
                 now < until && (progress.matched < since || progress.told_commit < since)
             }

@@ -93,12 +93,12 @@ impl Durability {
     }
 
     /// Marks the term and vote as dirty. They are written with the next record, before the step ends.
-    pub(crate) fn hard_state_changed(&mut self) {
+    pub(crate) fn mark_hard_state_dirty(&mut self) {
         self.hard_state_unsaved = true;
     }
 
     /// Records that all writes up to `mark` are durable.
-    pub(crate) fn persisted(&mut self, mark: WriteMark) {
+    pub(crate) fn record_durable(&mut self, mark: WriteMark) {
         assert!(
             mark <= self.mark,
             "the disk vouches for {mark}, but only {} was written",
@@ -123,7 +123,7 @@ impl Durability {
 
     /// Records that the newest write repairs the entry at `first`. The durable index stays below `first` until that
     /// write completes, and then advances to `whole`.
-    pub(crate) fn mended(&mut self, first: LogIndex, whole: LogIndex) {
+    pub(crate) fn record_repair(&mut self, first: LogIndex, whole: LogIndex) {
         let before = first.prev().unwrap_or_default();
         self.index = self.index.min(before);
         for (_, index) in &mut self.in_flight {
@@ -133,7 +133,7 @@ impl Durability {
     }
 
     /// Records that a durable snapshot covers the log up to `last`.
-    pub(crate) fn installed(&mut self, last: LogIndex) {
+    pub(crate) fn record_snapshot(&mut self, last: LogIndex) {
         self.index = self.index.max(last);
         self.written = self.written.max(last);
     }
@@ -173,14 +173,14 @@ impl Raft {
     }
 
     /// Flushes the hard state and returns when a message carrying the current term may be sent.
-    pub(crate) fn when_term_is_durable(&mut self, out: &mut Outputs) -> When {
+    pub(crate) fn gate_on_term(&mut self, out: &mut Outputs) -> When {
         self.flush_hard_state(out);
         self.durability.when(self.durability.hard_state_mark)
     }
 
     /// Flushes the hard state and returns when an acknowledgement up to `index` may be sent.
-    pub(crate) fn when_log_is_durable(&mut self, index: LogIndex, out: &mut Outputs) -> When {
-        let when = self.when_term_is_durable(out);
+    pub(crate) fn gate_on_log(&mut self, index: LogIndex, out: &mut Outputs) -> When {
+        let when = self.gate_on_term(out);
         if index <= self.durability.index {
             when
         } else {

@@ -61,12 +61,12 @@ impl Raft {
     ) {
         self.hear_leader(now, from);
         self.leader_commit = commit;
-        if self.asks_to_mend(from, prev, round, out) {
+        if self.request_repair(from, prev, round, out) {
             return;
         }
         // Entries covered by the snapshot are committed, so they match every leader's log.
         if prev.index >= self.log.base().index && !self.log.holds(prev) {
-            let when = self.when_term_is_durable(out);
+            let when = self.gate_on_term(out);
             let hint = self.log.last_not_above(prev.index, prev.term);
             self.send(out, when, from, Body::Rejected { prev: prev.index, hint, round });
             return;
@@ -81,7 +81,7 @@ impl Raft {
         self.commit_up_to(commit.min(agreed));
         // A heartbeat response acknowledges only durable entries, so it never waits for the disk.
         let matched = if heartbeat { agreed.min(self.durability.index()) } else { agreed };
-        let when = self.when_log_is_durable(matched, out);
+        let when = self.gate_on_log(matched, out);
         let asked = Asked { term: self.term(), round, room: self.room };
         // Answer an empty append only if the response carries new information. The leader sends the commit index after
         // each isolated write, and answering those messages would double the packet count. The next heartbeat makes up
@@ -143,7 +143,7 @@ impl Raft {
     }
 
     /// Appends an entry to the in-memory log. A membership entry takes effect immediately (section 6).
-    pub(crate) fn append(&mut self, entry: Entry) {
+    fn append(&mut self, entry: Entry) {
         if entry.kind == EntryKind::Membership {
             self.memberships.append(entry.id.index, &entry.data);
         }
@@ -177,11 +177,11 @@ impl Raft {
         self.hear_leader(now, from);
         if meta.last.index <= self.commit {
             let matched = self.commit.min(self.durability.index());
-            let when = self.when_term_is_durable(out);
+            let when = self.gate_on_term(out);
             self.send(out, when, from, Body::Accepted { matched, round });
             return;
         }
-        if self.snapshot_file_busy || !self.expects_piece(from, &meta, offset, out) {
+        if self.snapshot_file_busy || !self.prepare_piece(from, &meta, offset, out) {
             return;
         }
         if let Some(incoming) = &mut self.incoming {
@@ -194,7 +194,7 @@ impl Raft {
     /// Prepares to write a chunk and returns whether it is the next one. The first chunk of a different snapshot starts
     /// a new file. An out-of-order chunk is answered with the expected offset. Snapshots from different senders count
     /// as different, because equal states need not produce identical files.
-    fn expects_piece(
+    fn prepare_piece(
         &mut self,
         from: NodeId,
         meta: &SnapshotMeta,
@@ -216,18 +216,20 @@ impl Raft {
         }
         let wanted = self.incoming.as_ref().filter(|incoming| incoming.is(from, meta));
         let next_offset = wanted.map_or(0, |incoming| incoming.written);
-        let when = self.when_term_is_durable(out);
+        let when = self.gate_on_term(out);
         self.send(out, when, from, Body::SnapshotProgress { last: meta.last, next_offset });
         false
     }
 
     /// Handles a completed read or write of a snapshot file.
-    pub(crate) fn snapshot_news(&mut self, now: Time, news: SnapshotInput, out: &mut Outputs) {
+    pub(crate) fn handle_snapshot(&mut self, now: Time, news: SnapshotInput, out: &mut Outputs) {
         match news {
-            SnapshotInput::Written { end } => self.piece_written(end, out),
-            SnapshotInput::Finished { meta, .. } => self.snapshot_finished(meta, out),
+            SnapshotInput::Written { end } => self.handle_piece_written(end, out),
+            SnapshotInput::Finished { meta, .. } => self.adopt_snapshot(meta, out),
             SnapshotInput::Piece { meta, offset, bytes, last, to } => {
-                self.snapshot_piece(now, meta, offset, bytes, last, to, out);
+                self.lead(|leader, cx| {
+                    leader.send_piece(cx, now, meta, offset, bytes, last, to, out)
+                });
             }
             // The leader restarts the transfer after a timeout.
             SnapshotInput::Cancelled { .. } => self.incoming = None,
@@ -235,7 +237,7 @@ impl Raft {
         }
     }
 
-    fn piece_written(&mut self, end: u64, out: &mut Outputs) {
+    fn handle_piece_written(&mut self, end: u64, out: &mut Outputs) {
         let Some(incoming) = &mut self.incoming else { return };
         let Stage::Writing { done } = incoming.stage else { return };
         incoming.written = end;
@@ -246,12 +248,12 @@ impl Raft {
         }
         incoming.stage = Stage::Idle;
         let (to, last) = (incoming.from, incoming.meta.last);
-        let when = self.when_term_is_durable(out);
+        let when = self.gate_on_term(out);
         self.send(out, when, to, Body::SnapshotProgress { last, next_offset: end });
     }
 
     /// Handles a snapshot that has become durable: installs a received one, or compacts the log after a local one.
-    fn snapshot_finished(&mut self, meta: SnapshotMeta, out: &mut Outputs) {
+    fn adopt_snapshot(&mut self, meta: SnapshotMeta, out: &mut Outputs) {
         let received = self.incoming.take();
         self.snapshot = Some(meta.clone());
         match received {
@@ -271,14 +273,14 @@ impl Raft {
                 self.memberships.restore(last.index, decode_membership(&incoming.meta));
             }
             self.log.install(last);
-            self.mending.installed(last.index);
+            self.mending.record_snapshot(last.index);
             self.memberships.compact(last.index);
-            self.durability.installed(last.index);
+            self.durability.record_snapshot(last.index);
             self.commit = last.index;
             self.persist(record, out);
             out.push(Output::Snapshot(SnapshotOutput::Load));
         }
-        let when = self.when_log_is_durable(last.index, out);
+        let when = self.gate_on_log(last.index, out);
         let (term, round) = incoming.asked_in;
         let round = if term == self.term() { round } else { 0 };
         let matched = last.index;
@@ -314,11 +316,9 @@ impl Raft {
     }
 
     /// Acts on newly durable writes.
-    pub(crate) fn after_persisted(&mut self, now: Time, out: &mut Outputs) {
-        self.own_vote_durable(now, out);
-        if self.is_leader() {
-            self.advance_commit();
-        }
+    pub(crate) fn handle_persisted(&mut self, now: Time, out: &mut Outputs) {
+        self.count_own_vote(now, out);
+        self.lead(|leader, cx| leader.advance_commit(cx));
         let keep = self.config.limits.memory_bytes;
         self.log.shed(keep, self.durability.index().min(self.commit));
     }

@@ -39,10 +39,11 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, NodeId, Time, When};
+use quorate_contracts::{EntryId, NodeId, Time};
 
+use crate::context::Context;
 use crate::leader::Leader;
-use crate::node::{Outputs, Raft, Role};
+use crate::node::{Outputs, Raft};
 use crate::progress::{Feed, Progress};
 use crate::{Body, Message};
 
@@ -70,6 +71,10 @@ pub(crate) enum Sleep {
 }
 
 impl Leader {
+    pub(crate) fn is_asleep(&self) -> bool {
+        matches!(self.sleep, Sleep::Asleep { .. })
+    }
+
     /// Records activity and schedules an immediate wake-up, which ends hibernation.
     pub(crate) fn stir(&mut self) {
         self.stirred = true;
@@ -90,40 +95,136 @@ impl Leader {
             && !self.change_asked
             && self.progress.values().all(content)
     }
+
+    /// Resets the idle timer if there was activity since the last wake-up. If the leader was hibernating, a heartbeat
+    /// is due immediately.
+    pub(crate) fn reset_idle_timer(&mut self, cx: &Context<'_>, now: Time) {
+        let timing = cx.config.timing;
+        if !std::mem::take(&mut self.stirred) {
+            return;
+        }
+        if let Sleep::Asleep { .. } = self.sleep {
+            self.heartbeat_at = now;
+            self.quorum_check_at = now + timing.election_max;
+            let asleep = self.progress.values_mut().filter(|p| p.asleep);
+            asleep.for_each(|progress| progress.heard = now);
+        }
+        self.progress.values_mut().for_each(|progress| progress.asleep = false);
+        self.sleep = Sleep::Awake { idle_since: now };
+    }
+
+    /// Advances the hibernation state when a heartbeat is due, and returns the heartbeat's recipients. An idle leader
+    /// asks its followers to hibernate instead of sending one.
+    pub(crate) fn advance_sleep(
+        &mut self,
+        cx: &Context<'_>,
+        now: Time,
+        out: &mut Outputs,
+    ) -> Vec<NodeId> {
+        let everyone = self.others();
+        match (self.sleep, cx.config.timing.hibernate_after) {
+            (Sleep::Awake { idle_since }, Some(after))
+                if now >= idle_since + after && self.may_sleep(cx, now) =>
+            {
+                self.ask_to_sleep(cx, now, out);
+                Vec::new()
+            }
+            (Sleep::Asked { .. }, _) => {
+                // A follower did not confirm. Stay awake and try again later.
+                self.sleep = Sleep::Awake { idle_since: now };
+                everyone
+            }
+            (Sleep::Asleep { .. }, _) => {
+                let away = self.progress.iter().filter(|(_, progress)| !progress.asleep);
+                away.map(|(node, _)| *node).collect()
+            }
+            (Sleep::Awake { .. }, _) => everyone,
+        }
+    }
+
+    fn may_sleep(&self, cx: &Context<'_>, now: Time) -> bool {
+        let (last, away_after) = (cx.log.last(), cx.config.timing.election_max);
+        *cx.commit == last.index
+            && cx.durability.index() == last.index
+            && !cx.membership().is_joint()
+            && self.is_quiet(now, last, away_after)
+    }
+
+    fn ask_to_sleep(&mut self, cx: &Context<'_>, now: Time, out: &mut Outputs) {
+        let last = cx.log.last();
+        let round = self.rounds.begin(now);
+        self.sleep = Sleep::Asked { round };
+        for to in self.others() {
+            cx.send(out, to, Body::Hibernate { last, round });
+        }
+        self.sleep_if_all_do(cx, now);
+    }
+
+    /// Records that a follower is hibernating.
+    pub(crate) fn handle_hibernating(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Time,
+        from: NodeId,
+        round: u64,
+        out: &mut Outputs,
+    ) {
+        if self.sleep == (Sleep::Asked { round })
+            && let Some(progress) = self.progress.get_mut(&from)
+        {
+            progress.asleep = true;
+        }
+        self.record_response(cx, now, from, round, out);
+        self.sleep_if_all_do(cx, now);
+    }
+
+    fn sleep_if_all_do(&mut self, cx: &Context<'_>, now: Time) {
+        let timing = cx.config.timing;
+        let awake = |p: &Progress| !p.asleep && !p.is_away(now, timing.election_max);
+        let Sleep::Asked { .. } = self.sleep else { return };
+        if !self.stirred && !self.progress.values().any(awake) {
+            let some_away = self.progress.values().any(|progress| !progress.asleep);
+            self.sleep = Sleep::Asleep { some_away };
+            self.heartbeat_at = now + SLOWER * timing.heartbeat;
+        }
+    }
+
+    /// How long until the next heartbeat.
+    pub(crate) fn heartbeat_interval(&self, cx: &Context<'_>) -> Duration {
+        let interval = cx.config.timing.heartbeat;
+        if self.is_asleep() { SLOWER * interval } else { interval }
+    }
+
+    /// Wakes the leader, or keeps it awake, if a member's message requires work. Messages from non-members are ignored.
+    pub(crate) fn stir_on_message(&mut self, cx: &Context<'_>, from: NodeId, body: &Body) {
+        let last = cx.log.last().index;
+        if !self.progress.contains_key(&from) {
+            return;
+        }
+        let disturbs = match body {
+            Body::Accepted { matched, .. } => {
+                // An unreachable member has returned, or a hibernating one has woken up.
+                let asleep = self.progress.get(&from).is_some_and(|progress| progress.asleep);
+                self.is_asleep() && !(asleep && *matched == last)
+            }
+            Body::RequestVote { .. }
+            | Body::Awake
+            | Body::ReadRequest { .. }
+            | Body::Rejected { .. }
+            | Body::Damaged { .. }
+            | Body::SnapshotProgress { .. } => true,
+            _ => false,
+        };
+        if disturbs {
+            self.stir();
+        }
+    }
 }
 
 impl Raft {
     /// Whether the group is hibernating on this server.
     pub fn is_hibernating(&self) -> bool {
-        match &self.role {
-            Role::Leader(leader) => matches!(leader.sleep, Sleep::Asleep { .. }),
-            _ => self.sleeping,
-        }
-    }
-
-    /// Records activity if this server is the leader.
-    pub(crate) fn stir(&mut self) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.stir();
-        }
-    }
-
-    /// Resets the idle timer if there was activity since the last wake-up. If the leader was hibernating, a heartbeat
-    /// is due immediately.
-    pub(crate) fn rise(&mut self, now: Time) {
-        let timing = self.config.timing;
-        let Role::Leader(leader) = &mut self.role else { return };
-        if !std::mem::take(&mut leader.stirred) {
-            return;
-        }
-        if let Sleep::Asleep { .. } = leader.sleep {
-            leader.heartbeat_at = now;
-            leader.quorum_check_at = now + timing.election_max;
-            let asleep = leader.progress.values_mut().filter(|p| p.asleep);
-            asleep.for_each(|progress| progress.heard = now);
-        }
-        leader.progress.values_mut().for_each(|progress| progress.asleep = false);
-        leader.sleep = Sleep::Awake { idle_since: now };
+        self.as_leader().map_or(self.sleeping, Leader::is_asleep)
     }
 
     /// Wakes a hibernating follower and restarts its election timer, as if it had just heard from its leader.
@@ -140,7 +241,7 @@ impl Raft {
             && let Some(leader) = self.leader
         {
             self.waken(now);
-            let when = self.when_term_is_durable(out);
+            let when = self.gate_on_term(out);
             self.send(out, when, leader, Body::Awake);
         }
     }
@@ -158,69 +259,24 @@ impl Raft {
     pub(crate) fn seek_leader(&mut self, now: Time, out: &mut Outputs) {
         if self.seeks_leader() && self.election_at.is_some_and(|at| at <= now) {
             self.campaign_again_later(now);
-            let when = self.when_term_is_durable(out);
+            let when = self.gate_on_term(out);
             let message = Message { term: self.term(), life: self.config.life, body: Body::Awake };
             self.ask_voters(when, &message, out);
         }
     }
 
     /// Wakes up and probes the leader when another voter campaigns, because that voter may have detected a failure.
-    pub(crate) fn roused_by(&mut self, now: Time, from: NodeId, body: &Body, out: &mut Outputs) {
+    pub(crate) fn wake_on_campaign(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        body: &Body,
+        out: &mut Outputs,
+    ) {
         let asks = matches!(body, Body::RequestVote { .. });
         if asks && self.leader != Some(from) && self.membership().is_voter(from) {
             self.wake_leader(now, out);
         }
-    }
-
-    /// Advances the hibernation state when a heartbeat is due, and returns the heartbeat's recipients. An idle leader
-    /// asks its followers to hibernate instead of sending one.
-    pub(crate) fn heartbeat_for(&mut self, now: Time, out: &mut Outputs) -> Vec<NodeId> {
-        let Role::Leader(leader) = &self.role else { return Vec::new() };
-        let everyone = self.others();
-        match (leader.sleep, self.config.timing.hibernate_after) {
-            (Sleep::Awake { idle_since }, Some(after))
-                if now >= idle_since + after && self.may_sleep(now) =>
-            {
-                self.ask_to_sleep(now, out);
-                Vec::new()
-            }
-            (Sleep::Asked { .. }, _) => {
-                // A follower did not confirm. Stay awake and try again later.
-                self.set_sleep(Sleep::Awake { idle_since: now });
-                everyone
-            }
-            (Sleep::Asleep { .. }, _) => {
-                let away = leader.progress.iter().filter(|(_, progress)| !progress.asleep);
-                away.map(|(node, _)| *node).collect()
-            }
-            (Sleep::Awake { .. }, _) => everyone,
-        }
-    }
-
-    fn set_sleep(&mut self, sleep: Sleep) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.sleep = sleep;
-        }
-    }
-
-    fn may_sleep(&self, now: Time) -> bool {
-        let (last, away_after) = (self.log.last(), self.config.timing.election_max);
-        let Role::Leader(leader) = &self.role else { return false };
-        self.commit == last.index
-            && self.durability.index() == last.index
-            && !self.membership().is_joint()
-            && leader.is_quiet(now, last, away_after)
-    }
-
-    fn ask_to_sleep(&mut self, now: Time, out: &mut Outputs) {
-        let last = self.log.last();
-        let Role::Leader(leader) = &mut self.role else { return };
-        let round = leader.rounds.begin(now);
-        leader.sleep = Sleep::Asked { round };
-        for to in self.others() {
-            self.send(out, When::Now, to, Body::Hibernate { last, round });
-        }
-        self.sleep_if_all_do(now);
     }
 
     /// Handles `Hibernate`. A follower with an identical, intact log hibernates. Any other follower treats the message
@@ -240,64 +296,8 @@ impl Raft {
         self.leader_commit = last.index;
         self.commit_up_to(last.index);
         self.sleeping = true;
-        let when = self.when_term_is_durable(out);
+        let when = self.gate_on_term(out);
         self.send(out, when, from, Body::Hibernating { round });
-    }
-
-    /// Records that a follower is hibernating.
-    pub(crate) fn hibernating(&mut self, now: Time, from: NodeId, round: u64, out: &mut Outputs) {
-        if let Role::Leader(leader) = &mut self.role
-            && leader.sleep == (Sleep::Asked { round })
-            && let Some(progress) = leader.progress.get_mut(&from)
-        {
-            progress.asleep = true;
-        }
-        self.answered(now, from, round, out);
-        self.sleep_if_all_do(now);
-    }
-
-    fn sleep_if_all_do(&mut self, now: Time) {
-        let timing = self.config.timing;
-        let Role::Leader(leader) = &mut self.role else { return };
-        let awake = |p: &Progress| !p.asleep && !p.is_away(now, timing.election_max);
-        let Sleep::Asked { .. } = leader.sleep else { return };
-        if !leader.stirred && !leader.progress.values().any(awake) {
-            let some_away = leader.progress.values().any(|progress| !progress.asleep);
-            leader.sleep = Sleep::Asleep { some_away };
-            leader.heartbeat_at = now + SLOWER * timing.heartbeat;
-        }
-    }
-
-    /// How long until the next heartbeat.
-    pub(crate) fn heartbeat_interval(&self) -> Duration {
-        let interval = self.config.timing.heartbeat;
-        if self.is_hibernating() { SLOWER * interval } else { interval }
-    }
-
-    /// Wakes the leader, or keeps it awake, if a member's message requires work. Messages from non-members are ignored.
-    pub(crate) fn disturbed_by(&mut self, from: NodeId, body: &Body) {
-        let last = self.log.last().index;
-        let Role::Leader(leader) = &mut self.role else { return };
-        if !leader.progress.contains_key(&from) {
-            return;
-        }
-        let disturbs = match body {
-            Body::Accepted { matched, .. } => {
-                // An unreachable member has returned, or a hibernating one has woken up.
-                let asleep = leader.progress.get(&from).is_some_and(|progress| progress.asleep);
-                matches!(leader.sleep, Sleep::Asleep { .. }) && !(asleep && *matched == last)
-            }
-            Body::RequestVote { .. }
-            | Body::Awake
-            | Body::ReadRequest { .. }
-            | Body::Rejected { .. }
-            | Body::Damaged { .. }
-            | Body::SnapshotProgress { .. } => true,
-            _ => false,
-        };
-        if disturbs {
-            leader.stir();
-        }
     }
 }
 

@@ -8,10 +8,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_contracts::{Entry, EntryId, EntryKind, LogIndex, NodeId, Record, Time};
+use quorate_contracts::{Entry, EntryId, EntryKind, Incarnation, LogIndex, NodeId, Record, Time};
 
+use crate::context::Context;
 use crate::hibernate::Sleep;
 use crate::log::Slice;
+use crate::message::Body;
 use crate::node::{Outputs, Raft, Role};
 use crate::progress::{FollowerView, Progress};
 use crate::read_index::Confirming;
@@ -54,7 +56,93 @@ pub(crate) struct Leader {
     pub(crate) lease_given_up: bool,
 }
 
+/// Whether a leader keeps its role after an action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub(crate) enum Tenure {
+    Continues,
+    Ends,
+}
+
 impl Leader {
+    /// Replicates batched entries and runs the timers that are due.
+    fn wake(&mut self, cx: &mut Context<'_>, now: Time, out: &mut Outputs) -> Tenure {
+        self.advance_commit(cx);
+        (self.feed_due, self.feed_again_at) = (false, None);
+        let check = !self.is_asleep() && self.quorum_check_at <= now;
+        let beat = self.heartbeat_at <= now;
+        if check && !self.check_quorum(cx, now) {
+            return Tenure::Ends;
+        }
+        self.begin_read_round(cx, now, out);
+        self.feed_everyone(cx, now, out);
+        if beat {
+            self.send_heartbeats(cx, now, out);
+        }
+        self.announce_read_round(cx, out);
+        self.hand_over_for_room(cx, now);
+        self.push_transfer(cx, now, beat, out);
+        Tenure::Continues
+    }
+
+    /// Handles the messages that only a leader acts on.
+    pub(crate) fn receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Time,
+        from: NodeId,
+        body: &Body,
+        out: &mut Outputs,
+    ) {
+        let round = match *body {
+            Body::Accepted { matched, round } => {
+                self.handle_accepted(cx, from, matched, round);
+                round
+            }
+            Body::Full { matched, round, takes } => {
+                self.handle_full(cx, from, matched, round, takes);
+                round
+            }
+            Body::Rejected { prev, round, .. } if self.has_reverted(from, prev, round) => {
+                self.tell_reverted(cx, from, round, out);
+                round
+            }
+            Body::Rejected { prev, hint, round } => {
+                self.handle_rejected(cx, now, from, prev, hint, round);
+                round
+            }
+            Body::Damaged { hint, round } => {
+                self.handle_damaged(cx, now, from, hint, round);
+                round
+            }
+            Body::Hibernating { round } => {
+                return self.handle_hibernating(cx, now, from, round, out);
+            }
+            Body::SnapshotProgress { last, next_offset } => {
+                return self.handle_snapshot_progress(cx, now, from, last, next_offset, out);
+            }
+            Body::ReadRequest { attempt } => return self.queue_read(from, attempt),
+            _ => return,
+        };
+        self.record_response(cx, now, from, round, out);
+    }
+
+    /// Records which incarnation responds as `from`. If a learner has been replaced, its progress starts over.
+    pub(crate) fn record_life(
+        &mut self,
+        cx: &Context<'_>,
+        now: Time,
+        from: NodeId,
+        life: Incarnation,
+    ) {
+        if let Some(progress) = self.progress.get_mut(&from)
+            && progress.life.replace(life).is_some_and(|before| before != life)
+        {
+            *progress = Progress::new(cx.log.last().index, now, self.rounds.begin(now));
+            progress.life = Some(life);
+        }
+    }
+
     pub(crate) fn deadline(&self, commit: LogIndex) -> Option<(Time, &'static str)> {
         let untold = |p: &Progress| p.wants_commit(commit);
         if self.feed_due {
@@ -90,10 +178,62 @@ impl Leader {
     }
 
     /// Falls back to probing, because in-flight messages to `member` may be lost.
-    pub(crate) fn member_lost(&mut self, member: NodeId) {
+    pub(crate) fn handle_member_lost(&mut self, member: NodeId) {
         if let Some(progress) = self.progress.get_mut(&member) {
             progress.probe(progress.matched.next());
             self.stir();
+        }
+    }
+
+    /// Appends an entry of the current term, the only change a leader makes to its log (Leader Append-Only). The entry
+    /// is written and sent on the next wake-up.
+    pub(crate) fn append_own(&mut self, cx: &mut Context<'_>, kind: EntryKind, data: Bytes) {
+        let id = EntryId::new(cx.log.last().index.next(), cx.term);
+        if kind == EntryKind::Membership {
+            cx.memberships.append(id.index, &data);
+        }
+        cx.log.append(Entry::new(id, kind, data));
+        self.stir();
+    }
+
+    /// Reports the outcome of any pending transfer or membership change when leadership ends.
+    pub(crate) fn report_unfinished(&self, cx: &mut Context<'_>) {
+        if let Some(to) = self.transfer.as_ref().map(Transfer::to) {
+            cx.answers.push(Reply::Transfer(TransferOutcome::SteppedDown { to }));
+        }
+        if self.change_asked {
+            cx.answers.push(Reply::Members(ChangeOutcome::Unknown));
+        }
+    }
+
+    /// CheckQuorum: schedules the next check and returns whether a majority responded within the election timeout. If
+    /// not, the leader has probably been replaced and must not keep clients waiting.
+    fn check_quorum(&mut self, cx: &Context<'_>, now: Time) -> bool {
+        let (node, patience) = (cx.config.node, cx.config.timing.election_max);
+        let heard = |n: NodeId| match self.progress.get(&n) {
+            Some(progress) => progress.heard,
+            None if n == node => now,
+            None => Time::ZERO,
+        };
+        self.quorum_check_at = cx.memberships.current().quorum_value(heard) + patience;
+        now < self.quorum_check_at
+    }
+
+    /// Commits entries that are durable on a majority. Only entries of the current term are counted, and earlier ones
+    /// commit with them (section 5.4.2, Figure 8).
+    pub(crate) fn advance_commit(&self, cx: &mut Context<'_>) {
+        if *cx.commit == cx.log.last().index {
+            return;
+        }
+        let (node, own) = (cx.config.node, cx.durability.index());
+        let reached = |n: NodeId| match self.progress.get(&n) {
+            Some(progress) => progress.matched,
+            None if n == node => own,
+            None => LogIndex::ZERO,
+        };
+        let index = cx.membership().quorum_value(reached);
+        if index > *cx.commit && cx.log.term_at(index) == Some(cx.term) {
+            *cx.commit = index;
         }
     }
 }
@@ -127,64 +267,29 @@ impl Raft {
         self.leader_commit = self.commit;
         self.campaigns = 0;
         self.incoming = None;
-        self.append_own(EntryKind::Noop, Bytes::new());
-    }
-
-    /// Appends an entry of the current term, the only change a leader makes to its log (Leader Append-Only). The entry
-    /// is written and sent on the next wake-up.
-    pub(crate) fn append_own(&mut self, kind: EntryKind, data: Bytes) {
-        let id = EntryId::new(self.log.last().index.next(), self.term());
-        self.append(Entry::new(id, kind, data));
-        self.stir();
-    }
-
-    /// The size of the leader's entries that must stay in memory because they are uncommitted or not yet durable
-    /// locally.
-    pub(crate) fn unsettled_bytes(&self) -> usize {
-        let settled = self.commit.min(self.durability.index());
-        // The in-memory size is an upper bound and needs no scan.
-        if settled == self.log.last().index { 0 } else { self.log.memory_bytes() }
+        self.lead(|leader, cx| leader.append_own(cx, EntryKind::Noop, Bytes::new()));
     }
 
     /// Writes and sends batched entries, and runs the timers that are due.
-    pub(crate) fn leader_wake(&mut self, now: Time, out: &mut Outputs) {
-        self.rise(now);
-        self.go_on_with_change(now, out);
+    pub(crate) fn wake_as_leader(&mut self, now: Time, out: &mut Outputs) {
+        let tenure = self.lead(|leader, cx| {
+            leader.reset_idle_timer(cx, now);
+            leader.advance_change(cx, now, out)
+        });
+        if tenure == Some(Tenure::Ends) {
+            self.step_down(now);
+        }
         // Start the disk write first, so that it runs in parallel with replication (thesis, 10.2.1).
         self.persist_own(out);
-        let Role::Leader(leader) = &mut self.role else { return };
-        (leader.feed_due, leader.feed_again_at) = (false, None);
-        let asleep = matches!(leader.sleep, Sleep::Asleep { .. });
-        let check = !asleep && leader.quorum_check_at <= now;
-        let beat = leader.heartbeat_at <= now;
-        if check && !self.majority_was_heard(now) {
-            return self.step_down(now);
+        if self.lead(|leader, cx| leader.wake(cx, now, out)) == Some(Tenure::Ends) {
+            self.step_down(now);
         }
-        self.begin_read_round(now, out);
-        self.feed_everyone(now, out);
-        if beat {
-            self.heartbeat(now, out);
-        }
-        self.announce_read_round(out);
-        self.hand_over_for_room(now);
-        self.push_transfer(now, beat, out);
     }
 
     /// Becomes a follower with no known leader.
-    pub(crate) fn step_down(&mut self, now: Time) {
+    fn step_down(&mut self, now: Time) {
         self.leader = None;
         self.become_follower(now, self.term(), None);
-    }
-
-    /// Reports the outcome of any pending transfer or membership change when leadership ends.
-    pub(crate) fn end_office(&mut self) {
-        let Role::Leader(leader) = &self.role else { return };
-        if let Some(to) = leader.transfer.as_ref().map(Transfer::to) {
-            self.answers.push(Reply::Transfer(TransferOutcome::SteppedDown { to }));
-        }
-        if leader.change_asked {
-            self.answers.push(Reply::Members(ChangeOutcome::Unknown));
-        }
     }
 
     /// Writes the entries that were appended since the last time, as one record.
@@ -192,40 +297,6 @@ impl Raft {
         let from = self.durability.written().next();
         if let Slice::Entries(entries) = self.log.slice(from, self.log.last().index, usize::MAX) {
             self.persist(Record { entries, ..Record::default() }, out);
-        }
-        self.advance_commit();
-    }
-
-    /// CheckQuorum: schedules the next check and returns whether a majority responded within the election timeout. If
-    /// not, the leader has probably been replaced and must not keep clients waiting.
-    fn majority_was_heard(&mut self, now: Time) -> bool {
-        let (node, patience) = (self.config.node, self.config.timing.election_max);
-        let Role::Leader(leader) = &mut self.role else { return false };
-        let heard = |n: NodeId| match leader.progress.get(&n) {
-            Some(progress) => progress.heard,
-            None if n == node => now,
-            None => Time::ZERO,
-        };
-        leader.quorum_check_at = self.memberships.current().quorum_value(heard) + patience;
-        now < leader.quorum_check_at
-    }
-
-    /// Commits entries that are durable on a majority. Only entries of the current term are counted, and earlier ones
-    /// commit with them (section 5.4.2, Figure 8).
-    pub(crate) fn advance_commit(&mut self) {
-        if self.commit == self.log.last().index {
-            return;
-        }
-        let (node, own) = (self.config.node, self.durability.index());
-        let Role::Leader(leader) = &self.role else { return };
-        let reached = |n: NodeId| match leader.progress.get(&n) {
-            Some(progress) => progress.matched,
-            None if n == node => own,
-            None => LogIndex::ZERO,
-        };
-        let index = self.membership().quorum_value(reached);
-        if index > self.commit && self.log.term_at(index) == Some(self.term()) {
-            self.commit_up_to(index);
         }
     }
 }

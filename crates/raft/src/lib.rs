@@ -10,7 +10,7 @@
 //! | 5.2, 5.4.1: elections; thesis 9.6: pre-vote; 6.4.1: a live leader is protected | `candidate` |
 //! | 5.3: replication, the receiver's side; Figure 13: InstallSnapshot | `follower` |
 //! | 5.3: replication, the leader's side; thesis 10.2.1: pipelining | `replication` |
-//! | 5.4.2 (Figure 8): the commit rule; thesis 6.2: a leader without a majority steps down | `leader` |
+//! | 5.4.2 (Figure 8): the commit rule; thesis 6.2: a leader without a majority steps down | `leader`, `context` |
 //! | `nextIndex`, `matchIndex`, the window of what is on its way | `progress` |
 //! | 6, thesis 4: changes of members by joint consensus, learners | `change` |
 //! | 6: members, majorities | `membership` |
@@ -52,6 +52,7 @@ mod bootstrap;
 mod candidate;
 mod change;
 mod config;
+mod context;
 mod durability;
 mod follower;
 mod hibernate;

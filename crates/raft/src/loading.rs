@@ -74,7 +74,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Starts reading a snapshot that the disk has opened.
-    pub(crate) fn loaded(&mut self, now: Time, meta: SnapshotMeta, reader: Box<dyn Read>) {
+    pub(crate) fn begin_reading(&mut self, now: Time, meta: SnapshotMeta, reader: Box<dyn Read>) {
         // Ignore a superseded snapshot. Its replacement has been requested separately.
         if matches!(self.loading, Loading::Asked) && meta.last.index >= self.raft.base().index {
             let machine = S::Machine::default();

@@ -71,6 +71,11 @@ impl Log {
         self.memory_bytes
     }
 
+    /// An upper bound on the memory used by the entries after `index`, computed without a scan.
+    pub(crate) fn bytes_after(&self, index: LogIndex) -> usize {
+        if index == self.last.index { 0 } else { self.memory_bytes() }
+    }
+
     /// Term of the entry at `index`, if it is in the log or is its base.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.base.index {

@@ -94,7 +94,7 @@ impl Mending {
     }
 
     /// Forgets damage up to `index`, which a snapshot has replaced.
-    pub(crate) fn installed(&mut self, index: LogIndex) {
+    pub(crate) fn record_snapshot(&mut self, index: LogIndex) {
         self.damaged = self.damaged.split_off(&index.next());
     }
 }
@@ -146,7 +146,7 @@ impl Raft {
     }
 
     /// If an append starts after a damaged or lost entry, tells the leader where to resend from and returns true.
-    pub(crate) fn asks_to_mend(
+    pub(crate) fn request_repair(
         &mut self,
         from: NodeId,
         prev: EntryId,
@@ -166,13 +166,13 @@ impl Raft {
             Some(term) if damaged => EntryId::new(whole, term),
             _ => self.log.last_not_above(prev.index, prev.term),
         };
-        let when = self.when_term_is_durable(out);
+        let when = self.gate_on_term(out);
         self.send(out, when, from, Body::Damaged { hint, round });
         true
     }
 
     /// Handles `Reverted`: the leader has proof that this server lost acknowledged entries.
-    pub(crate) fn reverted(
+    pub(crate) fn handle_reverted(
         &mut self,
         now: Time,
         from: NodeId,
@@ -191,7 +191,7 @@ impl Raft {
         // this term.
         if self.hard_state.voted_for.is_none() {
             self.hard_state.voted_for = Some(from);
-            self.durability.hard_state_changed();
+            self.durability.mark_hard_state_dirty();
         }
         self.persist(Record { lost: self.mending.lost, ..Record::default() }, out);
         let hint = self.log.last_not_above(last.index, last.term);
@@ -212,7 +212,7 @@ impl Raft {
             });
             self.persist(Record { entries: run, ..Record::default() }, out);
             let whole = self.mending.whole_up_to(self.log.last().index);
-            self.durability.mended(first, whole);
+            self.durability.record_repair(first, whole);
         }
     }
 

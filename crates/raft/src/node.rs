@@ -19,7 +19,7 @@ use crate::leader::Leader;
 use crate::log::Log;
 use crate::membership::Memberships;
 use crate::mending::Mending;
-use crate::progress::{FollowerView, Progress};
+use crate::progress::FollowerView;
 use crate::read_index::Reads;
 use crate::{Body, ChangeOutcome, Config, Members, Membership, Message, Timing, TransferOutcome};
 
@@ -107,8 +107,9 @@ pub struct Raft {
 /// A request to the Raft core.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Append these commands, if this server leads. Answered with `Appended` or `Refused`.
-    Propose(Vec<Bytes>),
+    /// Append a command to the log. Has no reply, and a non-leader ignores it. The caller must first consult
+    /// [`Raft::proposal_refusal`], because only the caller knows which commands may use a nearly full disk.
+    Propose(Bytes),
     /// Get the read index for a linearizable read (RAFT-21). Answered with `ReadReady` or `ReadRefused`.
     Read(RequestId),
     /// Transfer leadership to the given voter, or to the most up-to-date one (RAFT-7). Answered with `Transfer`.
@@ -124,19 +125,6 @@ pub enum Request {
 /// A reply from the Raft core.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// The commands were appended to the leader's log. They are committed once the commit index reaches them in this
-    /// term.
-    Appended {
-        /// The id of the first entry. The others follow consecutively.
-        first: EntryId,
-    },
-    /// The commands were refused and had no effect.
-    Refused {
-        /// The reason for the refusal.
-        reason: Refusal,
-        /// The leader, if known.
-        leader: Option<NodeId>,
-    },
     /// The state is up to date for these reads once `index` is applied.
     ReadReady {
         /// The reads.
@@ -170,7 +158,9 @@ impl Process for Raft {
             return None;
         }
         let role = match (&self.role, self.election_at) {
-            (Role::Leader(_), _) if self.change_is_due() => {
+            (Role::Leader(leader), _)
+                if leader.change_is_due(self.config.node, &self.memberships, self.commit) =>
+            {
                 Some((Time::ZERO, "a change of members"))
             }
             (Role::Leader(leader), _) => leader.deadline(self.commit),
@@ -193,16 +183,17 @@ impl Process for Raft {
             Input::Wake => self.wake(now, out),
             Input::WallClock { .. } => {}
             Input::Received { from, message } => self.receive(now, from, message, out),
-            Input::MemberLost { member } => self.member_lost(now, member, out),
-            Input::Requested(Request::Announce(to)) => self.announce(to, out),
-            Input::Requested(request) => self.requested(now, request),
+            Input::MemberLost { member } => self.handle_member_lost(now, member, out),
+            Input::Requested(request) => self.handle_request(now, request, out),
             Input::Persisted { mark } => {
-                self.durability.persisted(mark);
-                self.after_persisted(now, out);
+                self.durability.record_durable(mark);
+                self.handle_persisted(now, out);
             }
-            Input::Read { from, entries } => self.entries_read(from, &entries, out),
-            Input::Snapshot(news) => self.snapshot_news(now, news, out),
-            Input::Room(room) => self.room_is(now, room, out),
+            Input::Read { from, entries } => {
+                self.lead(|leader, cx| leader.handle_entries_read(cx, from, &entries, out));
+            }
+            Input::Snapshot(news) => self.handle_snapshot(now, news, out),
+            Input::Room(room) => self.set_room(now, room, out),
             Input::LetGo { through } => self.let_go(through, out),
             Input::DiskFailed { .. } => self.failed = true,
         }
@@ -332,12 +323,8 @@ impl Raft {
     /// Evicts entries up to and including `applied` that no follower still needs, so that memory use drops after a
     /// burst. A small share of them stays cached.
     pub(crate) fn forget_applied(&mut self, applied: LogIndex) {
-        let up_to = match &self.role {
-            Role::Leader(leader) => {
-                leader.known_to_all().map_or(applied, |known| known.min(applied))
-            }
-            _ => applied,
-        };
+        let replicated = self.as_leader().and_then(Leader::known_to_all);
+        let up_to = replicated.map_or(applied, |known| known.min(applied));
         let keep = self.config.limits.memory_bytes / SHARE_OF_SETTLED;
         self.log.shed(keep, up_to.min(self.durability.index()));
     }
@@ -370,18 +357,12 @@ impl Raft {
 
     /// The highest index that each follower is known to have durably (`matchIndex`); empty unless this server leads.
     pub fn matched(&self) -> BTreeMap<NodeId, LogIndex> {
-        match &self.role {
-            Role::Leader(leader) => leader.matched(),
-            _ => BTreeMap::new(),
-        }
+        self.as_leader().map(Leader::matched).unwrap_or_default()
     }
 
     /// The replication progress of each follower. Empty unless this server is the leader.
     pub fn followers(&self) -> Vec<FollowerView> {
-        match &self.role {
-            Role::Leader(leader) => leader.followers(),
-            _ => Vec::new(),
-        }
+        self.as_leader().map(Leader::followers).unwrap_or_default()
     }
 
     /// The first entry of each term in the log, oldest first.
@@ -398,47 +379,29 @@ impl Raft {
         members.life_of(self.config.node) == Some(self.config.life)
     }
 
-    fn requested(&mut self, now: Time, request: Request) {
+    fn handle_request(&mut self, now: Time, request: Request, out: &mut Outputs) {
         match request {
-            Request::Propose(commands) => {
-                let reply = self.propose(commands);
-                self.answers.push(reply);
+            Request::Propose(command) => {
+                self.lead(|leader, cx| leader.append_own(cx, EntryKind::Command, command));
             }
             Request::Read(id) => self.read(now, id),
             Request::Transfer(to) => self.transfer(now, to),
-            Request::ChangeMembers(wanted) => self.change_members(now, wanted),
-            Request::Announce(_) => {}
+            Request::ChangeMembers(wanted) => self.request_change(now, wanted),
+            Request::Announce(to) => self.announce(to, out),
             Request::Bootstrap(members) => self.bootstrap(now, members),
         }
-    }
-
-    /// Appends commands to the log if this server is the leader. They are sent on the next wake-up.
-    pub(crate) fn propose(&mut self, commands: Vec<Bytes>) -> Reply {
-        match self.refuses_proposals() {
-            Some(reason) => Reply::Refused { reason, leader: self.leader },
-            None => self.take_proposals(commands),
-        }
-    }
-
-    /// Like [`propose`](Self::propose), for callers that have already checked that this server takes proposals.
-    pub(crate) fn take_proposals(&mut self, commands: Vec<Bytes>) -> Reply {
-        let first = EntryId::new(self.log.last().index.next(), self.term());
-        for data in commands {
-            self.append_own(EntryKind::Command, data);
-        }
-        Reply::Appended { first }
     }
 
     fn wake(&mut self, now: Time, out: &mut Outputs) {
         self.ask_for_reads(now, out);
         match (&self.role, self.election_at) {
-            (Role::Leader(_), _) => self.leader_wake(now, out),
+            (Role::Leader(_), _) => self.wake_as_leader(now, out),
             (_, None) => self.start(now),
             (_, Some(_)) if self.sleeping || !self.is_electable() => {
                 self.check_stranded(now);
                 self.seek_leader(now, out);
             }
-            (_, Some(at)) if at <= now => self.election_timeout(now, out),
+            (_, Some(at)) if at <= now => self.handle_election_timeout(now, out),
             _ => {}
         }
     }
@@ -451,52 +414,43 @@ impl Raft {
             self.leader_heard_at = now;
         }
         self.postpone_stranded(now);
-        let wait = self.config.timing.stagger + self.staggered();
+        let wait = self.config.timing.stagger + self.draw_stagger();
         self.election_at = Some(self.not_before_lease(now) + wait);
     }
 
     /// Applies the rules for all servers (Figure 2): checks the term, then handles the message.
     fn receive(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
-        self.disturbed_by(from, &message.body);
-        self.roused_by(now, from, &message.body, out);
-        if message.term > self.term() && !self.looks_at_later_term(now, from, &message) {
+        self.lead(|leader, cx| leader.stir_on_message(cx, from, &message.body));
+        self.wake_on_campaign(now, from, &message.body, out);
+        if message.term > self.term() && !self.adopt_later_term(now, from, &message) {
             return;
         }
         if message.term < self.term() {
             if message.body.is_request() {
-                let when = self.when_term_is_durable(out);
+                let when = self.gate_on_term(out);
                 self.send(out, when, from, Body::Stale);
             }
             return;
         }
-        if message.body.is_request() || !self.is_another_life(now, from, message.life) {
-            self.dispatch(now, from, message, out);
+        if !message.body.is_request() {
+            if self.is_another_life(from, message.life) {
+                return;
+            }
+            self.lead(|leader, cx| leader.record_life(cx, now, from, message.life));
         }
+        self.dispatch(now, from, message, out);
     }
 
     /// Whether a response to this candidate or leader comes from a different incarnation than the voter in the current
     /// membership. Such a response must not count, because its sender has neither the voter's vote nor its log.
-    fn is_another_life(&mut self, now: Time, from: NodeId, life: Incarnation) -> bool {
-        if matches!(self.role, Role::Follower) {
-            return false;
-        }
-        if self.membership().life_of(from).is_some_and(|voter| voter != life) {
-            return true;
-        }
-        let last = self.log.last().index;
-        if let Role::Leader(leader) = &mut self.role
-            && let Some(progress) = leader.progress.get_mut(&from)
-            && progress.life.replace(life).is_some_and(|before| before != life)
-        {
-            *progress = Progress::new(last, now, leader.rounds.begin(now));
-            progress.life = Some(life);
-        }
-        false
+    fn is_another_life(&self, from: NodeId, life: Incarnation) -> bool {
+        let counts_votes = !matches!(self.role, Role::Follower);
+        counts_votes && self.membership().life_of(from).is_some_and(|voter| voter != life)
     }
 
     /// Becomes a follower on seeing a later term (section 5.1), with three exceptions. Returns whether to process the
     /// message.
-    fn looks_at_later_term(&mut self, now: Time, from: NodeId, message: &Message) -> bool {
+    fn adopt_later_term(&mut self, now: Time, from: NodeId, message: &Message) -> bool {
         match &message.body {
             // Pre-vote requests and granted pre-votes do not change the term.
             Body::RequestVote { pre_vote: true, .. }
@@ -513,39 +467,37 @@ impl Raft {
     fn dispatch(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
         match message.body {
             Body::RequestVote { pre_vote: true, last, .. } => {
-                self.pre_vote_requested(now, from, message.term, last, out);
+                self.handle_pre_vote_request(now, from, message.term, last, out);
             }
             Body::RequestVote { last, transfer, .. } => {
-                self.vote_requested(now, (from, message.life), last, transfer, out);
+                self.handle_vote_request(now, (from, message.life), last, transfer, out);
             }
             Body::Vote { pre_vote, granted } => {
-                self.vote_received(now, from, message.term, pre_vote, granted, out);
+                self.handle_vote(now, from, message.term, pre_vote, granted, out);
             }
             Body::AppendEntries { prev, entries, commit, round } => {
                 self.append_entries(now, from, prev, entries, commit, round, out);
             }
-            Body::Damaged { hint, round } => self.damaged(now, from, hint, round, out),
-            Body::Reverted { last, round } => self.reverted(now, from, last, round, out),
-            Body::Accepted { matched, round } => self.accepted(now, from, matched, round, out),
-            Body::Full { matched, round, takes } => {
-                self.full(now, from, matched, round, takes, out);
-            }
-            Body::Rejected { prev, hint, round } => {
-                self.rejected(now, from, prev, hint, round, out);
-            }
+            Body::Reverted { last, round } => self.handle_reverted(now, from, last, round, out),
             Body::InstallSnapshot { meta, offset, bytes, done, round } => {
                 self.install_snapshot(now, from, meta, offset, bytes, done, round, out);
-            }
-            Body::SnapshotProgress { last, next_offset } => {
-                self.snapshot_progress(now, from, last, next_offset, out);
             }
             Body::TimeoutNow => self.campaign_for_transfer(now, out),
             Body::Awake => self.hear_announcement(now, from),
             Body::Stale => {}
-            Body::ReadRequest { attempt } => self.index_asked(from, attempt),
-            Body::ReadAnswer { attempt, index } => self.index_known(attempt, index),
+            Body::ReadAnswer { attempt, index } => {
+                self.answers.extend(self.reads.complete(attempt, index));
+            }
             Body::Hibernate { last, round } => self.hibernate(now, from, last, round, out),
-            Body::Hibernating { round } => self.hibernating(now, from, round, out),
+            Body::Accepted { .. }
+            | Body::Full { .. }
+            | Body::Rejected { .. }
+            | Body::Damaged { .. }
+            | Body::SnapshotProgress { .. }
+            | Body::ReadRequest { .. }
+            | Body::Hibernating { .. } => {
+                self.lead(|leader, cx| leader.receive(cx, now, from, &message.body, out));
+            }
         }
     }
 
@@ -554,14 +506,14 @@ impl Raft {
         if term > self.term() {
             self.hard_state = HardState { term, voted_for: None };
             self.vote_told = None;
-            self.durability.hard_state_changed();
+            self.durability.mark_hard_state_dirty();
             self.leader = None;
             if std::mem::take(&mut self.sleeping) {
                 self.reset_election(now);
             }
         }
         if !matches!(self.role, Role::Follower) {
-            self.end_office();
+            self.lead(|leader, cx| leader.report_unfinished(cx));
             self.role = Role::Follower;
             self.reset_election(now);
         }
@@ -583,9 +535,9 @@ impl Raft {
 
     /// Handles a closed connection. If it was the leader's, voters campaign after short, staggered delays. Pre-vote
     /// protects a leader that the other servers can still reach.
-    fn member_lost(&mut self, now: Time, member: NodeId, out: &mut Outputs) {
+    fn handle_member_lost(&mut self, now: Time, member: NodeId, out: &mut Outputs) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.member_lost(member);
+            leader.handle_member_lost(member);
         } else if self.leader == Some(member) {
             if !self.is_electable() {
                 // This server will not campaign, and a hibernating leader may not notice the broken connection.
@@ -594,13 +546,13 @@ impl Raft {
             self.leader = None;
             self.campaigns = 0;
             self.sleeping = false;
-            let wait = self.staggered();
+            let wait = self.draw_stagger();
             self.election_at = Some(self.not_before_lease(now) + wait);
         }
     }
 
     /// A delay that differs from voter to voter.
-    fn staggered(&mut self) -> Duration {
+    fn draw_stagger(&mut self) -> Duration {
         let before = self.membership().voters.range(..self.config.node).count();
         let stagger = self.config.timing.stagger;
         stagger * before as u32 + self.draw(Duration::ZERO, stagger / 2)

@@ -167,7 +167,7 @@ impl Progress {
     }
 
     /// Records that entries up to `last` were sent.
-    pub(crate) fn sent(&mut self, last: LogIndex, bytes: usize) {
+    pub(crate) fn record_sent(&mut self, last: LogIndex, bytes: usize) {
         if let Feed::Probe { sent } = &mut self.feed {
             *sent = true;
             return;
@@ -178,7 +178,7 @@ impl Progress {
     }
 
     /// Records an acknowledgement up to `index`. Returns whether the match index advanced.
-    pub(crate) fn accepted(&mut self, index: LogIndex) -> bool {
+    pub(crate) fn record_match(&mut self, index: LogIndex) -> bool {
         while self.in_flight.front().is_some_and(|(last, _)| *last <= index) {
             if let Some((_, bytes)) = self.in_flight.pop_front() {
                 self.in_flight_bytes -= bytes;
@@ -192,7 +192,7 @@ impl Progress {
 
     /// Records that the follower lost the entries from `next` onwards. Acknowledgements from before `round` may refer
     /// to those entries and are ignored.
-    pub(crate) fn lost(&mut self, next: LogIndex, round: u64) {
+    pub(crate) fn record_loss(&mut self, next: LogIndex, round: u64) {
         self.matched = self.matched.min(next.prev().unwrap_or_default());
         (self.proven_in, self.believed_since) = (round, round);
     }
@@ -218,7 +218,7 @@ impl Progress {
     }
 
     /// Switches to sending a snapshot.
-    pub(crate) fn snapshot(&mut self, now: Time) {
+    pub(crate) fn begin_snapshot(&mut self, now: Time) {
         self.feed = Feed::Snapshot { last: None, offset: 0, asked: now, reached: (0, now) };
         self.clear_in_flight();
     }

@@ -21,9 +21,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_contracts::{LogIndex, NodeId, Refusal, RequestId, Time, When};
+use quorate_contracts::{LogIndex, NodeId, Refusal, RequestId, Time};
 
-use crate::node::{Outputs, Raft, Role};
+use crate::context::Context;
+use crate::leader::Leader;
+use crate::node::{Outputs, Raft};
 use crate::{Attempt, Body, Reply};
 
 /// The maximum number of read requests that a leader queues. Excess requests are dropped, and their senders retry.
@@ -87,6 +89,12 @@ impl Reads {
             Some(batch) if batch.attempt.is_none() => batch.ids.push(id),
             _ => self.batches.push_back(Batch { ids: vec![id], since: now, attempt: None }),
         }
+    }
+
+    /// Completes an attempt. Its reads can be served once `index` is applied.
+    pub(crate) fn complete(&mut self, attempt: Attempt, index: LogIndex) -> Option<Reply> {
+        let ids = self.take(attempt);
+        (!ids.is_empty()).then_some(Reply::ReadReady { ids, index })
     }
 
     /// Removes and returns the reads of `attempt`.
@@ -175,80 +183,88 @@ impl Raft {
 
     fn ask_for_index(&mut self, now: Time, leader: NodeId, attempt: Attempt, out: &mut Outputs) {
         if leader == self.config.node {
-            self.index_asked(leader, attempt);
+            self.lead(|own, _| own.queue_read(leader, attempt));
         } else {
             self.waken(now);
-            let when = self.when_term_is_durable(out);
+            let when = self.gate_on_term(out);
             self.send(out, when, leader, Body::ReadRequest { attempt });
         }
     }
+}
 
+impl Leader {
     /// Queues a read index request. A non-leader ignores it, and the sender retries once it knows the leader.
-    pub(crate) fn index_asked(&mut self, from: NodeId, attempt: Attempt) {
-        if let Role::Leader(leader) = &mut self.role
-            && leader.confirming.new.len() < HELD_MAX
-        {
-            leader.confirming.new.push((from, attempt));
-            leader.stir();
+    pub(crate) fn queue_read(&mut self, from: NodeId, attempt: Attempt) {
+        if self.confirming.new.len() < HELD_MAX {
+            self.confirming.new.push((from, attempt));
+            self.stir();
         }
     }
 
     /// Starts a round for new reads, or answers them immediately under a lease. Does nothing until an entry of this
     /// term is committed.
-    pub(crate) fn begin_read_round(&mut self, now: Time, out: &mut Outputs) {
-        let index = self.commit;
-        let lease = self.has_lease(now);
-        let Role::Leader(leader) = &mut self.role else { return };
-        if !leader.confirming.has_new() || index < leader.first {
+    pub(crate) fn begin_read_round(&mut self, cx: &mut Context<'_>, now: Time, out: &mut Outputs) {
+        let index = *cx.commit;
+        let lease = self.check_lease(cx, now);
+        if !self.confirming.has_new() || index < self.first {
             return;
         }
-        let readers = std::mem::take(&mut leader.confirming.new);
+        let readers = std::mem::take(&mut self.confirming.new);
         if lease {
-            return self.answer_readers(&readers, index, out);
+            return cx.answer_readers(&readers, index, out);
         }
-        let round = leader.rounds.begin(now);
-        leader.confirming.rounds.push_back(Round { round, index, readers });
+        let round = self.rounds.begin(now);
+        self.confirming.rounds.push_back(Round { round, index, readers });
     }
 
     /// Sends a heartbeat to every voter that has not yet been sent the latest read round.
-    pub(crate) fn announce_read_round(&mut self, out: &mut Outputs) {
-        let Role::Leader(leader) = &self.role else { return };
-        let Some(Round { round, .. }) = leader.confirming.rounds.back() else { return };
-        let untold = leader.progress.iter().filter(|(_, progress)| progress.told_round < *round);
+    pub(crate) fn announce_read_round(&mut self, cx: &mut Context<'_>, out: &mut Outputs) {
+        let Some(Round { round, .. }) = self.confirming.rounds.back() else { return };
+        let untold = self.progress.iter().filter(|(_, progress)| progress.told_round < *round);
         for to in untold.map(|(node, _)| *node).collect::<Vec<_>>() {
-            if self.membership().is_voter(to) {
-                self.send_heartbeat(to, out);
+            if cx.membership().is_voter(to) {
+                self.send_heartbeat(cx, to, out);
             }
         }
-        self.confirm_reads(out);
+        self.confirm_reads(cx, out);
     }
 
     /// Answers the reads whose round a majority has answered.
-    pub(crate) fn confirm_reads(&mut self, out: &mut Outputs) {
-        let Role::Leader(leader) = &self.role else { return };
-        if leader.confirming.rounds.is_empty() {
+    pub(crate) fn confirm_reads(&mut self, cx: &mut Context<'_>, out: &mut Outputs) {
+        if self.confirming.rounds.is_empty() {
             return;
         }
-        let answered = self.answered_round();
-        while let Role::Leader(leader) = &mut self.role
-            && leader.confirming.rounds.front().is_some_and(|first| first.round <= answered)
-            && let Some(Round { index, readers, .. }) = leader.confirming.rounds.pop_front()
+        let answered = self.answered_round(cx);
+        while self.confirming.rounds.front().is_some_and(|first| first.round <= answered)
+            && let Some(Round { index, readers, .. }) = self.confirming.rounds.pop_front()
         {
-            self.answer_readers(&readers, index, out);
+            cx.answer_readers(&readers, index, out);
         }
     }
 
     /// The newest round that a majority has answered.
-    fn answered_round(&self) -> u64 {
-        let node = self.config.node;
-        let Role::Leader(leader) = &self.role else { return 0 };
-        self.membership().quorum_value(|n| match leader.progress.get(&n) {
+    fn answered_round(&self, cx: &Context<'_>) -> u64 {
+        let node = cx.config.node;
+        cx.membership().quorum_value(|n| match self.progress.get(&n) {
             Some(progress) => progress.answered_round,
-            None if n == node => leader.rounds.newest(),
+            None if n == node => self.rounds.newest(),
             None => 0,
         })
     }
 
+    /// Whether the lease guarantees that no other leader has been elected (thesis, 6.4.1). Always false unless a bound
+    /// on clock drift is configured.
+    fn check_lease(&mut self, cx: &Context<'_>, now: Time) -> bool {
+        let Some(lease) = cx.config.lease else { return false };
+        let length = lease.length(cx.config.timing.election_min);
+        let answered = self.answered_round(cx);
+        self.rounds.forget_before(answered);
+        let began = self.rounds.began(answered).filter(|_| !self.lease_given_up);
+        began.is_some_and(|began| now < began + length)
+    }
+}
+
+impl Context<'_> {
     fn answer_readers(
         &mut self,
         readers: &[(NodeId, Attempt)],
@@ -257,30 +273,11 @@ impl Raft {
     ) {
         for (to, attempt) in readers {
             if *to == self.config.node {
-                self.index_known(*attempt, index);
+                self.answers.extend(self.reads.complete(*attempt, index));
             } else {
                 let body = Body::ReadAnswer { attempt: *attempt, index };
-                self.send(out, When::Now, *to, body);
+                self.send(out, *to, body);
             }
         }
-    }
-
-    /// Completes an attempt. Its reads can be served once `index` is applied.
-    pub(crate) fn index_known(&mut self, attempt: Attempt, index: LogIndex) {
-        let ids = self.reads.take(attempt);
-        if !ids.is_empty() {
-            self.answers.push(Reply::ReadReady { ids, index });
-        }
-    }
-
-    /// Whether the lease guarantees that no other leader has been elected (thesis, 6.4.1). Always false unless a bound
-    /// on clock drift is configured.
-    fn has_lease(&mut self, now: Time) -> bool {
-        let Some(lease) = self.config.lease else { return false };
-        let length = lease.length(self.config.timing.election_min);
-        let answered = self.answered_round();
-        let Role::Leader(leader) = &mut self.role else { return false };
-        let began = leader.rounds.began(answered).filter(|_| !leader.lease_given_up);
-        began.is_some_and(|began| now < began + length)
     }
 }

@@ -190,9 +190,9 @@ impl<S: Service> Process for Replica<S> {
                 self.raft_step(now, Input::Requested(Request::Bootstrap(members)));
             }
             Input::Persisted { mark } => self.raft_step(now, Input::Persisted { mark }),
-            Input::Read { from, entries } => self.entries_read(now, from, entries),
-            Input::Snapshot(news) => self.snapshot_news(now, news, out),
-            Input::Room(room) => self.room_is(now, room),
+            Input::Read { from, entries } => self.handle_entries_read(now, from, entries),
+            Input::Snapshot(news) => self.handle_snapshot(now, news, out),
+            Input::Room(room) => self.set_room(now, room),
             Input::LetGo { through } => self.raft_step(now, Input::LetGo { through }),
             Input::DiskFailed { reason } => self.raft_step(now, Input::DiskFailed { reason }),
         }
@@ -320,7 +320,7 @@ impl<S: Service> Replica<S> {
         self.ask_for_room(now, out);
         self.send_forward(now, out);
         self.raft_step(now, Input::Wake);
-        self.snapshot_work(out);
+        self.write_snapshot_slice(out);
     }
 
     fn receive(
@@ -336,7 +336,7 @@ impl<S: Service> Replica<S> {
             }
             ReplicaMessage::Forward(proposals) => self.take_forwarded(now, from, proposals, out),
             ReplicaMessage::NotTaken { ids, reason } => {
-                let reason = self.leader_refused(now, from, reason);
+                let reason = self.handle_refusal(now, from, reason);
                 for id in ids {
                     self.serve(now, ServiceInput::Refused { id, reason });
                 }
@@ -356,7 +356,7 @@ impl<S: Service> Replica<S> {
         out: &mut Vec<Output<Self>>,
     ) {
         let proposals = proposals.into_iter().filter_map(Proposal::from_data);
-        let Some(reason) = self.raft.refuses_proposals() else {
+        let Some(reason) = self.raft.proposal_refusal() else {
             return proposals.for_each(|proposal| self.append(now, proposal));
         };
         let refused = self.take_vital(now, reason, proposals.collect());
@@ -369,7 +369,7 @@ impl<S: Service> Replica<S> {
     pub(crate) fn append(&mut self, now: Time, proposal: Proposal) {
         let newest = self.newest_command();
         let proposal = self.service.before_append(now, proposal, newest, &self.machine);
-        self.raft.take_proposals(vec![proposal.into_data()]);
+        self.raft_step(now, Input::Requested(Request::Propose(proposal.into_data())));
     }
 
     /// The newest command in the log, unless it has been applied. The tail of the log is always in memory.
@@ -418,7 +418,7 @@ impl<S: Service> Replica<S> {
                 }
                 Output::Snapshot(work) => Output::Snapshot(work),
                 Output::Reply { reply, .. } => {
-                    self.raft_replied(now, reply, out);
+                    self.handle_raft_reply(now, reply, out);
                     continue;
                 }
             });
@@ -427,7 +427,7 @@ impl<S: Service> Replica<S> {
         self.raft_out = outputs;
     }
 
-    fn raft_replied(&mut self, now: Time, reply: Reply, out: &mut Vec<Output<Self>>) {
+    fn handle_raft_reply(&mut self, now: Time, reply: Reply, out: &mut Vec<Output<Self>>) {
         match reply {
             Reply::ReadReady { ids, index } => self.reads.push((index, ids)),
             Reply::ReadRefused { ids, reason } => {
@@ -443,8 +443,6 @@ impl<S: Service> Replica<S> {
                 let reply = ReplicaReply::Members(outcome);
                 out.push(Output::Reply { when: When::Now, reply });
             }
-            // The service learns a proposal's outcome when it is applied or refused.
-            Reply::Appended { .. } | Reply::Refused { .. } => {}
         }
     }
 
@@ -522,7 +520,7 @@ impl<S: Service> Replica<S> {
     fn apply(&mut self, now: Time, entry: &Entry) {
         assert_eq!(entry.id.index, self.applied.index.next(), "entries are applied in order");
         self.applied = entry.id;
-        self.taking.log_grew(crate::log::cost(entry) as u64);
+        self.taking.count_applied(crate::log::cost(entry) as u64);
         if entry.kind != EntryKind::Command {
             return;
         }
@@ -546,7 +544,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn entries_read(&mut self, now: Time, from: LogIndex, entries: Vec<Entry>) {
+    fn handle_entries_read(&mut self, now: Time, from: LogIndex, entries: Vec<Entry>) {
         if self.reading && from == self.applied.index.next() {
             self.reading = false;
             // The disk may return entries that have since been replaced. Apply only those that are still in the log.
@@ -618,15 +616,15 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn snapshot_news(&mut self, now: Time, news: SnapshotInput, out: &mut Vec<Output<Self>>) {
+    fn handle_snapshot(&mut self, now: Time, news: SnapshotInput, out: &mut Vec<Output<Self>>) {
         if let SnapshotInput::Loaded { meta, reader } = news {
-            return self.loaded(now, meta, reader);
+            return self.begin_reading(now, meta, reader);
         }
         if matches!(news, SnapshotInput::Finished { .. }) && self.loading.is_reading() {
             // The new snapshot replaces the file that is being read.
             self.loading = Loading::Wanted;
         }
-        self.own_snapshot_news(&news, out);
+        self.handle_own_snapshot(&news, out);
         self.raft_step(now, Input::Snapshot(news));
     }
 }

@@ -26,7 +26,9 @@ use quorate_contracts::{
     Entry, Input, LogIndex, NodeId, Output, Proposal, Refusal, Room, Service, Time, When,
 };
 
-use crate::node::{Outputs, Raft, Role};
+use crate::context::Context;
+use crate::leader::Leader;
+use crate::node::{Outputs, Raft};
 use crate::progress::{Feed, Progress};
 use crate::{Body, Replica, ReplicaMessage};
 
@@ -39,15 +41,15 @@ impl Raft {
         self.room
     }
 
-    pub(crate) fn room_is(&mut self, now: Time, room: Room, out: &mut Outputs) {
+    pub(crate) fn set_room(&mut self, now: Time, room: Room, out: &mut Outputs) {
         self.room = room;
-        self.stir();
+        self.lead(|leader, _| leader.stir());
         self.wake_leader(now, out);
     }
 
     /// The space available for new proposals, limited by both the leader's disk and the disks of a majority.
     pub(crate) fn room_to_commit(&self) -> Room {
-        let Role::Leader(leader) = &self.role else { return self.room };
+        let Some(leader) = self.as_leader() else { return self.room };
         if leader.progress.values().all(|progress| progress.disk == Room::Enough) {
             return self.room;
         }
@@ -72,19 +74,20 @@ impl Raft {
             Room::Reserve => Body::Full { matched, round, takes: false },
         }
     }
+}
 
+impl Leader {
     /// Handles `Full`: an acknowledgement up to `matched` from a follower that is low on disk space.
-    pub(crate) fn full(
+    pub(crate) fn handle_full(
         &mut self,
-        now: Time,
+        cx: &mut Context<'_>,
         from: NodeId,
         matched: LogIndex,
         round: u64,
         takes: bool,
-        out: &mut Outputs,
     ) {
-        self.accepted(now, from, matched, round, out);
-        let Some(progress) = self.progress_mut(from) else { return };
+        self.handle_accepted(cx, from, matched, round);
+        let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.disk = if takes { Room::Little } else { Room::Reserve };
         if !takes && !matches!(progress.feed, Feed::Snapshot { .. }) {
             // The follower dropped the streamed entries.
@@ -94,38 +97,36 @@ impl Raft {
 
     /// Transfers leadership to a voter with free space if the leader's disk is full or hangs. After a failed attempt
     /// the leader backs off, and refuses writes instead of making clients wait for a transfer.
-    pub(crate) fn hand_over_for_room(&mut self, now: Time) {
-        let Role::Leader(leader) = &self.role else { return };
-        let fit = self.room == Room::Enough && !self.is_held_up();
-        if fit || now < leader.hand_over_at || leader.transfer.is_some() {
+    pub(crate) fn hand_over_for_room(&mut self, cx: &Context<'_>, now: Time) {
+        let fit = cx.room == Room::Enough && !cx.is_held_up();
+        if fit || now < self.hand_over_at || self.transfer.is_some() {
             return;
         }
-        let Some(to) = self.successor_with_room(now) else { return };
-        if self.begin_transfer(now, Some(to)).is_ok()
-            && let Role::Leader(leader) = &mut self.role
-        {
-            leader.hand_over_at = now + 5 * self.config.timing.election_max;
+        let Some(to) = self.successor_with_room(cx, now) else { return };
+        if self.begin_transfer(cx, now, Some(to)).is_ok() {
+            self.hand_over_at = now + 5 * cx.config.timing.election_max;
         }
-    }
-
-    /// Whether proposals are refused only because the leader's own disk lags behind the commit index.
-    fn is_held_up(&self) -> bool {
-        self.commit == self.log.last().index
-            && self.unsettled_bytes() > self.config.limits.uncommitted_bytes
     }
 
     /// The voter with the longest log among those that recently reported enough disk space.
-    fn successor_with_room(&self, now: Time) -> Option<NodeId> {
-        let patience = self.config.timing.election_min;
-        let Role::Leader(leader) = &self.role else { return None };
+    fn successor_with_room(&self, cx: &Context<'_>, now: Time) -> Option<NodeId> {
+        let patience = cx.config.timing.election_min;
         let fit = |(node, progress): &(&NodeId, &Progress)| {
-            self.membership().is_voter(**node)
+            cx.membership().is_voter(**node)
                 && progress.disk == Room::Enough
                 && progress.answered_round > 0
                 && now < progress.heard + patience
         };
-        let fit = leader.progress.iter().filter(fit);
+        let fit = self.progress.iter().filter(fit);
         fit.max_by_key(|(_, progress)| progress.matched).map(|(node, _)| *node)
+    }
+}
+
+impl Context<'_> {
+    /// Whether proposals are refused only because the leader's own disk lags behind the commit index.
+    fn is_held_up(&self) -> bool {
+        *self.commit == self.log.last().index
+            && self.log.bytes_after(self.durability.index()) > self.config.limits.uncommitted_bytes
     }
 }
 
@@ -138,7 +139,7 @@ pub(crate) struct LeaderFull {
 }
 
 impl<S: Service> Replica<S> {
-    pub(crate) fn room_is(&mut self, now: Time, room: Room) {
+    pub(crate) fn set_room(&mut self, now: Time, room: Room) {
         if room < Room::Enough {
             self.taking.want_for_room();
         }
@@ -147,7 +148,7 @@ impl<S: Service> Replica<S> {
 
     /// The reason why this server cannot append the command, if any.
     pub(crate) fn refuses(&self, command: &[u8]) -> Option<Refusal> {
-        match self.raft.refuses_proposals() {
+        match self.raft.proposal_refusal() {
             Some(Refusal::NoRoom) if self.lets_through(command) => None,
             Some(Refusal::NoLeader) if self.leader_full.is_some() && !S::is_vital(command) => {
                 Some(Refusal::NoRoom)
@@ -178,7 +179,7 @@ impl<S: Service> Replica<S> {
 
     /// Handles the refusal of forwarded proposals and returns the reason to report to the service. If the leader's disk
     /// is full, further proposals are refused locally until it has space again.
-    pub(crate) fn leader_refused(&mut self, now: Time, from: NodeId, reason: Refusal) -> Refusal {
+    pub(crate) fn handle_refusal(&mut self, now: Time, from: NodeId, reason: Refusal) -> Refusal {
         if reason != Refusal::NoRoom {
             return reason;
         }

@@ -33,11 +33,15 @@ impl Rounds {
     }
 
     /// When `round` began, if that is still remembered.
-    pub(crate) fn began(&mut self, round: u64) -> Option<Time> {
+    pub(crate) fn began(&self, round: u64) -> Option<Time> {
+        self.began.iter().find(|(number, _)| *number == round).map(|(_, at)| *at)
+    }
+
+    /// Forgets the rounds before `round`.
+    pub(crate) fn forget_before(&mut self, round: u64) {
         while self.began.get(1).is_some_and(|(number, _)| *number <= round) {
             self.began.pop_front();
         }
-        self.began.front().filter(|(number, _)| *number <= round).map(|(_, at)| *at)
     }
 }
 
@@ -54,7 +58,8 @@ mod tests {
         }
         assert_eq!(rounds.began(1), Some(Time::from_millis(10)));
         assert_eq!(rounds.began(3), Some(Time::from_millis(30)));
-        assert_eq!(rounds.began(2), None, "forgotten with the newer one asked for");
+        rounds.forget_before(3);
+        assert_eq!(rounds.began(2), None);
         (0..1_000).for_each(|_| {
             rounds.begin(Time::ZERO);
         });

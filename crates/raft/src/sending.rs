@@ -9,38 +9,39 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{EntryId, NodeId, Output, SnapshotMeta, SnapshotOutput, Time, When};
+use quorate_contracts::{EntryId, NodeId, Output, SnapshotMeta, SnapshotOutput, Time};
 
 use crate::Body;
-use crate::node::{Outputs, Raft, Role};
+use crate::config::Config;
+use crate::context::Context;
+use crate::leader::Leader;
+use crate::node::Outputs;
 use crate::progress::{Feed, Progress};
 
 /// A transfer counts as stuck after this long without progress.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
-impl Raft {
+impl Leader {
     /// Starts sending the snapshot to a follower that needs compacted entries (section 7).
-    pub(crate) fn start_snapshot(&mut self, now: Time, to: NodeId, out: &mut Outputs) {
-        assert!(
-            self.snapshot.is_some(),
-            "the log begins after {} without a snapshot",
-            self.log.base()
-        );
-        if let Some(progress) = self.progress_mut(to) {
-            progress.snapshot(now);
-            self.read_piece(to, 0, out);
+    pub(crate) fn start_snapshot(
+        &mut self,
+        cx: &Context<'_>,
+        now: Time,
+        to: NodeId,
+        out: &mut Outputs,
+    ) {
+        assert!(cx.snapshot.is_some(), "the log begins after {} without a snapshot", cx.log.base());
+        if let Some(progress) = self.progress.get_mut(&to) {
+            progress.begin_snapshot(now);
+            cx.read_piece(to, 0, out);
         }
-    }
-
-    fn read_piece(&self, to: NodeId, offset: u64, out: &mut Outputs) {
-        let bytes_max = self.config.limits.snapshot_piece_bytes;
-        out.push(Output::Snapshot(SnapshotOutput::Read { offset, bytes_max, to }));
     }
 
     /// Sends a chunk that was read from disk. Restarts the transfer if a newer snapshot has replaced the file.
     #[expect(clippy::too_many_arguments, reason = "the news, taken apart")]
-    pub(crate) fn snapshot_piece(
+    pub(crate) fn send_piece(
         &mut self,
+        cx: &Context<'_>,
         now: Time,
         meta: SnapshotMeta,
         offset: u64,
@@ -49,46 +50,45 @@ impl Raft {
         to: NodeId,
         out: &mut Outputs,
     ) {
-        let Role::Leader(leader) = &mut self.role else { return };
-        let round = leader.rounds.newest();
-        let Some(progress) = leader.progress.get_mut(&to) else { return };
+        let round = self.rounds.newest();
+        let Some(progress) = self.progress.get_mut(&to) else { return };
         let Feed::Snapshot { last, offset: current, asked, reached } = &mut progress.feed else {
             return;
         };
         *asked = now;
         if offset > 0 && *last != Some(meta.last) {
             (*last, *current, *reached) = (None, 0, (0, now));
-            return self.read_piece(to, 0, out);
+            return cx.read_piece(to, 0, out);
         }
         (*last, *current) = (Some(meta.last), offset);
-        self.send(out, When::Now, to, Body::InstallSnapshot { meta, offset, bytes, done, round });
+        cx.send(out, to, Body::InstallSnapshot { meta, offset, bytes, done, round });
     }
 
     /// Whether a live follower is receiving the snapshot. Taking a new snapshot would restart the transfer, which under
     /// load might never finish. A stuck transfer, such as one to a full disk, is ignored so that the leader's log
     /// cannot grow without bound.
-    pub(crate) fn is_sending_snapshot(&self, now: Time) -> bool {
-        let patience = self.config.timing.election_max;
-        let Role::Leader(leader) = &self.role else { return false };
+    pub(crate) fn is_sending_snapshot(&self, config: &Config, now: Time) -> bool {
+        let patience = config.timing.election_max;
         let receives = |p: &Progress| match p.feed {
             Feed::Snapshot { reached: (_, since), .. } => {
                 now < p.heard + patience && now < since + STUCK_AFTER
             }
             _ => false,
         };
-        leader.progress.values().any(receives)
+        self.progress.values().any(receives)
     }
 
     /// Handles a follower's request for the chunk at `next_offset`.
-    pub(crate) fn snapshot_progress(
+    pub(crate) fn handle_snapshot_progress(
         &mut self,
+        cx: &Context<'_>,
         now: Time,
         from: NodeId,
         last: EntryId,
         next_offset: u64,
         out: &mut Outputs,
     ) {
-        let Some(progress) = self.progress_mut(from) else { return };
+        let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.heard = now;
         if let Feed::Snapshot { last: current, asked, reached, .. } = &mut progress.feed
             && *current == Some(last)
@@ -97,20 +97,33 @@ impl Raft {
             if next_offset > reached.0 {
                 *reached = (next_offset, now);
             }
-            self.read_piece(from, next_offset, out);
+            cx.read_piece(from, next_offset, out);
         }
     }
 
     /// Resends a chunk whose acknowledgement is overdue.
-    pub(crate) fn retry_snapshot(&mut self, now: Time, to: NodeId, out: &mut Outputs) {
-        let patience = self.config.timing.snapshot_retry;
-        let Some(progress) = self.progress_mut(to) else { return };
+    pub(crate) fn retry_snapshot(
+        &mut self,
+        cx: &Context<'_>,
+        now: Time,
+        to: NodeId,
+        out: &mut Outputs,
+    ) {
+        let patience = cx.config.timing.snapshot_retry;
+        let Some(progress) = self.progress.get_mut(&to) else { return };
         if let Feed::Snapshot { offset, asked, .. } = &mut progress.feed
             && now >= *asked + patience
         {
             *asked = now;
             let offset = *offset;
-            self.read_piece(to, offset, out);
+            cx.read_piece(to, offset, out);
         }
+    }
+}
+
+impl Context<'_> {
+    fn read_piece(&self, to: NodeId, offset: u64, out: &mut Outputs) {
+        let bytes_max = self.config.limits.snapshot_piece_bytes;
+        out.push(Output::Snapshot(SnapshotOutput::Read { offset, bytes_max, to }));
     }
 }

@@ -40,7 +40,7 @@ impl Taking {
     }
 
     /// Counts an applied entry.
-    pub(crate) fn log_grew(&mut self, bytes: u64) {
+    pub(crate) fn count_applied(&mut self, bytes: u64) {
         self.log_bytes += bytes;
         self.log_entries += 1;
     }
@@ -85,7 +85,10 @@ impl<S: Service> Replica<S> {
         if (self.taking.is_due(&self.raft.config.limits) || self.holds_back())
             && self.has_state()
             && !self.raft.is_receiving_snapshot()
-            && !self.raft.is_sending_snapshot(now)
+            && !self
+                .raft
+                .as_leader()
+                .is_some_and(|leader| leader.is_sending_snapshot(&self.raft.config, now))
         {
             self.taking.wanted = false;
             self.machine.begin_snapshot();
@@ -106,7 +109,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Writes the next slice if one is due.
-    pub(crate) fn snapshot_work(&mut self, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn write_snapshot_slice(&mut self, out: &mut Vec<Output<Self>>) {
         if self.raft.is_receiving_snapshot() {
             // The incoming snapshot has replaced the local one.
             self.taking.stage = Stage::Idle;
@@ -124,7 +127,11 @@ impl<S: Service> Replica<S> {
 
     /// Handles a disk completion for the local snapshot. Raft receives it too, and compacts the log once the snapshot
     /// is durable.
-    pub(crate) fn own_snapshot_news(&mut self, news: &SnapshotInput, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn handle_own_snapshot(
+        &mut self,
+        news: &SnapshotInput,
+        out: &mut Vec<Output<Self>>,
+    ) {
         match (news, self.taking.stage) {
             (SnapshotInput::Written { end: written }, Stage::Writing { end, done })
                 if *written == end =>

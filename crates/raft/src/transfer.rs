@@ -5,9 +5,11 @@
 //! within an election timeout, the leader resumes. It cannot use its lease for the rest of the term, because the target
 //! may still campaign. A transfer is dropped with the rest of the leader's state.
 
-use quorate_contracts::{NodeId, Refusal, Room, Time, When};
+use quorate_contracts::{NodeId, Refusal, Room, Time};
 
-use crate::node::{Outputs, Raft, Role};
+use crate::context::Context;
+use crate::leader::Leader;
+use crate::node::{Outputs, Raft};
 use crate::{Body, Reply};
 
 /// A transfer under way.
@@ -52,40 +54,58 @@ pub enum TransferOutcome {
 }
 
 impl Raft {
-    /// Hands over leadership to that voter, or to the one whose log is the longest.
-    pub(crate) fn transfer(&mut self, now: Time, to: Option<NodeId>) {
-        if let Err(refused) = self.begin_transfer(now, to) {
-            self.answers.push(Reply::Transfer(refused));
+    /// The reason why this server currently refuses proposals, if any.
+    pub fn proposal_refusal(&self) -> Option<Refusal> {
+        let Some(leader) = self.as_leader() else { return Some(Refusal::NoLeader) };
+        // Entries stay in memory until they are both committed and durable on this server.
+        let settled = self.commit.min(self.durability.index());
+        if leader.transfer.is_some() {
+            Some(Refusal::Transferring)
+        } else if self.room_to_commit() < Room::Enough {
+            Some(Refusal::NoRoom)
+        } else if self.log.bytes_after(settled) > self.config.limits.uncommitted_bytes {
+            Some(Refusal::Busy)
+        } else {
+            None
         }
     }
 
+    /// Transfers leadership to the given voter, or to the one with the longest log.
+    pub(crate) fn transfer(&mut self, now: Time, to: Option<NodeId>) {
+        let begun = self.lead(|leader, cx| leader.begin_transfer(cx, now, to));
+        if let Err(refused) =
+            begun.unwrap_or(Err(TransferOutcome::NotLeader { leader: self.leader }))
+        {
+            self.answers.push(Reply::Transfer(refused));
+        }
+    }
+}
+
+impl Leader {
     pub(crate) fn begin_transfer(
         &mut self,
+        cx: &Context<'_>,
         now: Time,
         to: Option<NodeId>,
     ) -> Result<(), TransferOutcome> {
-        let best = self.best_successor(now);
-        let give_up_at = now + self.config.timing.election_max;
-        let voters = &self.memberships.current().voters;
-        let Role::Leader(leader) = &mut self.role else {
-            return Err(TransferOutcome::NotLeader { leader: self.leader });
-        };
-        if leader.transfer.is_some() {
+        let best = self.best_successor(cx, now);
+        let give_up_at = now + cx.config.timing.election_max;
+        let voters = &cx.memberships.current().voters;
+        if self.transfer.is_some() {
             return Err(TransferOutcome::Busy);
         }
-        let to = to.or(best).filter(|to| *to != self.config.node && voters.contains(to));
+        let to = to.or(best).filter(|to| *to != cx.config.node && voters.contains(to));
         let to = to.ok_or(TransferOutcome::NoSuchVoter)?;
-        leader.transfer = Some(Transfer { to, give_up_at, asked: false });
-        leader.stir();
+        self.transfer = Some(Transfer { to, give_up_at, asked: false });
+        self.stir();
         Ok(())
     }
 
     /// The voter with the longest log among those that responded recently.
-    pub(crate) fn best_successor(&self, now: Time) -> Option<NodeId> {
-        let patience = self.config.timing.election_min;
-        let Role::Leader(leader) = &self.role else { return None };
-        let voters = &self.memberships.current().voters;
-        let alive = leader
+    pub(crate) fn best_successor(&self, cx: &Context<'_>, now: Time) -> Option<NodeId> {
+        let patience = cx.config.timing.election_min;
+        let voters = &cx.memberships.current().voters;
+        let alive = self
             .progress
             .iter()
             .filter(|(node, progress)| voters.contains(node) && now < progress.heard + patience);
@@ -94,54 +114,43 @@ impl Raft {
 
     /// Advances a transfer. Sends `TimeoutNow` once the target has caught up, and repeats it with each heartbeat in
     /// case it is lost.
-    pub(crate) fn push_transfer(&mut self, now: Time, beat: bool, out: &mut Outputs) {
-        let last = self.log.last().index;
-        let Role::Leader(leader) = &mut self.role else { return };
-        let Some(transfer) = &mut leader.transfer else { return };
+    pub(crate) fn push_transfer(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Time,
+        beat: bool,
+        out: &mut Outputs,
+    ) {
+        let last = cx.log.last().index;
+        let Some(transfer) = &mut self.transfer else { return };
         let to = transfer.to;
         if transfer.give_up_at <= now {
-            leader.transfer = None;
-            self.answers.push(Reply::Transfer(TransferOutcome::TimedOut { to }));
+            self.transfer = None;
+            cx.answers.push(Reply::Transfer(TransferOutcome::TimedOut { to }));
             return;
         }
-        let whole = leader.progress.get(&to).is_some_and(|progress| progress.matched == last);
+        let whole = self.progress.get(&to).is_some_and(|progress| progress.matched == last);
         if whole && (beat || !transfer.asked) {
             transfer.asked = true;
-            self.ask_to_campaign(to, out);
+            self.ask_to_campaign(cx, to, out);
         }
     }
 
     /// Asks a voter to campaign immediately. The message may arrive at any later time, so the leader gives up its
     /// lease.
-    pub(crate) fn ask_to_campaign(&mut self, to: NodeId, out: &mut Outputs) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.lease_given_up = true;
-        }
-        self.send(out, When::Now, to, Body::TimeoutNow);
+    pub(crate) fn ask_to_campaign(&mut self, cx: &Context<'_>, to: NodeId, out: &mut Outputs) {
+        self.lease_given_up = true;
+        cx.send(out, to, Body::TimeoutNow);
     }
 
     /// Schedules a wake-up if `from` is the transfer target and has just caught up.
-    pub(crate) fn transfer_heard(&mut self, from: NodeId) {
-        let last = self.log.last().index;
-        let Role::Leader(leader) = &mut self.role else { return };
-        let ready = leader.progress.get(&from).is_some_and(|progress| progress.matched == last);
-        if let Some(transfer) = &leader.transfer
+    pub(crate) fn check_transfer_target(&mut self, cx: &Context<'_>, from: NodeId) {
+        let last = cx.log.last().index;
+        let ready = self.progress.get(&from).is_some_and(|progress| progress.matched == last);
+        if let Some(transfer) = &self.transfer
             && (transfer.to, transfer.asked, ready) == (from, false, true)
         {
-            leader.feed_due = true;
-        }
-    }
-
-    /// The reason why this server currently refuses proposals, if any.
-    pub(crate) fn refuses_proposals(&self) -> Option<Refusal> {
-        match &self.role {
-            Role::Leader(leader) if leader.transfer.is_some() => Some(Refusal::Transferring),
-            Role::Leader(_) if self.room_to_commit() < Room::Enough => Some(Refusal::NoRoom),
-            Role::Leader(_) if self.unsettled_bytes() > self.config.limits.uncommitted_bytes => {
-                Some(Refusal::Busy)
-            }
-            Role::Leader(_) => None,
-            _ => Some(Refusal::NoLeader),
+            self.feed_due = true;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{Input, LogIndex, NodeId, Output, Process, Recovered, Time};
-use quorate_raft::{Body, Config, Message, Raft, Reply, Request};
+use quorate_raft::{Body, Config, Message, Raft, Request};
 
 /// A leader whose two followers acknowledge everything immediately.
 struct Leader {
@@ -39,7 +39,10 @@ impl Leader {
 
     fn propose(&mut self) {
         let command = Bytes::from_static(&[0; 100]);
-        self.step(Input::Requested(Request::Propose(vec![command])));
+        self.refuses = self.raft.proposal_refusal().is_some();
+        if !self.refuses {
+            self.step(Input::Requested(Request::Propose(command)));
+        }
     }
 
     fn step(&mut self, input: Input<Raft>) {
@@ -58,10 +61,6 @@ impl Leader {
         let (from, Message { term, life, body }) = match output {
             Output::Persist { mark, .. } if !self.hangs => return Some(Input::Persisted { mark }),
             Output::Send { to, message, .. } => (to, message),
-            Output::Reply { reply: Reply::Refused { .. }, .. } => {
-                self.refuses = true;
-                return None;
-            }
             _ => return None,
         };
         let body = match body {

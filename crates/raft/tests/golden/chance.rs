@@ -162,7 +162,7 @@ impl Run {
     fn propose(&mut self, id: NodeId) {
         self.next += 1;
         let command = Bytes::from(format!("v{}", self.next));
-        drop(self.cluster.request(id, Request::Propose(vec![command])));
+        drop(self.cluster.propose(id, vec![command]));
     }
 
     fn read(&mut self, id: NodeId) {

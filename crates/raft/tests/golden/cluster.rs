@@ -231,11 +231,6 @@ impl Cluster {
 
     fn replied(&mut self, id: NodeId, reply: &Reply) {
         match reply {
-            Reply::Appended { .. } => {}
-            Reply::Refused { reason, leader } => {
-                let leader = leader.map_or("nobody known leads".into(), |n| format!("{n} leads"));
-                self.tell(id, format_args!("refuses: {reason:?}, {leader}"));
-            }
             Reply::ReadReady { ids, index } => {
                 self.reads_ready.extend(ids.iter().map(|id| (*id, *index)));
                 let ids = event::reads(ids);
@@ -251,6 +246,26 @@ impl Cluster {
             }
             Reply::Transfer(outcome) => self.tell(id, format_args!("transfer: {outcome:?}")),
         }
+    }
+
+    /// Proposes a batch the way `Replica` does: checks for a refusal, then submits each command.
+    pub(crate) fn propose(
+        &mut self,
+        id: NodeId,
+        commands: Vec<bytes::Bytes>,
+    ) -> Result<(), String> {
+        let raft = self.raft(id)?;
+        if let Some(reason) = raft.proposal_refusal() {
+            let leader =
+                raft.leader().map_or("nobody known leads".into(), |n| format!("{n} leads"));
+            self.tell(id, format_args!("refuses: {reason:?}, {leader}"));
+        } else {
+            for command in commands {
+                self.step(id, Input::Requested(Request::Propose(command)));
+            }
+        }
+        self.work_locally();
+        Ok(())
     }
 
     /// Submits a client request to a server.

@@ -241,7 +241,7 @@ fn time_out(cluster: &mut Cluster, id: NodeId) -> Done {
 
 fn propose(cluster: &mut Cluster, id: NodeId, commands: &[&str]) -> Done {
     let commands = commands.iter().map(|word| Bytes::from((*word).to_string())).collect();
-    cluster.request(id, Request::Propose(commands))
+    cluster.propose(id, commands)
 }
 
 fn change(cluster: &mut Cluster, id: NodeId, rest: &[&str]) -> Done {
