@@ -103,7 +103,7 @@ impl Registrar {
         id
     }
 
-    fn requested(&mut self, now: Time, request: RegistrarRequest, out: &mut Outputs) {
+    fn handle_request(&mut self, now: Time, request: RegistrarRequest, out: &mut Outputs) {
         let id = self.next_id();
         match request {
             RegistrarRequest::Confirm => out.push(ServiceOutput::ReadBarrier { id }),
@@ -135,7 +135,7 @@ impl Registrar {
         out.extend(due.map(|(id, pending)| self.proposal(*id, &pending.change)));
     }
 
-    fn applied(
+    fn answer_change(
         &mut self,
         id: Option<RequestId>,
         outcome: Result<Roster, NotChanged>,
@@ -182,11 +182,11 @@ impl Service for Registrar {
     ) {
         match input {
             ServiceInput::Wake => self.wake(now, out),
-            ServiceInput::Requested(request) => self.requested(now, request, out),
+            ServiceInput::Requested(request) => self.handle_request(now, request, out),
             // Report the roster first, so that it is in effect when the caller gets the result.
             ServiceInput::Applied { id, outcome, .. } => {
                 self.tell_news(registry, out);
-                self.applied(id, outcome, out);
+                self.answer_change(id, outcome, out);
             }
             ServiceInput::Restored => self.tell_news(registry, out),
             ServiceInput::ReadReady { .. } => {

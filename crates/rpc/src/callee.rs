@@ -79,7 +79,7 @@ impl Callee {
             let verdict = Verdict::OtherLife(self.life);
             return Taken::Answer(Answer { caller: call.caller, sequence: call.sequence, verdict });
         }
-        if !known.is_of(call.caller) {
+        if !known.admit(call.caller) {
             return Taken::Nothing;
         }
         known.settle(call.unacknowledged);
@@ -130,7 +130,7 @@ impl Known {
     }
 
     /// Switches to `caller` if it is a newer incarnation. Returns whether it is the current one afterwards.
-    fn is_of(&mut self, caller: CallerId) -> bool {
+    fn admit(&mut self, caller: CallerId) -> bool {
         if self.caller == caller {
             return true;
         }

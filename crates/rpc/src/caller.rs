@@ -180,7 +180,7 @@ impl Caller {
                 }
             }
             Verdict::OtherLife(life) => {
-                member.now_lives(now, from, life, done);
+                member.set_life(now, from, life, done);
                 member.send_due(self.id, now, from, out);
             }
         }
@@ -207,7 +207,7 @@ impl Member {
     ///
     /// A delayed message may name an old incarnation, which the next answer corrects. At worst, a call's outcome is
     /// needlessly reported as unknown.
-    fn now_lives(&mut self, now: Time, node: NodeId, life: Life, done: &mut Vec<Done>) {
+    fn set_life(&mut self, now: Time, node: NodeId, life: Life, done: &mut Vec<Done>) {
         if self.life == life {
             return;
         }

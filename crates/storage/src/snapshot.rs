@@ -419,7 +419,7 @@ impl<D: Disk> Storage<D> {
         self.snapshots.pending.insert(ticket, pending);
     }
 
-    pub(crate) fn snapshot_completed(
+    pub(crate) fn advance_snapshot(
         &mut self,
         ticket: Ticket,
         bytes: &Bytes,
@@ -427,7 +427,7 @@ impl<D: Disk> Storage<D> {
     ) {
         match self.snapshots.pending.remove(&ticket) {
             Some(Pending::Written { group, name, end, bytes }) => {
-                self.piece_written(group, &name, end, bytes, out);
+                self.report_piece(group, &name, end, bytes, out);
             }
             Some(Pending::Ended { group, file }) => self.name_snapshot(group, file),
             Some(Pending::Renamed { group, file }) => {
@@ -460,7 +460,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Reports a written chunk as soon as the rate limit allows.
-    fn piece_written(
+    fn report_piece(
         &mut self,
         group: GroupId,
         name: &str,
@@ -489,7 +489,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Handles a failed snapshot operation. A full disk cancels only the snapshot. Returns false if the error is fatal.
-    pub(crate) fn snapshot_failed(
+    pub(crate) fn handle_snapshot_error(
         &mut self,
         ticket: Ticket,
         error: &io::Error,

@@ -58,7 +58,7 @@ impl Patience {
         Self { retry_at: Time::ZERO, next: PATIENCE_MIN }
     }
 
-    fn failed(&mut self, now: Time) {
+    fn back_off(&mut self, now: Time) {
         self.retry_at = now + self.next;
         self.next = (self.next * 2).min(PATIENCE_MAX);
     }
@@ -126,7 +126,7 @@ impl Space {
         }
         for patience in [&mut self.segment_patience, &mut self.reserve_patience] {
             patience.next = PATIENCE_MIN;
-            patience.failed(now);
+            patience.back_off(now);
         }
     }
 }
@@ -180,7 +180,7 @@ impl<D: Disk> Storage<D> {
         }
         let bytes = needed.max(self.options.segment_bytes);
         if let Some(lack) = self.too_little_free(&name, bytes) {
-            return self.lacks_room(lack);
+            return self.record_lack(lack);
         }
         let ticket = self.submit(Operation::Create { name, bytes });
         self.next_segment = NextSegment::Preparing { ticket, bytes };
@@ -213,10 +213,10 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Records a failed preallocation and schedules a retry. No data is lost.
-    fn lacks_room(&mut self, lack: String) {
+    fn record_lack(&mut self, lack: String) {
         self.next_segment = NextSegment::Missing;
         self.space.lack = Some(lack);
-        self.space.segment_patience.failed(self.now);
+        self.space.segment_patience.back_off(self.now);
     }
 
     /// Whether the ticket belongs to a preallocation.
@@ -226,7 +226,7 @@ impl<D: Disk> Storage<D> {
         segment || matches!(self.space.reserve, Reserve::Making(making) if making == ticket)
     }
 
-    pub(crate) fn room_completed(
+    pub(crate) fn finish_allocation(
         &mut self,
         ticket: Ticket,
         result: io::Result<Bytes>,
@@ -242,7 +242,7 @@ impl<D: Disk> Storage<D> {
                         (self.space.lack, self.space.least) = (None, Room::Enough);
                         self.space.segment_patience = Patience::new();
                     }
-                    Err(error) => self.lacks_room(error.to_string()),
+                    Err(error) => self.record_lack(error.to_string()),
                 }
             }
             (_, Ok(_)) => {
@@ -251,7 +251,7 @@ impl<D: Disk> Storage<D> {
             }
             (_, Err(_)) => {
                 self.space.reserve = Reserve::Missing;
-                self.space.reserve_patience.failed(self.now);
+                self.space.reserve_patience.back_off(self.now);
             }
         }
         self.write();

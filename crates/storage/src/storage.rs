@@ -305,11 +305,11 @@ impl<D: Disk> Storage<D> {
         }
         let Completion { ticket, result } = completion;
         if self.is_for_room(ticket) {
-            return self.room_completed(ticket, result, out);
+            return self.finish_allocation(ticket, result, out);
         }
         match result {
-            Ok(bytes) => self.completed(ticket, bytes, out),
-            Err(error) if self.snapshot_failed(ticket, &error, out) => {}
+            Ok(bytes) => self.handle_success(ticket, bytes, out),
+            Err(error) if self.handle_snapshot_error(ticket, &error, out) => {}
             Err(error) => self.fail(format!("the disk failed: {error}"), out),
         }
     }
@@ -339,7 +339,7 @@ impl<D: Disk> Storage<D> {
         self.failed
     }
 
-    fn completed(&mut self, ticket: Ticket, bytes: Bytes, out: &mut Vec<StorageEvent>) {
+    fn handle_success(&mut self, ticket: Ticket, bytes: Bytes, out: &mut Vec<StorageEvent>) {
         match &mut self.writing {
             Writing::Batch { ticket: batch, marks, begins_segment } if *batch == ticket => {
                 let marks = std::mem::take(marks);
@@ -364,9 +364,9 @@ impl<D: Disk> Storage<D> {
             _ => {}
         }
         if let Some(read) = self.reads.remove(&ticket) {
-            self.read_completed(&read, &bytes, out);
+            self.finish_read(&read, &bytes, out);
         } else {
-            self.snapshot_completed(ticket, &bytes, out);
+            self.advance_snapshot(ticket, &bytes, out);
         }
     }
 
@@ -581,7 +581,7 @@ impl<D: Disk> Storage<D> {
         self.oldest_segment = self.oldest_segment_needed;
     }
 
-    fn read_completed(&mut self, read: &PendingRead, bytes: &Bytes, out: &mut Vec<StorageEvent>) {
+    fn finish_read(&mut self, read: &PendingRead, bytes: &Bytes, out: &mut Vec<StorageEvent>) {
         let PendingRead { group, from, to, bytes_max, batches } = read;
         let (group, from) = (*group, *from);
         let Some((_, first)) = batches.first() else { return };

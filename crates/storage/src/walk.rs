@@ -83,8 +83,8 @@ pub(crate) fn walk<D: Disk>(
         Walk { disk, identity, emit, next_batch: None, suspect: None, is_behind_loss: false };
     for (number, found) in needed {
         let footprint = match found {
-            Segment::Whole(header) => walk.segment(&header)?,
-            Segment::Headless(what) => walk.headless(number, what)?,
+            Segment::Whole(header) => walk.scan_segment(&header)?,
+            Segment::Headless(what) => walk.scan_headless(number, what)?,
             Segment::Missing => {
                 walk.lose(number, "it is missing, though it was written");
                 continue;
@@ -92,7 +92,7 @@ pub(crate) fn walk<D: Disk>(
         };
         extent.footprints.insert(number, footprint);
     }
-    walk.forgive();
+    walk.report_torn();
     extent.next_batch = walk.next_batch.unwrap_or(1);
     Ok(extent)
 }
@@ -203,7 +203,7 @@ fn is_unborn<D: Disk>(disk: &D, identity: &Identity, number: u64) -> Result<bool
         Some(first) => (start + first.batch_bytes(), first.number),
         None => (start, 0),
     };
-    Ok(pages.proof(from, durable, seed)?.is_none())
+    Ok(pages.find_proof(from, durable, seed)?.is_none())
 }
 
 /// An unreadable batch with no proof of durability in its own segment.
@@ -226,31 +226,33 @@ struct Walk<'a, D> {
 }
 
 impl<D: Disk> Walk<'_, D> {
-    fn segment(&mut self, header: &segment::Header) -> Result<Footprint, OpenError> {
+    fn scan_segment(&mut self, header: &segment::Header) -> Result<Footprint, OpenError> {
         match self.next_batch {
             Some(next) if header.first_batch < next => {
                 let file = segment::name(header.number);
                 let what = "it does not continue the segment before it";
                 return Err(OpenError::BadSegment { file, what });
             }
-            Some(next) if header.first_batch > next && !self.is_behind_loss => self.accuse(header),
-            _ => self.forgive(),
+            Some(next) if header.first_batch > next && !self.is_behind_loss => {
+                self.report_missing(header)
+            }
+            _ => self.report_torn(),
         }
         (self.emit)(Step::Segment(*header));
         (self.next_batch, self.is_behind_loss) = (Some(header.first_batch), false);
-        self.batches(header.number, segment::HEADER_BYTES)
+        self.scan_batches(header.number, segment::HEADER_BYTES)
     }
 
     /// Scans a segment with an unreadable header. If the first batch is intact, it supplies the batch number and
     /// nothing is lost.
-    fn headless(&mut self, number: u64, what: &str) -> Result<Footprint, OpenError> {
+    fn scan_headless(&mut self, number: u64, what: &str) -> Result<Footprint, OpenError> {
         let seed = segment::seed(self.identity, number);
         let mut pages = Pages::new(self.disk, number);
-        let first = pages.proof(segment::HEADER_BYTES, 0, seed)?;
+        let first = pages.find_proof(segment::HEADER_BYTES, 0, seed)?;
         let header = |first_batch| segment::Header { number, first_batch, oldest: number };
         if let Some((segment::HEADER_BYTES, first_batch)) = first {
             (self.emit)(Step::Damage(damage(number, what, false)));
-            return self.segment(&header(first_batch));
+            return self.scan_segment(&header(first_batch));
         }
         let Some((at, first_batch)) = first else {
             self.lose(number, what);
@@ -259,7 +261,7 @@ impl<D: Disk> Walk<'_, D> {
         (self.emit)(Step::Segment(header(first_batch)));
         self.lose(number, what);
         (self.next_batch, self.is_behind_loss) = (Some(first_batch), false);
-        self.batches(number, at)
+        self.scan_batches(number, at)
     }
 
     /// Reports the loss of a segment or its beginning. Whether the previous segment ended in a torn write is then
@@ -270,27 +272,27 @@ impl<D: Disk> Walk<'_, D> {
     }
 
     /// Reports the suspect batch as a torn write that was never acknowledged.
-    fn forgive(&mut self) {
+    fn report_torn(&mut self) {
         let Some(Suspect { location, what: Some(what), .. }) = self.suspect.take() else { return };
         (self.emit)(Step::Torn { offset: location.offset, what });
     }
 
     /// Reports the suspect and any missing batches as damage, because the next segment proves that they were durable.
-    fn accuse(&mut self, next: &segment::Header) {
+    fn report_missing(&mut self, next: &segment::Header) {
         let mut number = self.next_batch.unwrap_or(1);
         let nowhere = Location { segment: next.number - 1, offset: 0, bytes: 0 };
         let mut suspect =
             self.suspect.take().unwrap_or(Suspect { location: nowhere, what: None, decoded: None });
         if let Some(decoded) = suspect.decoded.take() {
-            self.damaged(number, suspect.location, suspect.what.take(), Some(decoded));
+            self.report_damage(number, suspect.location, suspect.what.take(), Some(decoded));
             number += 1;
         }
         if number < next.first_batch {
-            self.damaged(number, suspect.location, suspect.what, None);
+            self.report_damage(number, suspect.location, suspect.what, None);
         }
     }
 
-    fn damaged(
+    fn report_damage(
         &mut self,
         number: u64,
         location: Location,
@@ -310,7 +312,7 @@ impl<D: Disk> Walk<'_, D> {
     }
 
     /// Scans a segment from `at` to its end and returns its disk usage.
-    fn batches(&mut self, segment: u64, mut at: u64) -> Result<Footprint, OpenError> {
+    fn scan_batches(&mut self, segment: u64, mut at: u64) -> Result<Footprint, OpenError> {
         let seed = segment::seed(self.identity, segment);
         let mut pages = Pages::new(self.disk, segment);
         // Written data can end in zeros, from payload or padding.
@@ -340,12 +342,12 @@ impl<D: Disk> Walk<'_, D> {
                     self.suspect = Some(Suspect { location, what, decoded });
                 }
             }
-            let Some((proof, next)) = pages.proof(after, number, seed)? else { break };
+            let Some((proof, next)) = pages.find_proof(after, number, seed)? else { break };
             let Some(Suspect { what, decoded, .. }) = self.suspect.take() else { break };
             // With valid headers the batch's end is known, so scanning resumes there.
             (self.next_batch, at) =
                 if decoded.is_some() { (Some(number + 1), after) } else { (Some(next), proof) };
-            self.damaged(number, location, what, decoded);
+            self.report_damage(number, location, what, decoded);
         }
         Ok(Footprint { written: written.max(pages.written).min(pages.end), bytes: pages.end })
     }
@@ -441,7 +443,7 @@ impl<'a, D: Disk> Pages<'a, D> {
     }
 
     /// The offset and batch number of the first header at or after `from` which proves that batch `number` was durable.
-    fn proof(
+    fn find_proof(
         &mut self,
         from: u64,
         number: u64,

@@ -90,7 +90,7 @@ impl ImportedTree {
         if let Owner::Ttl(ttl) = &mut owner {
             *ttl = input.long()?;
         }
-        self.parent_gained(header, &path, parent_created);
+        self.count_new_child(header, &path, parent_created);
         match self.znodes.get_mut(&path) {
             // The snapshot's ACL table may be older than its znodes.
             Some(there) => {
@@ -109,7 +109,7 @@ impl ImportedTree {
     }
 
     /// Updates the parent of a new child. `created` is its new creation count, or -1 to increment the count.
-    fn parent_gained(&mut self, header: Header, path: &str, created: i32) {
+    fn count_new_child(&mut self, header: Header, path: &str, created: i32) {
         let parent = path::parent(path).and_then(|parent| self.znodes.get_mut(parent));
         let Some(parent) = parent else { return };
         let created = u64::try_from(created).unwrap_or(parent.created + 1);

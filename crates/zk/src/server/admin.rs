@@ -64,7 +64,7 @@ impl Server {
             Some(command) if self.is_away(now) && !ALWAYS.contains(&command) => {
                 json!({ "error": "This ZooKeeper instance is not currently serving requests" })
             }
-            Some(command) => self.fields(now, command, tree),
+            Some(command) => self.run_admin_command(now, command, tree),
         };
         if let Value::Object(fields) = fields {
             answer.extend(fields);
@@ -78,7 +78,7 @@ impl Server {
         self.leader.is_none() && !self.is_read_only(now)
     }
 
-    fn fields(&mut self, now: Time, command: &str, tree: &Tree) -> Value {
+    fn run_admin_command(&mut self, now: Time, command: &str, tree: &Tree) -> Value {
         match command {
             "configuration" => self.configuration(),
             "connections" => {

@@ -21,7 +21,7 @@ impl Server {
         for event in events {
             match event {
                 Event::SessionEnded { session, expired } => {
-                    self.session_ended(*session);
+                    self.untrack_session(*session);
                     let here = self.sessions.get(session).copied();
                     if let (Some(connection), true) = (here, *expired) {
                         self.close(connection, out);
@@ -30,7 +30,7 @@ impl Server {
                 // As in ZooKeeper, the session's old connection stays open until its next write fails with
                 // `SessionMoved`.
                 Event::SessionAttached { session, .. } => {
-                    self.session_attached(*session, tree);
+                    self.track_session(*session, tree);
                 }
                 event => self.notify(event, tree.last_zxid(), out),
             }
@@ -57,7 +57,7 @@ impl Server {
     }
 
     /// Answers the request that was waiting for an applied entry, if any.
-    pub(super) fn applied(
+    pub(super) fn handle_applied(
         &mut self,
         now: Time,
         id: Option<RequestId>,
@@ -66,7 +66,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         if let Outcome::SessionCreated { session } = outcome {
-            self.session_attached(session, tree);
+            self.track_session(session, tree);
         }
         let Some(id) = id else { return };
         if let Outcome::SessionCreated { session } = outcome {
@@ -76,12 +76,12 @@ impl Server {
         match outcome {
             Outcome::SessionCreated { .. } | Outcome::Attached { .. } | Outcome::AttachRefused => {
                 self.pending.remove(&id);
-                self.joined(connection, &outcome, out);
+                self.finish_handshake(connection, &outcome, out);
                 self.hear_early(now, connection, tree, out);
             }
             Outcome::Done(result) => {
                 self.pending.remove(&id);
-                self.written(now, connection, id, &result, tree, out);
+                self.answer_write(now, connection, id, &result, tree, out);
             }
             Outcome::Moved => self.dismiss(connection, id, ErrorCode::SessionMoved, tree, out),
             Outcome::SessionExpired => {
@@ -97,7 +97,7 @@ impl Server {
     /// copies may report the same gap for a while and are ignored.
     fn fill_gap(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         if let Some(known) = self.connections.get_mut(&connection)
-            && !known.held
+            && !known.is_probing()
             && !known.was_repeated(now, PROBE_AGAIN)
         {
             out.extend(known.propose_again(now).cloned().map(ServiceOutput::Propose));
@@ -107,7 +107,7 @@ impl Server {
     /// Proposes deferred writes after a refused proposal has succeeded or the blocking reads have been answered.
     fn release_held(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
-        if known.has_caught_up() | std::mem::take(&mut known.held) {
+        if known.resume() {
             out.extend(known.propose_again(now).cloned().map(ServiceOutput::Propose));
         }
     }
@@ -139,12 +139,12 @@ impl Server {
         tree: &Tree,
     ) {
         let last = LastRequest { header, zxid: tree.last_zxid(), unix_ms: self.unix_ms };
-        self.statistics.answered(now, arrived, header.opcode);
-        self.with(connection, |c| c.statistics.answered(now, arrived, last));
+        self.statistics.record_answer(now, arrived, header.opcode);
+        self.with(connection, |c| c.statistics.record_answer(now, arrived, last));
     }
 
     /// Replies to an applied write, successful or not, and to the reads queued behind it.
-    fn written(
+    fn answer_write(
         &mut self,
         now: Time,
         connection: ConnectionId,
@@ -166,9 +166,9 @@ impl Server {
         if write.header.opcode == opcode::CLOSE_SESSION {
             return self.close(connection, out);
         }
-        self.with(connection, |c| c.held &= c.waiting() > 0);
+        self.with(connection, Connection::stop_probing_if_idle);
         self.answer_waiting_reads(now, connection, tree, out);
-        self.let_go_on(connection, out);
+        self.resume_reading(connection, out);
     }
 
     /// Answers the reads at the front of the queue.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{Proposal, RequestId, Time};
 
+use super::pipeline::{Pipeline, Proposing};
 use super::reconfig::Reconfiguring;
 use super::sasl::Exchange;
 use super::statistics::ConnectionStatistics;
@@ -64,18 +65,14 @@ pub(super) struct Connection {
     pub(super) unread_bytes: usize,
     /// The part of `unread_bytes` covered by the pending `TellWhenOut`, if there is one.
     pub(super) asked_about: Option<usize>,
-    /// Its reads are not answered until the client has taken what it was sent, or until its reconfig is done.
-    slow: bool,
+    pipeline: Pipeline,
     /// The number of queued requests that block later writes.
     gates: usize,
-    /// There is a write that was not proposed yet, because of requests that wait before it.
-    kept_writes: bool,
     /// The reconfig in progress.
     pub(super) reconfiguring: Option<Reconfiguring>,
     /// Whether reads see all writes acknowledged to any client before they arrived (ZK-8).
     pub(super) linearizable: bool,
-    /// One of its proposals was refused: those after it would leave a gap, and wait.
-    pub(super) held: bool,
+    proposing: Proposing,
     /// The number of retries since a proposal was last answered.
     retries: u32,
     /// When all pending proposals were last repeated.
@@ -159,12 +156,11 @@ impl Connection {
             heard: steady,
             unread_bytes: 0,
             asked_about: None,
-            slow: false,
+            pipeline: Pipeline::Open,
             gates: 0,
-            kept_writes: false,
             reconfiguring: None,
             linearizable: false,
-            held: false,
+            proposing: Proposing::Streaming,
             retries: 0,
             repeated: None,
             statistics: ConnectionStatistics::default(),
@@ -209,30 +205,35 @@ impl Connection {
 
     /// Returns whether a new read can be answered immediately. Stalls the pipeline if the read is first in line but
     /// replies are blocked.
-    pub(super) fn may_read(&mut self) -> bool {
-        self.slow |= self.waiting.is_empty() && self.is_kept();
-        self.waiting.is_empty() && !self.slow
+    pub(super) fn admit_read(&mut self) -> bool {
+        if self.waiting.is_empty() && self.are_replies_blocked() {
+            self.pipeline.stall();
+        }
+        self.waiting.is_empty() && !self.pipeline.is_stalled()
     }
 
     /// Whether replies must wait for a slow client or a reconfig.
-    fn is_kept(&self) -> bool {
+    fn are_replies_blocked(&self) -> bool {
         self.asked_about.is_some() || self.reconfiguring.is_some()
     }
 
     /// Returns whether a new write can be proposed immediately. If not, records that it is deferred.
-    pub(super) fn may_propose(&mut self) -> bool {
-        let may = !self.held && !self.slow && self.gates == 0;
-        self.kept_writes |= !may;
+    pub(super) fn admit_write(&mut self) -> bool {
+        let may = self.can_propose() && self.gates == 0;
+        if !may {
+            self.pipeline.defer_write();
+        }
         may
     }
 
     /// Stalls the pipeline while the driver runs a reconfig.
     pub(super) fn begin_reconfiguring(&mut self, reconfiguring: Reconfiguring) {
-        (self.reconfiguring, self.slow) = (Some(reconfiguring), true);
+        self.reconfiguring = Some(reconfiguring);
+        self.pipeline.stall();
     }
 
     /// Marks a read barrier as complete.
-    pub(super) fn passed(&mut self, barrier: RequestId) {
+    pub(super) fn pass_barrier(&mut self, barrier: RequestId) {
         for waiting in &mut self.waiting {
             if let Waiting::Read { gate, .. } = waiting
                 && *gate == Gate::Barrier(barrier)
@@ -300,18 +301,18 @@ impl Connection {
     /// Records a retry and returns the proposals to resend, in order.
     pub(super) fn propose_again(&mut self, now: Time) -> impl Iterator<Item = &Proposal> {
         self.repeated = Some(now);
-        self.proposed_at(now);
-        let may = !self.held && !self.slow;
+        self.record_retry(now);
+        let may = self.can_propose();
         self.sendable().filter(move |_| may)
     }
 
     /// Records a retry and returns only the first proposal, to test whether it is still refused.
     pub(super) fn probe(&mut self, now: Time) -> Option<&Proposal> {
-        self.proposed_at(now);
+        self.record_retry(now);
         self.sendable().next()
     }
 
-    fn proposed_at(&mut self, now: Time) {
+    fn record_retry(&mut self, now: Time) {
         if let Stage::Joining { proposed, .. } = &mut self.stage {
             *proposed = now;
         }
@@ -329,7 +330,7 @@ impl Connection {
 
     /// Resets the retry state, for example after a leader change.
     pub(super) fn forget_retries(&mut self) {
-        (self.retries, self.held) = (0, false);
+        (self.retries, self.proposing) = (0, Proposing::Streaming);
     }
 
     /// Removes the write at the front of the queue if it has this id.
@@ -347,7 +348,7 @@ impl Connection {
     /// Withdraws a write and frees its sequence number, provided that no other server has seen it and nothing else is
     /// queued.
     pub(super) fn take_back(&mut self, id: RequestId) -> Option<Box<PendingWrite>> {
-        let alone = self.waiting.len() == 1 && !self.held;
+        let alone = self.waiting.len() == 1 && !self.is_probing();
         let Some(Waiting::Write(write)) = self.waiting.front().filter(|_| alone) else {
             return None;
         };
@@ -369,8 +370,10 @@ impl Connection {
     /// Removes the read at the front of the queue if it can be answered. A slow client's reads are deferred. The
     /// exception is a read ahead of a proposed write, which must see the current state.
     pub(super) fn take_read(&mut self) -> Option<(Bytes, Time)> {
-        self.slow |= self.is_kept() && self.waiting_writes == 0;
-        let kept = self.slow && self.is_kept();
+        if self.are_replies_blocked() && self.waiting_writes == 0 {
+            self.pipeline.stall();
+        }
+        let kept = self.pipeline.is_stalled() && self.are_replies_blocked();
         match self.take() {
             Some(Waiting::Read { packet, arrived, gate: Gate::Open | Gate::Turn }) if !kept => {
                 Some((packet, arrived))
@@ -382,13 +385,38 @@ impl Connection {
         }
     }
 
-    /// Ends a stall if no read is blocked any more. Returns whether deferred writes must be proposed.
-    pub(super) fn has_caught_up(&mut self) -> bool {
-        let kept = self.is_kept() || matches!(self.waiting.front(), Some(Waiting::Read { .. }));
-        let caught_up = (self.slow || self.kept_writes) && !kept;
-        self.slow &= kept;
-        self.kept_writes &= kept || self.gates > 0;
-        caught_up
+    /// Stops probing, and ends a stall if no read is blocked. Returns whether deferred writes must be proposed.
+    pub(super) fn resume(&mut self) -> bool {
+        let was_probing = self.is_probing();
+        self.proposing = Proposing::Streaming;
+        if self.are_replies_blocked() || matches!(self.waiting.front(), Some(Waiting::Read { .. }))
+        {
+            return was_probing;
+        }
+        let was_open = self.pipeline == Pipeline::Open;
+        self.pipeline.resume(self.gates > 0);
+        was_probing || !was_open
+    }
+
+    /// Whether a refused proposal is holding back later ones.
+    pub(super) fn is_probing(&self) -> bool {
+        self.proposing == Proposing::Probing
+    }
+
+    /// Holds back later proposals after a refusal.
+    pub(super) fn start_probing(&mut self) {
+        self.proposing = Proposing::Probing;
+    }
+
+    /// Stops probing if no request is left to retry.
+    pub(super) fn stop_probing_if_idle(&mut self) {
+        if self.waiting.is_empty() {
+            self.proposing = Proposing::Streaming;
+        }
+    }
+
+    fn can_propose(&self) -> bool {
+        !self.is_probing() && !self.pipeline.is_stalled()
     }
 
     fn take(&mut self) -> Option<Waiting> {

@@ -80,14 +80,14 @@ impl Server {
         }
         let (server, session) = (self.config.node, SessionId(request.session));
         let proposal = if request.session == 0 {
-            self.proposal(|nonce| Body::CreateSession {
+            self.new_proposal(|nonce| Body::CreateSession {
                 server,
                 nonce,
                 password: secret,
                 timeout_ms,
             })
         } else if let Ok(password) = request.password[..].try_into() {
-            self.proposal(|nonce| Body::Attach { session, server, nonce, password, timeout_ms })
+            self.new_proposal(|nonce| Body::Attach { session, server, nonce, password, timeout_ms })
         } else {
             return self.refuse(connection, &request, out);
         };
@@ -98,7 +98,7 @@ impl Server {
     }
 
     /// Completes the handshake once the session command has been applied.
-    pub(super) fn joined(
+    pub(super) fn finish_handshake(
         &mut self,
         connection: ConnectionId,
         outcome: &Outcome,
@@ -118,7 +118,7 @@ impl Server {
             self.close(older, out);
             self.sessions.insert(session, connection);
         }
-        self.liveness.touched_here(session);
+        self.liveness.touch(session);
         let (steady, unix_ms) = (self.liveness.steady(), self.unix_ms);
         self.with(connection, |c| {
             c.stage = Stage::Attached { session, attachment };
@@ -141,7 +141,8 @@ impl Server {
         // Skip proposals from before a restart, because their clients may have received the response.
         let of_this_life = id.0.wrapping_sub(first) < self.next_request.0.wrapping_sub(first);
         if of_this_life && !self.pending.contains_key(&id) {
-            let proposal = self.proposal(|_| Body::Expire { session, attachment: Attachment(1) });
+            let proposal =
+                self.new_proposal(|_| Body::Expire { session, attachment: Attachment(1) });
             out.push(ServiceOutput::Propose(proposal));
         }
     }

@@ -54,7 +54,7 @@ impl Liveness {
     }
 
     /// Records local activity for a session.
-    pub(super) fn touched_here(&mut self, session: SessionId) {
+    pub(super) fn touch(&mut self, session: SessionId) {
         self.touched.insert(session);
     }
 
@@ -69,7 +69,7 @@ impl Liveness {
         self.expires.iter().map(|(session, expiry)| (*session, expiry.at))
     }
 
-    fn ended(&mut self, session: SessionId) {
+    fn remove(&mut self, session: SessionId) {
         self.touched.remove(&session);
         if let Some(expiry) = self.expires.remove(&session) {
             self.due.remove(&(expiry.due, session));
@@ -99,7 +99,7 @@ impl Liveness {
     }
 
     /// Returns the sessions that have timed out, and schedules another check in case the expiry proposal is lost.
-    fn silent(&mut self) -> Vec<SessionId> {
+    fn take_expired(&mut self) -> Vec<SessionId> {
         let mut silent = Vec::new();
         while let Some((at, session)) = self.due.first().copied() {
             if at > self.steady {
@@ -120,7 +120,7 @@ impl Liveness {
 }
 
 impl Server {
-    pub(super) fn leader_changed(
+    pub(super) fn set_leader(
         &mut self,
         now: Time,
         leader: Option<NodeId>,
@@ -129,7 +129,7 @@ impl Server {
     ) {
         self.leader = leader;
         self.leads_since = self.leads().then(|| self.leads_since.unwrap_or(now));
-        self.quorum.leader_is(now, leader.is_some());
+        self.quorum.set_leader_known(now, leader.is_some());
         self.watch_over_sessions(tree);
         self.reap_at = now + self.config.reap_interval;
         if leader.is_none() {
@@ -149,14 +149,14 @@ impl Server {
     }
 
     /// Starts the leader's timer for a session that was created or attached on any server.
-    pub(super) fn session_attached(&mut self, session: SessionId, tree: &Tree) {
+    pub(super) fn track_session(&mut self, session: SessionId, tree: &Tree) {
         if let (true, Some(known)) = (self.leads(), tree.session(session)) {
             self.liveness.grant(session, known.timeout_ms);
         }
     }
 
-    pub(super) fn session_ended(&mut self, session: SessionId) {
-        self.liveness.ended(session);
+    pub(super) fn untrack_session(&mut self, session: SessionId) {
+        self.liveness.remove(session);
     }
 
     /// Reports active sessions to the leader. Even an empty report is sent, because this server needs the
@@ -172,7 +172,7 @@ impl Server {
         }
     }
 
-    pub(super) fn told(
+    pub(super) fn handle_message(
         &mut self,
         now: Time,
         from: NodeId,
@@ -222,10 +222,10 @@ impl Server {
     }
 
     pub(super) fn expire_silent(&mut self, tree: &Tree, out: &mut Outputs) {
-        for id in self.liveness.silent() {
+        for id in self.liveness.take_expired() {
             if let Some(session) = tree.session(id) {
                 let attachment = session.attachment;
-                let proposal = self.proposal(|_| Body::Expire { session: id, attachment });
+                let proposal = self.new_proposal(|_| Body::Expire { session: id, attachment });
                 out.push(ServiceOutput::Propose(proposal));
             }
         }
@@ -293,13 +293,13 @@ mod tests {
         pass(&mut liveness, 3_000);
         liveness.grant(session, 4_000);
         pass(&mut liveness, 3_000);
-        assert_eq!(liveness.silent(), []);
+        assert_eq!(liveness.take_expired(), []);
         pass(&mut liveness, 1_000);
-        assert_eq!(liveness.silent(), [session]);
-        assert_eq!(liveness.silent(), [], "it is proposed again only after a while");
+        assert_eq!(liveness.take_expired(), [session]);
+        assert_eq!(liveness.take_expired(), [], "it is proposed again only after a while");
         pass(&mut liveness, 1_000);
-        assert_eq!(liveness.silent(), [session]);
-        liveness.ended(session);
+        assert_eq!(liveness.take_expired(), [session]);
+        liveness.remove(session);
         assert_eq!((liveness.expires.len(), liveness.due.len()), (0, 0));
     }
 }

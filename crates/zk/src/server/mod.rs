@@ -3,6 +3,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `connection` | what is known of one connection, and the requests that wait on it |
+//! | `pipeline` | the states that hold back queued requests |
 //! | `handshake` | sessions are created and attached |
 //! | `requests` | a packet becomes a proposal, a read or an answer |
 //! | `applied` | outcomes become replies, events become notifications |
@@ -38,6 +39,7 @@ mod liveness;
 mod messages;
 mod monitor;
 mod no_room;
+mod pipeline;
 mod read_only;
 mod reads;
 mod reconfig;
@@ -409,7 +411,7 @@ impl Server {
     }
 
     /// Encodes a command as a proposal with a new id.
-    fn proposal<'a>(&mut self, body: impl FnOnce(RequestId) -> Body<'a>) -> Proposal {
+    fn new_proposal<'a>(&mut self, body: impl FnOnce(RequestId) -> Body<'a>) -> Proposal {
         let id = self.next_request;
         self.next_request = id.next();
         let command = Command { unix_ms: self.unix_ms, body: body(id) };
@@ -438,15 +440,21 @@ impl Server {
     }
 
     /// Resumes replies after a slow client has drained its backlog.
-    fn taken(&mut self, now: Time, connection: ConnectionId, tree: &Tree, out: &mut Outputs) {
+    fn handle_drained(
+        &mut self,
+        now: Time,
+        connection: ConnectionId,
+        tree: &Tree,
+        out: &mut Outputs,
+    ) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         known.unread_bytes -= known.asked_about.take().unwrap_or(0);
         known.heard = self.liveness.steady();
         if let Some(session) = known.session() {
-            self.liveness.touched_here(session);
+            self.liveness.touch(session);
         }
         self.answer_waiting_reads(now, connection, tree, out);
-        self.let_go_on(connection, out);
+        self.resume_reading(connection, out);
     }
 
     /// Closes a connection after sending pending data.
@@ -507,12 +515,12 @@ impl Server {
     /// Retries overdue proposals. After a refusal, only the first is retried until it succeeds.
     fn propose_overdue_again(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.connections.values_mut() {
-            let patience = if connection.held { PROBE_AGAIN } else { PROPOSE_AGAIN };
+            let patience = if connection.is_probing() { PROBE_AGAIN } else { PROPOSE_AGAIN };
             if !connection.is_overdue(now, patience) {
                 continue;
             }
             connection.wait_longer();
-            if connection.held {
+            if connection.is_probing() {
                 out.extend(connection.probe(now).cloned().map(ServiceOutput::Propose));
             } else {
                 out.extend(connection.propose_again(now).cloned().map(ServiceOutput::Propose));
@@ -521,7 +529,7 @@ impl Server {
     }
 
     /// Handles a refused proposal. Later proposals are held back to avoid a sequence gap (ZK-6).
-    fn refused(
+    fn handle_refusal(
         &mut self,
         now: Time,
         id: RequestId,
@@ -531,9 +539,9 @@ impl Server {
     ) {
         let Some(connection) = self.pending.get(&id).copied() else { return };
         if reason == Refusal::NoRoom {
-            return self.no_room(now, connection, id, tree, out);
+            return self.handle_no_room(now, connection, id, tree, out);
         }
-        self.with(connection, |c| c.held = true);
+        self.with(connection, Connection::start_probing);
     }
 
     /// Proposes deleting a batch of expired containers and TTL znodes. Any remainder follows on the next tick.
@@ -545,7 +553,7 @@ impl Server {
         self.reap_at =
             now + if reapable.len() < REAP_MAX { self.config.reap_interval } else { TICK };
         for (path, czxid) in reapable {
-            let proposal = self.proposal(|_| Body::Reap { path, czxid });
+            let proposal = self.new_proposal(|_| Body::Reap { path, czxid });
             out.push(ServiceOutput::Propose(proposal));
         }
     }
@@ -558,7 +566,7 @@ impl Server {
         if now >= self.publish_at && is_news {
             self.publish_at = now + PROPOSE_AGAIN;
             let config = self.config.ensemble.clone();
-            let proposal = self.proposal(|_| Body::Publish { config: &config });
+            let proposal = self.new_proposal(|_| Body::Publish { config: &config });
             out.push(ServiceOutput::Propose(proposal));
         }
     }
@@ -571,7 +579,7 @@ impl Server {
     }
 
     /// Updates this server's role in the ensemble. A non-member disconnects all clients.
-    fn members_changed(&mut self, voters: &[NodeId], learners: &[NodeId], out: &mut Outputs) {
+    fn set_members(&mut self, voters: &[NodeId], learners: &[NodeId], out: &mut Outputs) {
         (self.voters, self.observers) = (voters.len(), learners.len());
         let node = self.config.node;
         self.part = if voters.contains(&node) {
@@ -638,10 +646,10 @@ impl Service for Server {
         match input {
             ServiceInput::Wake if self.tick_at <= now => self.tick(now, tree, out),
             ServiceInput::Wake | ServiceInput::WallClock { .. } => {}
-            ServiceInput::Requested(request) => self.requested(now, request, tree, out),
+            ServiceInput::Requested(request) => self.handle_request(now, request, tree, out),
             ServiceInput::Applied { id, outcome, events, .. } => {
                 self.tell_events(events, tree, out);
-                self.applied(now, id, outcome, tree, out);
+                self.handle_applied(now, id, outcome, tree, out);
                 self.admit_late_comers(now, tree, out);
                 self.answer_reconfigured(now, tree, out);
             }
@@ -649,20 +657,28 @@ impl Service for Server {
                 self.close_all(out);
                 self.watch_over_sessions(tree);
             }
-            ServiceInput::Refused { id, reason } => self.refused(now, id, reason, tree, out),
-            ServiceInput::ReadReady { id } => self.read_ready(now, id, tree, out),
+            ServiceInput::Refused { id, reason } => self.handle_refusal(now, id, reason, tree, out),
+            ServiceInput::ReadReady { id } => self.handle_read_ready(now, id, tree, out),
             ServiceInput::ReadRefused { id, .. } => self.refused_barriers.push(id),
             ServiceInput::Members { voters, learners, .. } => {
-                self.members_changed(&voters, &learners, out);
+                self.set_members(&voters, &learners, out);
             }
-            ServiceInput::Leader { leader, .. } => self.leader_changed(now, leader, tree, out),
-            ServiceInput::Received { from, message } => self.told(now, from, message, tree, out),
+            ServiceInput::Leader { leader, .. } => self.set_leader(now, leader, tree, out),
+            ServiceInput::Received { from, message } => {
+                self.handle_message(now, from, message, tree, out)
+            }
         }
     }
 }
 
 impl Server {
-    fn requested(&mut self, now: Time, request: ClientRequest, tree: &Tree, out: &mut Outputs) {
+    fn handle_request(
+        &mut self,
+        now: Time,
+        request: ClientRequest,
+        tree: &Tree,
+        out: &mut Outputs,
+    ) {
         match request {
             ClientRequest::Opened { connection, peer, port, secret, certificate } => {
                 let like = self.per_address.entry(peer).or_default();
@@ -682,7 +698,7 @@ impl Server {
                 self.connections.insert(connection, opened);
             }
             ClientRequest::Packet { connection, packet } => {
-                self.packet(now, connection, packet, tree, out);
+                self.handle_packet(now, connection, packet, tree, out);
             }
             ClientRequest::FourLetterWord { connection, word, by_administrator } => {
                 self.statistics.received += 1;
@@ -698,7 +714,7 @@ impl Server {
                 self.close(connection, out);
             }
             ClientRequest::Barrier { connection } => {
-                self.barrier(connection, out);
+                self.start_barrier(connection, out);
             }
             ClientRequest::AdminCommand { connection, name } => {
                 let bytes = self.answer_admin(now, &name, tree).into();
@@ -709,9 +725,9 @@ impl Server {
                 self.close_if_answered(connection, out);
             }
             ClientRequest::Closed { connection } => self.forget(connection),
-            ClientRequest::Out { connection } => self.taken(now, connection, tree, out),
-            ClientRequest::HostFacts(facts) => self.host_is(*facts, out),
-            ClientRequest::Serving => self.quorum.is_serving(),
+            ClientRequest::Out { connection } => self.handle_drained(now, connection, tree, out),
+            ClientRequest::HostFacts(facts) => self.set_host_facts(*facts, out),
+            ClientRequest::Serving => self.quorum.start_serving(),
             ClientRequest::Ensemble { config } => {
                 (self.config.ensemble, self.publish_at) = (config, now);
                 if self.leads() {
@@ -719,7 +735,7 @@ impl Server {
                 }
             }
             ClientRequest::Reconfigured { id, outcome } => {
-                self.reconfigured(now, id, outcome, tree, out);
+                self.handle_reconfigured(now, id, outcome, tree, out);
             }
         }
     }

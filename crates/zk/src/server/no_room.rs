@@ -41,7 +41,7 @@ impl Server {
     }
 
     /// Stores the host information that the driver sends every second.
-    pub(super) fn host_is(&mut self, facts: HostFacts, out: &mut Outputs) {
+    pub(super) fn set_host_facts(&mut self, facts: HostFacts, out: &mut Outputs) {
         let was_on_reserve = self.is_on_reserve();
         self.host = facts;
         if self.is_on_reserve() && !was_on_reserve {
@@ -53,7 +53,7 @@ impl Server {
     }
 
     /// Handles a proposal that was refused locally for lack of disk space.
-    pub(super) fn no_room(
+    pub(super) fn handle_no_room(
         &mut self,
         now: Time,
         connection: ConnectionId,
@@ -71,6 +71,6 @@ impl Server {
         if since.is_some_and(|since| since + PATIENCE <= now) {
             return self.close(connection, out);
         }
-        self.with(connection, |c| c.held = true);
+        self.with(connection, Connection::start_probing);
     }
 }

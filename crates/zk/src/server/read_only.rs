@@ -30,11 +30,11 @@ impl Quorum {
         Self { serving: !early, lost: Some(Time::ZERO) }
     }
 
-    pub(super) fn is_serving(&mut self) {
+    pub(super) fn start_serving(&mut self) {
         self.serving = true;
     }
 
-    pub(super) fn leader_is(&mut self, now: Time, known: bool) {
+    pub(super) fn set_leader_known(&mut self, now: Time, known: bool) {
         self.lost = if known { None } else { self.lost.or(Some(now)) };
     }
 

@@ -105,7 +105,7 @@ impl Server {
             _ => {}
         }
         let identities = self.identities(connection).to_vec();
-        match self.other_record(connection, &request, &identities, tree) {
+        match self.answer_other(connection, &request, &identities, tree) {
             Ok(write) => {
                 let reply = packet(ReplyHeader::ok(header.xid, tree.last_zxid()), write);
                 if self.is_too_long(reply.len()) {
@@ -248,7 +248,7 @@ impl Server {
     }
 
     /// Builds the reply body for the less common requests.
-    fn other_record(
+    fn answer_other(
         &mut self,
         connection: ConnectionId,
         request: &Request<'_>,

@@ -87,7 +87,7 @@ impl Server {
     }
 
     /// Handles the driver's result for a reconfig.
-    pub(super) fn reconfigured(
+    pub(super) fn handle_reconfigured(
         &mut self,
         now: Time,
         id: RequestId,
@@ -144,6 +144,6 @@ impl Server {
         self.account(now, connection, pending.header, pending.arrived, tree);
         self.write(connection, reply, out);
         self.answer_waiting_reads(now, connection, tree, out);
-        self.let_go_on(connection, out);
+        self.resume_reading(connection, out);
     }
 }

@@ -16,7 +16,7 @@ use crate::wire::{ReplyHeader, Request, RequestHeader, packet};
 const IDENTITY_BYTES_MAX: usize = 16 << 10;
 
 impl Server {
-    pub(super) fn packet(
+    pub(super) fn handle_packet(
         &mut self,
         now: Time,
         connection: ConnectionId,
@@ -47,8 +47,8 @@ impl Server {
                 self.keep_early(connection, &packet, out);
             }
             Stage::Attached { session, .. } => {
-                self.liveness.touched_here(session);
-                self.request(now, connection, packet, tree, out);
+                self.liveness.touch(session);
+                self.handle_session_packet(now, connection, packet, tree, out);
             }
             Stage::ReadOnly => self.request_read_only(now, connection, &packet, tree, out),
         }
@@ -80,10 +80,10 @@ impl Server {
         for packet in std::mem::take(&mut known.early) {
             self.hear(now, connection, packet, tree, out);
         }
-        self.let_go_on(connection, out);
+        self.resume_reading(connection, out);
     }
 
-    fn request(
+    fn handle_session_packet(
         &mut self,
         now: Time,
         connection: ConnectionId,
@@ -107,11 +107,11 @@ impl Server {
                 self.read_in_turn(now, connection, (packet, Gate::Turn), tree, out);
             }
             _ => {
-                let gate = self.gate(connection, out);
+                let gate = self.start_gate(connection, out);
                 self.read_in_turn(now, connection, (packet, gate), tree, out);
             }
         }
-        self.hold_back(connection, out);
+        self.apply_backpressure(connection, out);
     }
 
     /// Answers pings and authentication requests, which touch no znode and bypass the queue.
@@ -127,20 +127,24 @@ impl Server {
             Request::Auth { scheme, data } => {
                 self.authenticate(connection, header, scheme, data, tree, out);
             }
-            Request::Sasl { token } => self.sasl(connection, header, token, tree, out),
+            Request::Sasl { token } => self.handle_sasl(connection, header, token, tree, out),
             _ => self.reply_done(connection, header, tree, out),
         }
     }
 
     /// Starts a new barrier for a read if the connection requires linearizable reads (ZK-8).
-    fn gate(&mut self, connection: ConnectionId, out: &mut Outputs) -> Gate {
+    fn start_gate(&mut self, connection: ConnectionId, out: &mut Outputs) -> Gate {
         if !self.connections.get(&connection).is_some_and(|known| known.linearizable) {
             return Gate::Open;
         }
-        Gate::Barrier(self.barrier(connection, out))
+        Gate::Barrier(self.start_barrier(connection, out))
     }
 
-    pub(super) fn barrier(&mut self, connection: ConnectionId, out: &mut Outputs) -> RequestId {
+    pub(super) fn start_barrier(
+        &mut self,
+        connection: ConnectionId,
+        out: &mut Outputs,
+    ) -> RequestId {
         let id = self.next_request;
         self.next_request = id.next();
         self.barriers.insert(id, connection);
@@ -149,15 +153,21 @@ impl Server {
     }
 
     /// Answers the reads that were waiting only for this barrier.
-    pub(super) fn read_ready(&mut self, now: Time, id: RequestId, tree: &Tree, out: &mut Outputs) {
+    pub(super) fn handle_read_ready(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        tree: &Tree,
+        out: &mut Outputs,
+    ) {
         let Some(connection) = self.barriers.remove(&id) else { return };
         if !self.connections.contains_key(&connection) {
             let bytes = Bytes::from_static(b"up to date");
             return out.push(ServiceOutput::Reply(ClientReply::Write { connection, bytes }));
         }
-        self.with(connection, |c| c.passed(id));
+        self.with(connection, |c| c.pass_barrier(id));
         self.answer_waiting_reads(now, connection, tree, out);
-        self.let_go_on(connection, out);
+        self.resume_reading(connection, out);
     }
 
     /// Answers a read, or queues it until its barrier and the connection's earlier writes complete.
@@ -170,7 +180,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
-        if known.may_read() && !matches!(gate, Gate::Barrier(_)) {
+        if known.admit_read() && !matches!(gate, Gate::Barrier(_)) {
             return self.answer_read(now, connection, &packet, now, tree, out);
         }
         // Copy the packet so that it does not pin the larger receive buffer.
@@ -194,9 +204,9 @@ impl Server {
         known.next_sequence += 1;
         let identities = known.identities.clone();
         let proposal =
-            self.proposal(|_| Body::Write { session, attachment, sequence, identities, op });
+            self.new_proposal(|_| Body::Write { session, attachment, sequence, identities, op });
         self.pending.insert(proposal.id(), connection);
-        if self.connections.get_mut(&connection).is_some_and(Connection::may_propose) {
+        if self.connections.get_mut(&connection).is_some_and(Connection::admit_write) {
             out.push(ServiceOutput::Propose(proposal.clone()));
         }
         let write =
@@ -213,7 +223,7 @@ impl Server {
     }
 
     /// Backpressure: pauses a connection that has too many queued requests (ZK-20).
-    fn hold_back(&mut self, connection: ConnectionId, out: &mut Outputs) {
+    fn apply_backpressure(&mut self, connection: ConnectionId, out: &mut Outputs) {
         let config = &self.config;
         if let Some(known) = self.connections.get_mut(&connection)
             && !known.paused
@@ -227,7 +237,7 @@ impl Server {
     }
 
     /// Resumes a paused connection whose queue has drained, or closes a half-closed one that is finished.
-    pub(super) fn let_go_on(&mut self, connection: ConnectionId, out: &mut Outputs) {
+    pub(super) fn resume_reading(&mut self, connection: ConnectionId, out: &mut Outputs) {
         self.close_if_answered(connection, out);
         let config = &self.config;
         if let Some(known) = self.connections.get_mut(&connection)
@@ -256,7 +266,7 @@ impl Server {
             "digest" => std::str::from_utf8(data).ok().map(digest_identity).map(Some),
             "ip" => Some(None),
             // This scheme adds no identity. It selects linearizable or default reads (ZK-8).
-            "quorate" => self.wished(connection, data).then_some(None),
+            "quorate" => self.set_read_mode(connection, data).then_some(None),
             _ => None,
         };
         let held: usize = self.identities(connection).iter().map(|known| known.id.len()).sum();
@@ -267,13 +277,13 @@ impl Server {
         };
         let is_super = identity.is_some()
             && identity.as_ref().map(|known| &known.id) == self.config.super_digest.as_ref();
-        self.has_proven(connection, identity, is_super);
+        self.add_identity(connection, identity, is_super);
         // ZooKeeper answers auth with zxid 0.
         self.write(connection, packet(ReplyHeader::ok(header.xid, Zxid(0)), |_| {}), out);
     }
 
     /// Sets the connection's read consistency. Returns false for an unknown mode.
-    fn wished(&mut self, connection: ConnectionId, wish: &[u8]) -> bool {
+    fn set_read_mode(&mut self, connection: ConnectionId, wish: &[u8]) -> bool {
         let linearizable = match wish {
             b"linearizable" => true,
             b"local" => self.config.linearizable_reads,
@@ -283,7 +293,12 @@ impl Server {
         true
     }
 
-    fn has_proven(&mut self, connection: ConnectionId, identity: Option<Identity>, is_super: bool) {
+    fn add_identity(
+        &mut self,
+        connection: ConnectionId,
+        identity: Option<Identity>,
+        is_super: bool,
+    ) {
         let superuser = is_super.then(Identity::superuser);
         if let Some(known) = self.connections.get_mut(&connection) {
             for identity in identity.into_iter().chain(superuser) {
@@ -296,7 +311,7 @@ impl Server {
 
     /// Handles a SASL token. An empty token requests a challenge, and any other token answers it. Failure closes the
     /// connection.
-    fn sasl(
+    fn handle_sasl(
         &mut self,
         connection: ConnectionId,
         header: RequestHeader,
@@ -305,9 +320,9 @@ impl Server {
         out: &mut Outputs,
     ) {
         let answer = if token.is_empty() {
-            self.sasl_challenge(connection)
+            self.start_sasl(connection)
         } else {
-            self.sasl_response(connection, token)
+            self.finish_sasl(connection, token)
         };
         let Some(answer) = answer else {
             self.statistics.auth_failed += 1;
@@ -318,7 +333,7 @@ impl Server {
         self.write(connection, packet(header, |body| body.buffer(Some(&answer))), out);
     }
 
-    fn sasl_challenge(&mut self, connection: ConnectionId) -> Option<Vec<u8>> {
+    fn start_sasl(&mut self, connection: ConnectionId) -> Option<Vec<u8>> {
         let known = self.connections.get_mut(&connection)?;
         // Hash the connection's secret, so that the nonce is unique but does not reveal the session password.
         let nonce = Sha1::new().chain_update(known.secret).chain_update("sasl").finalize();
@@ -326,12 +341,12 @@ impl Server {
         Some(known.sasl.insert(Exchange::new(nonce)).challenge())
     }
 
-    fn sasl_response(&mut self, connection: ConnectionId, token: &[u8]) -> Option<Vec<u8>> {
+    fn finish_sasl(&mut self, connection: ConnectionId, token: &[u8]) -> Option<Vec<u8>> {
         let exchange = self.connections.get_mut(&connection)?.sasl.take()?;
         let proven = exchange.judge(token, &self.config.sasl_passwords).ok()?;
         let is_super = self.config.sasl_super_user.as_ref() == Some(&proven.user);
         let identity = Identity { scheme: "sasl".into(), id: proven.user };
-        self.has_proven(connection, Some(identity), is_super);
+        self.add_identity(connection, Some(identity), is_super);
         Some(proven.answer)
     }
 

@@ -96,7 +96,7 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    pub(super) fn answered(&mut self, now: Time, arrived: Time, opcode: i32) {
+    pub(super) fn record_answer(&mut self, now: Time, arrived: Time, opcode: i32) {
         let took = now.since(arrived);
         self.latencies.add(took.as_micros() as u64);
         self.answers.add(took);
@@ -124,7 +124,7 @@ pub(super) struct LastRequest {
 }
 
 impl ConnectionStatistics {
-    pub(super) fn answered(&mut self, now: Time, arrived: Time, last: LastRequest) {
+    pub(super) fn record_answer(&mut self, now: Time, arrived: Time, last: LastRequest) {
         self.latencies.add(now.since(arrived).as_micros() as u64);
         self.last = Some(last);
     }

@@ -41,7 +41,7 @@ impl Tree {
             if kept {
                 tree.add_imported(path, znode);
             } else if let Some(parent) = path::parent(path) {
-                tree.change(parent, |node| node.child_changed(founding.zxid, false));
+                tree.change(parent, |node| node.record_child_change(founding.zxid, false));
             }
         }
         tree.add_system_znodes();

@@ -199,7 +199,7 @@ impl Node {
     }
 
     /// Records the creation or deletion of a child.
-    pub(crate) fn child_changed(&mut self, zxid: Zxid, created: bool) {
+    pub(crate) fn record_child_change(&mut self, zxid: Zxid, created: bool) {
         let family = self.family_mut();
         family.pzxid = zxid;
         family.created += u64::from(created);

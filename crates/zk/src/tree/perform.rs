@@ -21,7 +21,7 @@ impl Tree {
                 let stat = node.stat();
                 self.add(node);
                 events.push(Event::Created { path: path.clone(), acl });
-                self.child_changed(at, &path, true, events);
+                self.record_child_change(at, &path, true, events);
                 let bytes = data.map_or(0, <[u8]>::len) as i64;
                 self.count_quota(&path, Usage { count: 1, bytes });
                 self.begin_count(&path);
@@ -80,7 +80,7 @@ impl Tree {
             self.set_aside(parent);
             self.unmark_reapable(parent);
         }
-        self.quotas.added(node.path());
+        self.quotas.register(node.path());
         let slot = self.nodes.insert(parent, node);
         self.mark_reapable(slot);
         parent.into_iter().for_each(|parent| self.mark_reapable(parent));
@@ -108,17 +108,17 @@ impl Tree {
         self.bytes -= node.bytes();
         let acl = self.acls.list(node.acl).clone();
         events.push(Event::Deleted { path: path.to_string(), acl });
-        self.child_changed(at, path, false, events);
-        self.quotas.removed(path);
+        self.record_child_change(at, path, false, events);
+        self.quotas.unregister(path);
         let bytes = -i64::from(node.stat().data_length);
         self.count_quota(path, Usage { count: -1, bytes });
         self.acls.release(node.acl);
     }
 
     /// Records that the parent of `path` gained or lost a child. Its version and mzxid do not change.
-    fn child_changed(&mut self, at: At, path: &str, created: bool, events: &mut Vec<Event>) {
+    fn record_child_change(&mut self, at: At, path: &str, created: bool, events: &mut Vec<Event>) {
         let Some(parent) = path::parent(path) else { return };
-        self.change(parent, |node| node.child_changed(at.zxid, created));
+        self.change(parent, |node| node.record_child_change(at.zxid, created));
         let acl = self.acl_of(parent);
         events.push(Event::ChildrenChanged { path: parent.to_string(), acl });
     }

@@ -130,7 +130,7 @@ impl<'t> Planner<'t> {
         if up.ephemeral {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
-        self.fits_quota(&path, Usage { count: 1, bytes: length(data) })?;
+        self.charge_quota(&path, Usage { count: 1, bytes: length(data) })?;
         let kind = Kind::of(mode, self.session);
         let facts = Facts {
             version: 0,
@@ -160,7 +160,7 @@ impl<'t> Planner<'t> {
             return Err(ErrorCode::NotEmpty);
         }
         let bytes = facts.data_length;
-        self.fits_quota(path, Usage { count: -1, bytes: -bytes })?;
+        self.charge_quota(path, Usage { count: -1, bytes: -bytes })?;
         self.remember(parent, Some(Facts { children: up.children - 1, ..up }));
         self.remember(path, None);
         Ok(Planned::Delete { path })
@@ -175,7 +175,7 @@ impl<'t> Planner<'t> {
         let facts = self.facts_of_valid(path)?;
         self.allowed(&facts, perms::WRITE)?;
         let data_length = length(data);
-        self.fits_quota(path, Usage { count: 0, bytes: data_length - facts.data_length })?;
+        self.charge_quota(path, Usage { count: 0, bytes: data_length - facts.data_length })?;
         version_fits(version, facts.version)?;
         let version = next_version(facts.version);
         self.remember(path, Some(Facts { version, data_length, ..facts }));
@@ -210,7 +210,7 @@ impl<'t> Planner<'t> {
     }
 
     /// Checks the growth against the quota and records it for later operations of a multi.
-    fn fits_quota(&mut self, path: &str, growth: Usage) -> Result<(), ErrorCode> {
+    fn charge_quota(&mut self, path: &str, growth: Usage) -> Result<(), ErrorCode> {
         let Some(limited) = self.tree.quotas.nearest(path) else { return Ok(()) };
         let before = self.growth.get(limited).copied().unwrap_or_default();
         if !self.tree.has_room(limited, before, growth) {

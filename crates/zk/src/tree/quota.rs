@@ -56,14 +56,14 @@ impl Quotas {
     }
 
     /// Registers a quota if the new znode defines one.
-    pub(super) fn added(&mut self, path: &str) {
+    pub(super) fn register(&mut self, path: &str) {
         if let Some(limited) = subject(path, LIMITS) {
             self.limited.insert(limited.into());
         }
     }
 
     /// Removes a quota if the deleted znode defined one.
-    pub(super) fn removed(&mut self, path: &str) {
+    pub(super) fn unregister(&mut self, path: &str) {
         if let Some(limited) = subject(path, LIMITS) {
             self.limited.remove(limited);
         }
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(subject("/a/zookeeper_limits", LIMITS), None);
         let mut quotas = Quotas::default();
         for path in ["/a", "/a/b/c"] {
-            quotas.added(&format!("/zookeeper/quota{path}/zookeeper_limits"));
+            quotas.register(&format!("/zookeeper/quota{path}/zookeeper_limits"));
         }
         let nearest = ["/a/x", "/a/b/c/d", "/ab", "/a"].map(|path| quotas.nearest(path));
         assert_eq!(nearest, [Some("/a"), Some("/a/b/c"), None, Some("/a")]);
