@@ -3,17 +3,17 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `gated` | one process of any protocol: carries out its outputs, holds back what must be durable first |
-//! | `group` | one Raft group: a replica behind its gate, and the front that its clients meet |
-//! | `node` | all groups of a node: who is told what, and who is due |
+//! | `gated` | executes a process's outputs once the writes they depend on are durable |
+//! | `group` | one Raft group: a replica behind its gate, and its client-facing front |
+//! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
 //! | `following` | how a node follows the list of members |
-//! | `younger` | how groups begin in a cluster that is older than they are |
+//! | `younger` | adds groups to an existing cluster |
 //!
 //! ```text
-//!   messages, requests, news of the log ─▶ Node ─▶ Group ─▶ Gated<Replica> ─▶ Environment: log, members
+//!   messages, requests, storage events ──▶ Node ─▶ Group ─▶ Gated<Replica> ─▶ Environment: log, members
 //!                                            ▲                    └─▶ Front: clients
-//!                                            └─ who is due? ◀─ Deadlines
+//!                                            └─ due timers  ◀─ Deadlines
 //! ```
 //!
 //! Invariant: outputs that depend on a write are released in order, after the write is durable (`contracts::Gate`).

@@ -101,7 +101,7 @@ impl Durability {
     pub(crate) fn record_durable(&mut self, mark: WriteMark) {
         assert!(
             mark <= self.mark,
-            "the disk vouches for {mark}, but only {} was written",
+            "the disk reports {mark} as durable, but only {} was written",
             self.mark
         );
         self.durable = self.durable.max(mark);

@@ -48,7 +48,7 @@ enum Stage {
 
 impl Raft {
     /// Handles `AppendEntries` (section 5.3; Figure 2, receiver rules 2 to 5).
-    #[expect(clippy::too_many_arguments, reason = "the message, taken apart")]
+    #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
     pub(crate) fn append_entries(
         &mut self,
         now: Time,
@@ -162,7 +162,7 @@ impl Raft {
 
     /// Handles `InstallSnapshot` (Figure 13), accepting chunks in order. A stale snapshot is answered with the local
     /// match index.
-    #[expect(clippy::too_many_arguments, reason = "the message, taken apart")]
+    #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
     pub(crate) fn install_snapshot(
         &mut self,
         now: Time,

@@ -149,7 +149,7 @@ impl Leader {
             return Some((Time::ZERO, "entries to replicate"));
         }
         if self.progress.values().any(untold) {
-            return Some((Time::ZERO, "a commit index to tell"));
+            return Some((Time::ZERO, "commit index to send"));
         }
         if self.confirming.has_new() && commit >= self.first {
             return Some((Time::ZERO, "reads to confirm"));
@@ -159,7 +159,7 @@ impl Leader {
             return heartbeat.filter(|_| some_away);
         }
         let give_up = self.transfer.as_ref().map(|transfer| (transfer.give_up_at, "transfer"));
-        let check = Some((self.quorum_check_at, "is a majority there?"));
+        let check = Some((self.quorum_check_at, "quorum check"));
         let rest = self.feed_again_at.map(|at| (at, "more entries to replicate"));
         [check, heartbeat, give_up, rest].into_iter().flatten().min()
     }

@@ -11,18 +11,18 @@
 //! | 5.3: replication, the receiver's side; Figure 13: InstallSnapshot | `follower` |
 //! | 5.3: replication, the leader's side; thesis 10.2.1: pipelining | `replication` |
 //! | 5.4.2 (Figure 8): the commit rule; thesis 6.2: a leader without a majority steps down | `leader`, `context` |
-//! | `nextIndex`, `matchIndex`, the window of what is on its way | `progress` |
-//! | 6, thesis 4: changes of members by joint consensus, learners | `change` |
+//! | `nextIndex`, `matchIndex`, flow control | `progress` |
+//! | 6, thesis 4: membership changes by joint consensus, learners | `change` |
 //! | 6: members, majorities | `membership` |
 //! | thesis 6.4: reads without a log entry, by a round or by a lease | `read_index`, `rounds` |
-//! | thesis 3.10: leadership on request | `transfer` |
-//! | the log, its terms, what of it is in memory | `log` |
+//! | thesis 3.10: leadership transfer | `transfer` |
+//! | the log, its terms and its in-memory tail | `log` |
 //! | "persisted before responding to RPCs" | `durability` |
 //! | 7: snapshots, taken and sent | `taking`, `sending` |
-//! | not in the paper: many groups in a process, idle ones sleep | `hibernate` |
-//! | not in the paper: a group that is younger than its cluster | `bootstrap` |
-//! | FAST '18: what a member's disk lost comes back from a leader; where nobody has it, the member says so | `mending` |
-//! | not in the paper: what goes on while a disk is full | `room` |
+//! | not in the paper: hibernation of idle groups | `hibernate` |
+//! | not in the paper: adding a group to an existing cluster | `bootstrap` |
+//! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `mending` |
+//! | not in the paper: behaviour on a full disk | `room` |
 //!
 //! **Durability is encoded in the types.** Every write has an increasing mark. An acknowledgement or vote is sent only
 //! once its mark is durable, and only then does a server count itself. A leader writes to its own disk in parallel with

@@ -119,7 +119,7 @@ impl Wire for Membership {
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let version = input.u8()?;
         if !(1..=2).contains(&version) {
-            return Err(Malformed("unknown version of a membership"));
+            return Err(Malformed("unknown membership version"));
         }
         let mut set = || -> Result<BTreeSet<NodeId>, Malformed> {
             (0..input.count(8)?).map(|_| input.u64().map(NodeId)).collect()

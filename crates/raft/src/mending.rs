@@ -128,7 +128,7 @@ impl Raft {
     /// When this server becomes stranded unless it hears from a leader.
     pub(crate) fn mending_deadline(&self) -> Option<(Time, &'static str)> {
         let at = self.mending.stranded_at.filter(|_| !self.is_whole())?;
-        Some((at, "nobody to mend what is damaged"))
+        Some((at, "log repair timeout"))
     }
 
     /// Restarts the stranded timer, at startup or after hearing from a leader.

@@ -166,7 +166,7 @@ impl Process for Raft {
             (Role::Leader(leader), _) => leader.deadline(self.commit),
             (_, None) => Some((Time::ZERO, "start")),
             (_, Some(at)) if self.sleeping || !self.is_electable() => {
-                let seeks = self.seeks_leader().then_some((at, "a leader to ask for"));
+                let seeks = self.seeks_leader().then_some((at, "look for the leader"));
                 [self.mending_deadline(), seeks].into_iter().flatten().min()
             }
             (Role::Follower, Some(at)) => Some((at, "election timeout")),

@@ -143,10 +143,10 @@ impl Raft {
         let oldest = self.reads.batches.front()?;
         let to_ask = self.reads.batches.iter().any(|batch| batch.attempt.is_none());
         if self.leader.is_some() && (to_ask || self.asked_another()) {
-            return Some((Time::ZERO, "reads to ask the leader for"));
+            return Some((Time::ZERO, "request a read index"));
         }
-        let give_up = (oldest.since + self.read_patience(), "reads given up");
-        let again = self.leader.map(|_| (self.reads.ask_again_at, "reads asked again"));
+        let give_up = (oldest.since + self.read_patience(), "read timeout");
+        let again = self.leader.map(|_| (self.reads.ask_again_at, "retry reads"));
         [Some(give_up), again].into_iter().flatten().min()
     }
 

@@ -161,8 +161,8 @@ impl<S: Service> Process for Replica<S> {
             return Some((Time::ZERO, "batched work"));
         }
         let service = if self.loading.is_on() { None } else { self.service.deadline() };
-        let question = self.leader_full.map(|full| (full.ask_at, "has the leader room again?"));
-        let rest = self.has_more_to_do().then_some((self.go_on_at, "the rest of a long work"));
+        let question = self.leader_full.map(|full| (full.ask_at, "probe the leader's disk space"));
+        let rest = self.has_more_to_do().then_some((self.go_on_at, "resume applying or loading"));
         [self.raft.deadline(), service, question, rest].into_iter().flatten().min()
     }
 

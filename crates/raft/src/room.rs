@@ -2,11 +2,10 @@
 //!
 //! ```text
 //!              leads                               follows
-//!   Little     refuses proposals, but for vital    takes entries; says that it should not lead
-//!              ones; hands over to a voter with
-//!              room
-//!   Reserve    refuses all                         takes no entries, and is sent none until it says otherwise;
-//!                                                  votes and answers, for which the reserve is
+//!   Little     accepts only vital proposals;       accepts entries; reports low space
+//!              hands over to a voter with space
+//!   Reserve    refuses all proposals               accepts no entries, and gets none until it reports space;
+//!                                                  uses the reserve to keep voting and responding
 //! ```
 //!
 //! A leader with enough space also refuses proposals if a majority is low on space, because they could not commit.

@@ -38,7 +38,7 @@ impl Leader {
     }
 
     /// Sends a chunk that was read from disk. Restarts the transfer if a newer snapshot has replaced the file.
-    #[expect(clippy::too_many_arguments, reason = "the news, taken apart")]
+    #[expect(clippy::too_many_arguments, reason = "the fields of one event")]
     pub(crate) fn send_piece(
         &mut self,
         cx: &Context<'_>,

@@ -54,7 +54,7 @@ impl<M: Wire> Wire for ReplicaMessage<M> {
                 Self::NotTaken { ids: ids.collect::<Result<_, _>>()?, reason }
             }
             replica_tag::SERVICE => Self::Service(M::decode(input)?),
-            _ => return Err(Malformed("unknown kind of a replica's message")),
+            _ => return Err(Malformed("unknown replica message type")),
         })
     }
 }
@@ -236,7 +236,7 @@ fn decode_body(kind: u8, input: &mut WireReader<'_>) -> Result<Body, Malformed> 
         }
         tag::HIBERNATE => Body::Hibernate { last: input.entry_id()?, round: input.u64()? },
         tag::HIBERNATING => Body::Hibernating { round: input.u64()? },
-        _ => return Err(Malformed("unknown kind of a Raft message")),
+        _ => return Err(Malformed("unknown Raft message type")),
     })
 }
 

@@ -63,23 +63,25 @@ pub type Younger = BTreeMap<GroupId, Bytes>;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum NotChanged {
     /// The roster does not have the expected version.
-    #[error("the list of members has another version by now")]
+    #[error("the member list has changed in the meantime")]
     OtherVersion,
     /// The result would have no voter, a duplicate address or too many members, or the publishing member does not
     /// exist.
-    #[error("a list needs a voter, one address for each member, and at most {MEMBERS_MAX} members")]
+    #[error(
+        "a cluster needs at least one voter, a distinct address for each member, and at most {MEMBERS_MAX} members"
+    )]
     Meaningless,
     /// A member's address would not be usable from other hosts.
-    #[error("a member needs an address under which the others find it, not 0.0.0.0")]
+    #[error("a member needs an address that the other members can reach, not 0.0.0.0")]
     NoAddress,
     /// A majority of the new voters is unreachable or too far behind. The change was rolled back.
-    #[error("a majority of the new voters cannot be reached, or lacks too much")]
+    #[error("a majority of the new voters is unreachable or too far behind")]
     NoQuorum,
     /// Another change is in progress.
-    #[error("another change of members is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// No quorum responded, so the change may or may not have taken effect.
-    #[error("no majority of the members answers: it may have happened")]
+    #[error("no majority of the members responded; the change may still take effect")]
     Unknown,
 }
 
@@ -137,7 +139,7 @@ impl Wire for Command {
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         if input.u8()? != 1 {
-            return Err(Malformed("unknown version of a change of members"));
+            return Err(Malformed("unknown membership change version"));
         }
         let (by, nonce) = (NodeId(input.u64()?), RequestId(input.u64()?));
         let base = decode_list(input)?;

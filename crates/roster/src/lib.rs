@@ -14,10 +14,10 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `list` | members, and the list of them with its version |
-//! | `change` | what may be asked, and what comes of it: the state machine |
-//! | `registrar` | the service in front of it: proposes, and tells of each new list |
-//! | `plan` | the next act of one group's leader towards the list |
+//! | `list` | members and the versioned roster |
+//! | `change` | roster changes and the state machine |
+//! | `registrar` | the service that proposes changes and reports new rosters |
+//! | `plan` | a group leader's next step towards the roster |
 //!
 //! This crate contains no networking or Raft code, and treats published member details as opaque text.
 

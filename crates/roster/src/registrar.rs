@@ -72,7 +72,7 @@ impl Wire for Silence {
     }
 
     fn decode(_: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        Err(Malformed("registrars tell each other nothing"))
+        Err(Malformed("unexpected message between registrars"))
     }
 }
 
@@ -170,7 +170,7 @@ impl Service for Registrar {
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let first = self.pending.values().map(|pending| pending.again_at.min(pending.until)).min();
-        first.map(|at| (at, "a change of members is not answered"))
+        first.map(|at| (at, "retry a membership change"))
     }
 
     fn step(

@@ -106,7 +106,7 @@ impl Caller {
         }
         // The limit applies to the range from the oldest unsettled call, including gaps.
         if member.next.0 - member.unacknowledged().0 >= CALLS_MAX as u64 {
-            return Err(Failure::Refused("too many calls wait for that member"));
+            return Err(Failure::Refused("too many calls to that member are pending"));
         }
         let sequence = member.next;
         member.next = Sequence(sequence.0 + 1);

@@ -4,9 +4,9 @@
 //!
 //! | spec | here |
 //! | --- | --- |
-//! | RPC-1, RPC-6: what became of a call; deadlines, cancellation, bounds | `caller` |
+//! | RPC-1, RPC-6: call outcomes, deadlines, cancellation, bounds | `caller` |
 //! | RPC-2: at least once, for calls declared idempotent | `caller`, [`Repeat`] |
-//! | RPC-3: at most once, with kept replies | `callee` |
+//! | RPC-3: at most once, with cached replies | `callee` |
 //!
 //! **At most once, even across callee restarts.** A restarted callee forgets which calls it ran. Each call therefore
 //! names the incarnation ([`Life`]) that may run it, and any other incarnation refuses it. A caller that does not know

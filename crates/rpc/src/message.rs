@@ -143,7 +143,7 @@ impl Wire for Message {
             tag::FAILED => Verdict::Run(Outcome::Failed(input.str()?.to_string())),
             tag::OTHER_LIFE => Verdict::OtherLife(Life(input.u64()?)),
             tag::REFUSED => Verdict::Refused,
-            _ => return Err(Malformed("unknown kind of a call's message")),
+            _ => return Err(Malformed("unknown RPC message type")),
         };
         Ok(Self::Answer(Answer { caller, sequence, verdict }))
     }

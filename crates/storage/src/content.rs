@@ -36,13 +36,13 @@ impl<R: Read> SnapshotContent<R> {
         let cluster = ClusterId(number(8));
         let membership = (number(FIXED_HEADER_BYTES - 8) as u32) as usize;
         if membership > MEMBERSHIP_BYTES_MAX {
-            return Err(damaged("its header does not read"));
+            return Err(damaged("its header is unreadable"));
         }
         header.resize(FIXED_HEADER_BYTES + membership + 4, 0);
         file.read_exact(&mut header[FIXED_HEADER_BYTES..])?;
         let identity = Identity { cluster, node: NodeId(0), incarnation: Incarnation(0) };
         let (group, meta, _) =
-            read_header(&header, &identity).ok_or(damaged("its header does not read"))?;
+            read_header(&header, &identity).ok_or(damaged("its header is unreadable"))?;
         Ok((group, meta, Self { file, piece: Bytes::new(), total: 0, ended: false }))
     }
 
@@ -62,7 +62,7 @@ impl<R: Read> SnapshotContent<R> {
             return if self.ended {
                 Ok(())
             } else {
-                Err(damaged("its end does not fit its content"))
+                Err(damaged("its trailer does not match its content"))
             };
         }
         self.piece = read_piece(&frame.into()).ok_or(damaged("a piece fails its checksum"))?;

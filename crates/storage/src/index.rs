@@ -3,7 +3,7 @@
 //! ```text
 //!    base        anchor                 last
 //!  ...|.............|......known..........|
-//!  snapshot   never described
+//!  snapshot     not indexed
 //! ```
 //!
 //! Invariants: `base <= anchor <= last`, and `term_starts` covers every index in `(anchor, last]`. `base` and `anchor`

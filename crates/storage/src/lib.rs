@@ -3,7 +3,7 @@
 //! ```text
 //!   persist ─▶ queue ─flush─▶ one batch ─▶ Disk: one write + one fdatasync ─▶ Persisted for all
 //!                      ▲                                                        │
-//!                      └── what queued meanwhile is the next batch ◀────────────┘
+//!                      └── records queued meanwhile: the next batch ◀───────────┘
 //! ```
 //!
 //! [`Storage`] is sans-IO: it submits [`Operation`]s to a [`Disk`] and receives their [`Completion`]s.

@@ -39,7 +39,7 @@ pub enum OpenError {
         what: &'static str,
     },
     /// Data that was durable is unreadable.
-    #[error("{file}, byte {byte}: {what}; later writes say that it was durable")]
+    #[error("{file}, byte {byte}: {what}; later writes show that it was durable")]
     Damaged {
         /// The segment.
         file: String,
@@ -257,7 +257,8 @@ impl Scan {
         let Some(damage) = self.damage.iter().rfind(|damage| damage.headers_lost) else {
             return Ok(());
         };
-        Err(damage.refused(&format!("the newest term and vote of {group} may have been there")))
+        Err(damage
+            .refused(&format!("the newest term and vote of {group} may be in the damaged part")))
     }
 
     fn refuse_lost_members(&self) -> Result<(), OpenError> {
@@ -271,7 +272,7 @@ impl Scan {
                 })
             };
             let damage = self.damage.iter().find(is_there).or(self.damage.first());
-            let why = format!("entry {at} of group {group} tells who its members are");
+            let why = format!("entry {at} of group {group} defines the group's membership");
             return damage.map_or(Ok(()), |damage| Err(damage.refused(&why)));
         }
         Ok(())
@@ -418,7 +419,7 @@ fn read_run<D: Disk>(
     let bytes = read_at(disk, &file, byte, location.bytes as usize)?;
     let seed = segment::seed(identity, location.segment);
     entries_in(&bytes.into(), seed, group, first).ok_or_else(|| {
-        let what = "it read well a moment ago".to_string();
+        let what = "the batch became unreadable during recovery".to_string();
         OpenError::Damaged { file, byte, what }
     })
 }

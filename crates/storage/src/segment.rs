@@ -106,17 +106,15 @@ impl Header {
             return Err(Unreadable("the header fails its checksum"));
         }
         if &header[..8] != MAGIC {
-            return Err(Foreign("the header is of another format than this build reads"));
+            return Err(Foreign("the header has a format that this build does not support"));
         }
         if [word(8), word(16), word(24)]
             != [identity.cluster.0, identity.node.0, identity.incarnation.0]
         {
-            return Err(Foreign(
-                "the segment is of another cluster, node or life of the directory",
-            ));
+            return Err(Foreign("the segment belongs to another cluster, node or data directory"));
         }
         if word(32) != number {
-            return Err(Foreign("the header has another number than the name"));
+            return Err(Foreign("the segment number in the header does not match the file name"));
         }
         Ok(Self { number, first_batch: word(40), oldest: word(48) })
     }

@@ -198,9 +198,9 @@ fn scan<D: Disk>(
     };
     let head = read_at(disk, &name, 0, HEADER_BYTES_MAX)?;
     let (found, meta, mut at) =
-        read_header(&head, identity).ok_or_else(|| damaged(0, "its header does not read"))?;
+        read_header(&head, identity).ok_or_else(|| damaged(0, "its header is unreadable"))?;
     if (found, meta.last) != (group, last) {
-        return Err(damaged(0, "its header says that it is another one than its name says"));
+        return Err(damaged(0, "its header does not match its file name"));
     }
     let (mut pieces, mut content) = (Vec::new(), 0);
     loop {
@@ -211,7 +211,7 @@ fn scan<D: Disk>(
         let length = u32::from_be_bytes([frame[0], frame[1], frame[2], frame[3]]);
         if length == 0 {
             if frame != end_frame(content) {
-                return Err(damaged(at, "its end does not fit its content"));
+                return Err(damaged(at, "its trailer does not match its content"));
             }
             return Ok(File { meta, name, pieces, bytes: content, end: at });
         }

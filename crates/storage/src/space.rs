@@ -1,7 +1,7 @@
 //! Disk space management: preallocates the next segment and keeps a reserve in case that fails.
 //!
 //! ```text
-//!   current segment            next, made ready          reserve
+//!   current segment            next, preallocated        reserve
 //!   [....written....|  left  ] [      all of it      ]   [ for term and vote ]
 //! ```
 //!
@@ -202,7 +202,7 @@ impl<D: Disk> Storage<D> {
             return None;
         }
         let enough = free.saturating_add(self.taken_bytes(name)) >= bytes.saturating_add(least);
-        let what = format!("{free} bytes are free, {bytes} are needed and {least} are to be left");
+        let what = format!("{free} bytes are free, {bytes} are needed and {least} must stay free");
         (!enough).then_some(what)
     }
 

@@ -608,10 +608,7 @@ impl<D: Disk> Storage<D> {
         });
         if entries.first().is_none_or(|entry| entry.id.index != from) && !known {
             let name = segment::name(first.segment);
-            let reason = format!(
-                "{name}, byte {}: entry {from} no longer reads as it was written",
-                first.offset
-            );
+            let reason = format!("{name}, byte {}: entry {from} is corrupt", first.offset);
             return self.fail(reason, out);
         }
         out.push(StorageEvent::Read { group, from, entries });

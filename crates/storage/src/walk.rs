@@ -306,7 +306,7 @@ impl<D: Disk> Walk<'_, D> {
         (self.emit)(Step::Damage(Damage {
             file: segment::name(location.segment),
             byte: location.offset,
-            what: what.unwrap_or_else(|| format!("batch {number} is not there")),
+            what: what.unwrap_or_else(|| format!("batch {number} is missing")),
             headers_lost,
         }));
     }
@@ -418,7 +418,7 @@ impl<'a, D: Disk> Pages<'a, D> {
         };
         let bytes = header.batch_bytes();
         if header.number != number {
-            let what = Some(format!("batch {} where {number} is due", header.number));
+            let what = Some(format!("found batch {} instead of {number}", header.number));
             return Ok(Found { what, bytes: 0, decoded: None });
         }
         if bytes > self.end.saturating_sub(at) && self.end != u64::MAX {

@@ -3,10 +3,10 @@
 //! | module | what it is |
 //! | --- | --- |
 //! | [`wire`] | the client protocol: frames, requests, replies |
-//! | [`command`] | what goes through the log, and what comes out of apply |
+//! | [`command`] | log commands, outcomes and events |
 //! | [`tree`] | znodes, ACLs and sessions: the replicated state |
 //! | [`server`] | connections, pipelining, watches, session liveness |
-//! | [`ensemble`] | the servers in ZooKeeper's words: `/zookeeper/config`, reconfig |
+//! | [`ensemble`] | the ensemble configuration: `/zookeeper/config`, reconfig |
 //! | [`import`] | ZooKeeper's own files, read into a tree |
 //!
 //! SASL with Kerberos and local sessions are not implemented.

@@ -4,37 +4,37 @@
 //! set NAME=NUMBER ...         before `cluster`: bounds (append_bytes, window_messages, trailing_entries, ...)
 //! given nI term=T log=1,1,4*3 before `cluster`: what is on a server's disk (here: terms 1 1 4 4 4)
 //! cluster nI ... [spare nJ ...]  a new cluster of these voters; spare servers know of them and do not vote
-//! reset                       the same cluster from the beginning
-//! campaign nI                 nI's election timeout ends; the others have not heard a leader for the shortest one
+//! reset                       restart the scenario with the same cluster
+//! campaign nI                 nI's election timer fires after the others have stopped protecting the leader
 //! elect nI                    campaign, settle, and nI must lead
-//! timeout nI                  nI's next timer fires, whatever the others think
+//! timeout nI                  nI's next timer fires; the other clocks stand still
 //! propose nI WORD ...         a client of nI proposes commands
-//! read nI NUMBER ...          clients of nI read, under these numbers
+//! read nI NUMBER ...          clients of nI read, with these request ids
 //! transfer nI [nJ]            nI is asked to hand leadership over (to nJ)
 //! change nI nJ ... [learners nK ...]  nI is asked to make these the voters (and learners)
-//! settle                      until nothing is on its way; no time passes
-//! deliver [N]                 one trip (or N) of everything on its way
+//! settle                      deliver messages until none remain; no time passes
+//! deliver [N]                 deliver all in-flight messages, once or N times
 //! wait MILLIS [nI ...]        time passes for all (or for those only); timers fire, messages arrive
 //! partition nI ... | nJ ...   nothing passes between the sides
 //! cut nI nJ                   nothing from nI reaches nJ
 //! heal                        everything passes again
-//! drop [nI nJ]                what is on its way (from nI to nJ) is lost
-//! delay nI nJ                 ... is held back; `arrive` lets it come
-//! double                      everything on its way arrives twice
+//! drop [nI nJ]                drop the in-flight messages (from nI to nJ)
+//! delay nI nJ                 hold those messages back until `arrive`
+//! double                      duplicate all in-flight messages
 //! lose nI nJ                  nI sees its connection to nJ close
-//! hold nI / release nI        nI's disk makes nothing durable / does again
-//! room nI enough|little|reserve  what room nI's disk has for the log
+//! hold nI / release nI        stall / resume the syncs of nI's disk
+//! room nI enough|little|reserve  set nI's disk space level
 //! crash nI / restart nI       the process dies (nobody notices) / starts from its disk
-//! rot nI FIRST [LAST]         the data of these entries rots on the disk of nI, which is down
-//! forget nI FIRST             ... or all from this one on is lost, with all that was known of it
-//! revert nI FIRST             ... and nobody knows it
-//! wipe nI                     ... or its disk is a new one, and nobody tells it so
-//! replace nI                  nI, which is down, is another server from here on, with an empty disk, that waits to be added
+//! rot nI FIRST [LAST]         corrupt these entries' payloads (nI must be down for this and the next four)
+//! forget nI FIRST             lose the entries from FIRST onwards, including their ids
+//! revert nI FIRST             like `forget`, but recovery does not detect the loss
+//! wipe nI                     silently replace the disk with an empty one
+//! replace nI                  replace nI with a new, empty incarnation that waits to be added
 //! snapshot nI [bytes=N] [at=I]  nI takes a snapshot of this size, up to what is committed or to index I
-//! status                      one line a server
+//! status                      print one line per server
 //! count                       messages delivered since the last count
-//! messages on / off           every message is told when it arrives
-//! quietly COMMAND             carries it out, and tells nothing of it
+//! messages on / off           print each message on arrival
+//! quietly COMMAND             run a command without output
 //! ```
 
 use std::collections::BTreeSet;

@@ -229,7 +229,10 @@ fn rotten_members_are_refused_unless_a_snapshot_covers_them() {
     let Err(OpenError::Damaged { file, byte, what }) = Bench::open(files.clone(), LARGE) else {
         panic!("nobody else can give that back")
     };
-    assert!(what.contains("entry 2@1") && what.ends_with("tells who its members are"), "{what}");
+    assert!(
+        what.contains("entry 2@1") && what.ends_with("defines the group's membership"),
+        "{what}"
+    );
     let batch = &files[&file][byte as usize..];
     assert!(batch.starts_with(b"QBCH") && batch[64..].windows(8).any(|data| data == b"o1 n2 n3"));
 

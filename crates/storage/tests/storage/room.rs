@@ -180,7 +180,7 @@ fn no_segment_is_made_that_would_leave_too_little_free() {
         mark += 1;
         write(&mut bench, mark, append(mark..=mark, 1), u64::MAX);
     }
-    let lack = "109568 bytes are free, 8192 are needed and 102400 are to be left";
+    let lack = "109568 bytes are free, 8192 are needed and 102400 must stay free";
     let said = |event: &StorageEvent| matches!(event, StorageEvent::Room { room: Room::Enough, lack: Some(what) } if what == lack);
     assert!(bench.events.iter().any(said), "{:?}", bench.events);
     bench.disk.free.set(108 << 10);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! ZKLG 4 | version 4 | db id 8
-//! (Adler-32 of the record 8 | length 4 | record | 'B') ...   then zeros: the file is allocated ahead
+//! (Adler-32 of the record 8 | length 4 | record | 'B') ...   then zeros: the file is preallocated
 //! record: session 8 | cxid 4 | zxid 8 | time 8 | type 4 | body, and since 3.6 a digest of the tree
 //! ```
 //!
@@ -57,7 +57,7 @@ pub fn read_log(after: Zxid, bytes: &[u8], tree: &mut ImportedTree) -> Result<Lo
     }
     let mut head = JuteReader::new(bytes);
     if (head.int(), head.int()) != (Ok(MAGIC), Ok(VERSION)) {
-        let what = "no log of ZooKeeper's format 2 begins here".to_owned();
+        let what = "not a ZooKeeper transaction log (format 2)".to_owned();
         return Err(BadFile { at: 0, what });
     }
     let mut at = HEADER_BYTES.min(bytes.len());
@@ -107,7 +107,8 @@ fn next_record(rest: &[u8]) -> Option<Result<&[u8], Broken>> {
 fn whole_record(rest: &[u8]) -> Result<&[u8], Broken> {
     let mut input = JuteReader::new(rest);
     let (Ok(checksum), Ok(length)) = (input.long(), input.int()) else { return Err(Broken::Cut) };
-    let length = usize::try_from(length).map_err(|_| Broken::Damaged("a record has no length"))?;
+    let length =
+        usize::try_from(length).map_err(|_| Broken::Damaged("a record has a negative length"))?;
     let behind = rest.get(FRAME_BYTES..).and_then(|behind| behind.split_at_checked(length));
     match behind {
         Some((record, [END_OF_RECORD, ..])) if adler(record) == checksum => Ok(record),

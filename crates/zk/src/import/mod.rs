@@ -5,10 +5,10 @@
 //! | --- | --- |
 //! | `snapshot` | a snapshot file (`snapshot.ZXID`) |
 //! | `log` | a transaction log (`log.ZXID`): its records, and where it ends |
-//! | `replay` | one transaction carried out as ZooKeeper replays it |
+//! | `replay` | replay of a single transaction |
 //! | `adler` | the checksum of both |
 //! | `choose` | which files of a directory belong together |
-//! | `compare` | in what two trees differ |
+//! | `compare` | comparison of two trees |
 //!
 //! All input is untrusted. Lengths are checked before allocation. A damaged file is rejected with the offset of the
 //! error and is never partially imported.

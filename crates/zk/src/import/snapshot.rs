@@ -6,7 +6,7 @@
 //! lists 4    | (number 8 | list) ...
 //! (path | data | list's number 8 | czxid mzxid ctime mtime 8 each | version cversion aversion 4 each | owner 8 | pzxid 8)
 //!            ... until the path is "/"
-//! Adler-32 of all before, 8 | "/"       then, since 3.6 and 3.9, blocks with a seal of their own, which are not read
+//! Adler-32 of all before, 8 | "/"       then, since 3.6 and 3.9, blocks with their own checksums, which are not read
 //! ```
 //!
 //! The root's path is empty. In the file, `cversion` counts only child creations, unlike the value that clients see.
@@ -34,7 +34,7 @@ pub fn read_snapshot(zxid: Zxid, bytes: &[u8]) -> Result<ImportedTree, BadFile> 
         if seal == adler(&bytes[..content]) && input.str()? == "/" {
             Ok(())
         } else {
-            Err(BadPacket("the checksum does not fit"))
+            Err(BadPacket("the checksum does not match"))
         }
     });
     let at = (bytes.len() - input.left()) as u64;
@@ -43,7 +43,7 @@ pub fn read_snapshot(zxid: Zxid, bytes: &[u8]) -> Result<ImportedTree, BadFile> 
 
 fn read_content(input: &mut JuteReader<'_>, tree: &mut ImportedTree) -> Result<(), BadPacket> {
     if (input.int()?, input.int()?) != (MAGIC, VERSION) {
-        return Err(BadPacket("no snapshot of ZooKeeper's format 2 begins here"));
+        return Err(BadPacket("not a ZooKeeper snapshot (format 2)"));
     }
     input.long()?;
     for _ in 0..input.count(12)? {

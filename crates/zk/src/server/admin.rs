@@ -122,7 +122,7 @@ impl Server {
                 self.statistics = Statistics::default();
                 json!({})
             }
-            _ => json!({}), // `ruok`, and a reset of what is not counted
+            _ => json!({}), // `ruok`, and resets of statistics that are not kept
         }
     }
 

@@ -2,25 +2,25 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `connection` | what is known of one connection, and the requests that wait on it |
+//! | `connection` | a connection's state and request queue |
 //! | `pipeline` | the states that hold back queued requests |
-//! | `handshake` | sessions are created and attached |
-//! | `requests` | a packet becomes a proposal, a read or an answer |
-//! | `applied` | outcomes become replies, events become notifications |
+//! | `handshake` | session creation and attachment |
+//! | `requests` | request dispatch, authentication and backpressure |
+//! | `applied` | replies and notifications for applied entries |
 //! | `reads` | answers from the local tree |
-//! | `no_room` | what is refused while the leader's disk is full |
-//! | `reconfig` | clients change the servers, by way of the driver |
-//! | `read_only` | what is left for clients while there is no quorum |
-//! | `watches` | who watches what |
-//! | `liveness` | who is heard, and who has expired |
-//! | `sasl` | how a client proves a password without sending it |
-//! | `statistics` | what is counted |
-//! | `time_of_day` | the times that commands carry |
-//! | `four_letter`, `dump` | administrators' commands |
-//! | `words` | which of these are open to whom |
-//! | `admin`, `json` | the same by HTTP: ZooKeeper's AdminServer |
-//! | `monitor` | the word `mntr`: figures under the names that dashboards know |
-//! | `views` | clients and watches, for people to look at |
+//! | `no_room` | behaviour on a full disk |
+//! | `reconfig` | ensemble changes requested by clients |
+//! | `read_only` | read-only mode without a quorum |
+//! | `watches` | the watch tables |
+//! | `liveness` | session liveness and expiry |
+//! | `sasl` | SASL DIGEST-MD5 authentication |
+//! | `statistics` | counters and latencies |
+//! | `time_of_day` | command timestamps |
+//! | `four_letter`, `dump` | four-letter commands |
+//! | `words` | the allowlist of four-letter commands |
+//! | `admin`, `json` | ZooKeeper's AdminServer commands |
+//! | `monitor` | the `mntr` metrics |
+//! | `views` | clients and watches for status pages |
 //!
 //! Writes are proposed immediately and pipelined. A read waits only for earlier writes on its connection and sees the
 //! state right after them. Replies are sent in request order, except for pings and authentication, which clients
@@ -634,7 +634,7 @@ impl Service for Server {
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        Some((self.tick_at, "who has gone silent?"))
+        Some((self.tick_at, "session timeout check"))
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, tree: &Tree, out: &mut Outputs) {

@@ -91,11 +91,11 @@ impl Server {
         lines.line("num_alive_connections", self.connections.len());
         lines.line("outstanding_requests", self.outstanding());
         lines.line("auth_failed_count", counted.auth_failed);
-        lines.line("connection_drop_probability", "0.0"); // none is dropped by chance
+        lines.line("connection_drop_probability", "0.0"); // no connection is dropped at random
         for what in
             ["non_mtls_local_conn_count", "non_mtls_remote_conn_count", "outstanding_tls_handshake"]
         {
-            lines.line(what, 0); // TLS is the driver's business
+            lines.line(what, 0); // the driver handles TLS
         }
         lines.line("last_client_response_size", counted.responses.last);
         lines.line("min_client_response_size", counted.responses.least);

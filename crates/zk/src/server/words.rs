@@ -32,7 +32,7 @@ impl OpenWords {
     /// Allows the named commands, or all of them for `*`.
     ///
     /// # Errors
-    /// The first one that is no word.
+    /// Returns the first unknown name.
     pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let mut open = BTreeSet::new();
         for name in names {

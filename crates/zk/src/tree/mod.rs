@@ -275,7 +275,9 @@ impl Tree {
     }
 
     fn slot(&self, path: &str) -> Slot {
-        self.nodes.find(path).unwrap_or_else(|| panic!("{path} was planned with, and is not there"))
+        self.nodes
+            .find(path)
+            .unwrap_or_else(|| panic!("{path} passed validation but does not exist"))
     }
 
     fn acl(&self, id: AclId) -> &AclList {

@@ -109,8 +109,7 @@ pub(crate) struct Node {
     next_sibling: Slot,
 }
 
-const _: () =
-    assert!(size_of::<Option<Node>>() <= 96, "a million znodes take a million times this");
+const _: () = assert!(size_of::<Option<Node>>() <= 96, "every znode pays for this size");
 
 impl Node {
     /// A new znode.

@@ -49,7 +49,7 @@ fn a_linearizable_read_keeps_its_place_between_writes() {
     bench.read(client, 2, opcode::GET_DATA, "/", false);
     bench.set(client, 3, "/", "two");
     assert_eq!((bench.proposed.len(), bench.barriers.len()), (1, 1));
-    bench.proposed.clear(); // the old leader died with it
+    bench.proposed.clear(); // lost with the old leader
     bench.elect(0, 2);
     assert_eq!(bench.proposed.len(), 1, "the first write alone is proposed again");
     bench.end_barrier(true);

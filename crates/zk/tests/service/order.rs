@@ -38,7 +38,7 @@ fn writes_in_flight_survive_a_leader_change_once() {
     bench.write(client, 1, opcode::CREATE, &create("/n-", CreateMode::PersistentSequential));
     bench.commit();
     bench.write(client, 2, opcode::CREATE, &create("/n-", CreateMode::PersistentSequential));
-    bench.proposed.clear(); // the old leader died with it
+    bench.proposed.clear(); // lost with the old leader
     bench.elect(0, 2);
     bench.settle();
     assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
