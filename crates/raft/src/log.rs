@@ -98,8 +98,8 @@ impl Log {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// Last entry at or before `index` whose term is at most `term`; the base if there is none.
-    /// Both sides of a conflict use it, so that each round trip skips a whole term (RAFT-10).
+    /// The last entry at or before `index` whose term is at most `term`, or the base if there is none. Leader and
+    /// follower both use it to skip a whole term per round trip (RAFT-10).
     pub(crate) fn last_not_above(&self, index: LogIndex, term: Term) -> EntryId {
         let mut candidate = self.last.index.min(index);
         for start in self.term_starts.iter().rev() {
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(terms(&log), [6]);
     }
 
-    /// Figure 13, step 6: entries after the snapshot stay if they follow it.
+    /// Figure 13, step 6: later entries are kept only if the log matches the snapshot.
     #[test]
     fn a_snapshot_keeps_the_suffix_that_follows_it_and_nothing_else() {
         let mut matching = log(&[1, 1, 2, 2]);

@@ -48,8 +48,7 @@ fn entries_that_a_snapshot_replaced_never_come_back() {
     assert_eq!((groups[&G1].base, groups[&G1].last), (id(5, 2), id(5, 2)));
 }
 
-/// RAFT-16: two damaged batches at the end are not one torn tail: the later one was begun only after the
-/// earlier one was durable.
+/// RAFT-16: two damaged batches at the end are not a torn tail, because the second proves that the first was durable.
 #[test]
 fn two_damaged_batches_at_the_end_are_no_torn_tail() {
     let mut bench = Bench::new(LARGE);

@@ -36,7 +36,7 @@ pub(crate) const LARGE: StorageOptions = StorageOptions {
 
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
-/// Files, and the operations that were submitted and not carried out yet. Clones share both.
+/// In-memory files and pending operations, shared between clones.
 #[derive(Clone)]
 pub(crate) struct TestDisk {
     pub(crate) files: Rc<RefCell<Files>>,

@@ -165,7 +165,7 @@ impl Node {
         self.text = text(self.path_bytes(), data);
     }
 
-    /// The transaction that last created or deleted a child, or the znode itself.
+    /// The zxid of the last child creation or deletion, or `czxid` if there was none.
     pub(crate) fn pzxid(&self) -> Zxid {
         self.family.as_ref().map_or(self.czxid, |family| family.pzxid)
     }

@@ -73,7 +73,7 @@ impl ReplyHeader {
     }
 }
 
-/// A reply: its header, and the record that `body` writes. An error has no record.
+/// Encodes a reply with the body that `body` writes. An error reply has no body.
 pub fn packet(header: ReplyHeader, body: impl FnOnce(&mut JuteWriter)) -> Bytes {
     let mut out = JuteWriter::with_capacity(112);
     header.encode(&mut out);

@@ -159,7 +159,7 @@ fn refusals_have_zookeepers_codes() {
     assert_eq!(bench.tree(0).znodes(), before);
 }
 
-/// ZK-3: exists refuses a path with a NUL, as ZooKeeper does; it sets no watch then.
+/// ZK-3: as in ZooKeeper, `exists` rejects a path with a NUL and sets no watch.
 #[test]
 fn a_path_with_a_nul() {
     let mut bench = Bench::new(1);
