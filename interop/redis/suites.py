@@ -1,0 +1,174 @@
+"""Runs the test suite of Redis or of redis-py against Quorate, or against Redis for comparison.
+
+    suites.py tcl      --quorate target/release/quorate [--node 2] [UNIT ...]
+    suites.py redis-py --quorate target/release/quorate [--protocol 2] [UNIT ...]
+    suites.py tcl      --redis-server /usr/bin/redis-server
+
+Each unit gets a new server. The run fails if a test fails that known-SUITE.txt does not list, or if a listed test
+passes. Both suites connect to fixed ports such as 6379 and flush what they find, so everything runs in a private
+network namespace. The output of each unit is kept in target/redis-suites/logs.
+"""
+
+import argparse
+import contextlib
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from xml.etree import ElementTree
+
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+
+import namespaces
+from cluster import QuorateCluster, is_free, wait_until
+
+HERE = Path(__file__).resolve().parent
+UNITS = {
+    "tcl": [
+        "type/incr", "type/string", "type/hash", "type/set", "type/zset", "type/list", "keyspace", "expire", "scan", "multi",
+        "protocol", "pubsub", "scripting", "info-command", "introspection-2", "quit",
+        "type/stream", "type/stream-cgroups", "geo", "hyperloglog", "bitops", "bitfield", "sort", "dump", "functions",
+    ],
+    "redis-py": ["commands", "pipeline", "lock", "scripting", "pubsub", "encoding", "connection_pool", "monitor", "function"],
+}
+TCL_TAGS = "-needs:debug -needs:repl -needs:config-maxmemory -slow"
+EXCLUDED_MARKERS = ["onlycluster", "redismod", "fixed_client", "multidb_integration", "replica", "ssl", "cp_integration"]
+UNFINISHED = "(the unit did not finish)"
+
+
+@dataclass
+class Results:
+    """The names of the tests that passed, and the names and messages of those that failed. Names can repeat."""
+
+    passed: list[str] = field(default_factory=list)
+    failed: list[tuple[str, str]] = field(default_factory=list)
+
+
+def main() -> int:
+    args = parse_arguments()
+    place = Path(subprocess.check_output([HERE / "setup-suites"], text=True).strip())
+    namespaces.enter()
+    known = read_known(HERE / f"known-{args.suite}.txt") if args.quorate else set()
+    passed = failed = surprises = 0
+    for unit in args.units or UNITS[args.suite]:
+        began = time.monotonic()
+        results = run_unit(args, place, unit)
+        print(f"{unit:22} {len(results.passed):4} pass {len(results.failed):3} fail {time.monotonic() - began:6.1f} s", flush=True)
+        passed += len(results.passed)
+        failed += len(results.failed)
+        for surprise in compare(unit, results, known):
+            print(surprise, flush=True)
+            surprises += 1
+    print(f"{passed} of {passed + failed} tests pass; the next line does not count known failures")
+    print(f"{passed} passed, {surprises} failed")
+    return 0 if passed and not surprises else 1
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("suite", choices=UNITS)
+    parser.add_argument("units", nargs="*", metavar="UNIT", help="for example type/zset or pipeline (default: all)")
+    server = parser.add_mutually_exclusive_group(required=True)
+    server.add_argument("--quorate", metavar="BINARY", help="test a three-node cluster of this binary")
+    server.add_argument("--redis-server", metavar="BINARY", help="test this Redis, and report every failure")
+    parser.add_argument("--node", type=int, choices=(1, 2, 3), default=1, help="the node that the tests connect to")
+    parser.add_argument("--protocol", choices=("2", "3"), default="3", help="the RESP version that redis-py uses")
+    parser.add_argument("--timeout-s", type=int, default=120, help="the time limit of one test")
+    return parser.parse_intermixed_args()
+
+
+def run_unit(args: argparse.Namespace, place: Path, unit: str) -> Results:
+    log = place / "logs" / ("quorate" if args.quorate else "redis") / args.suite / f"{unit}.txt"
+    log.parent.mkdir(parents=True, exist_ok=True)
+    with quorate(args.quorate, args.node, log.with_suffix(".server.txt")) if args.quorate else redis(args.redis_server) as port:
+        if args.suite == "tcl":
+            return run_tcl(place, unit, port, args.timeout_s, log)
+        return run_redis_py(place, unit, port, args.protocol, args.timeout_s, log)
+
+
+@contextlib.contextmanager
+def quorate(binary: str, node: int, log: Path) -> Iterator[int]:
+    """Runs a cluster on the default ports, yields the Redis port of `node`, and saves the cluster's output in `log`."""
+    cluster = QuorateCluster(binary)
+    cluster.offset = 0
+    with cluster:
+        yield int(cluster.members()[node]["redis"].rsplit(":", 1)[1])
+        log.write_text(cluster.said())
+
+
+@contextlib.contextmanager
+def redis(binary: str) -> Iterator[int]:
+    """Runs Redis on its default port, and yields the port."""
+    with tempfile.TemporaryDirectory() as data, subprocess.Popen([binary, "--dir", data], stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_until("the start of Redis", lambda: not is_free(6379))
+            yield 6379
+        finally:
+            server.kill()
+
+
+def run_tcl(place: Path, unit: str, port: int, timeout_s: int, log: Path) -> Results:
+    command = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port), "--single", f"unit/{unit}"]
+    run_logged([*command, "--tags", TCL_TAGS, "--durable", "--timeout", str(timeout_s)], place / "redis", log)
+    # After "The End", the suite lists the failures a second time.
+    output, end, _ = log.read_text(errors="replace").partition("  The End\n")
+    results = Results(
+        passed=re.findall(r"^\[ok\]: (.*?) *\(\d+ ms\)$", output, re.MULTILINE),
+        failed=re.findall(r"^\[err\]: (.*?) *(?:in tests/\S+)?$(?=\n(.*))", output, re.MULTILINE),
+    )
+    if not end or "[TIMEOUT]" in output:
+        results.failed.append((UNFINISHED, output.strip()[-300:]))
+    return results
+
+
+def run_redis_py(place: Path, unit: str, port: int, protocol: str, timeout_s: int, log: Path) -> Results:
+    url, report = f"redis://localhost:{port}/0", log.with_suffix(".xml")
+    report.unlink(missing_ok=True)
+    command = [str(place / "venv/bin/pytest"), f"tests/test_{unit}.py", "-m", f"not ({' or '.join(EXCLUDED_MARKERS)})", "--tb=short"]
+    command += [f"--redis-url={url}", f"--redis-mod-url={url}", f"--protocol={protocol}", f"--timeout={timeout_s}", f"--junit-xml={report}"]
+    # pytest exits with 1 if it ran all tests and some failed.
+    if run_logged(command, place / "redis-py", log) not in (0, 1) or not report.exists():
+        return Results(failed=[(UNFINISHED, f"see {log}")])
+    results = Results()
+    for case in ElementTree.parse(report).iter("testcase"):
+        name = f"{case.attrib['classname'].rsplit('.', 1)[-1]}.{case.attrib['name']}"
+        if problems := case.findall("failure") + case.findall("error"):
+            results.failed.append((name, problems[0].get("message", "")))
+        elif case.find("skipped") is None:
+            results.passed.append(name)
+    return results
+
+
+def run_logged(command: list[str], directory: Path, log: Path) -> int:
+    environment = {**os.environ, "TERM": "dumb"}  # no colours
+    with log.open("wb") as output:
+        return subprocess.call(command, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+
+
+def read_known(path: Path) -> set[str]:
+    """The `UNIT: TEST` lines of a known-failures file. Each paragraph must start with a comment that gives the reason."""
+    known: set[str] = set()
+    for paragraph in path.read_text().strip().split("\n\n"):
+        if not paragraph.startswith("#"):
+            sys.exit(f"{path}: no reason is given for:\n{paragraph}")
+        known.update(line for line in paragraph.splitlines() if not line.startswith("#"))
+    return known
+
+
+def compare(unit: str, results: Results, known: set[str]) -> Iterator[str]:
+    """A message for each result that contradicts the known failures."""
+    for name, message in results.failed:
+        if f"{unit}: {name}" not in known:
+            yield f"FAIL  {unit}: {name}\n      {message[:300]}"
+    for name in sorted(set(results.passed) - {name for name, _ in results.failed}):
+        if f"{unit}: {name}" in known:
+            yield f"FAIL  {unit}: {name}\n      passes, but is listed as a known failure"
+
+
+if __name__ == "__main__":
+    sys.exit(main())
