@@ -33,6 +33,8 @@ pub struct Config {
     pub in_flight_bytes_max: usize,
     /// A snapshot is due after so many bytes of log, or as many as the state takes if that is more.
     pub snapshot_log_bytes: usize,
+    /// Applied entries leave memory once the log there is larger than this.
+    pub kept_bytes: usize,
     /// Most bytes of a snapshot in one message or one write.
     pub piece_bytes: usize,
 }
@@ -54,6 +56,7 @@ impl Config {
             append_bytes: 64 << 10,
             in_flight_bytes_max: 16 << 20,
             snapshot_log_bytes: 16 << 20,
+            kept_bytes: 256 << 10,
             piece_bytes: 256 << 10,
         }
     }

@@ -125,9 +125,12 @@ impl<S: Service> Replica<S> {
         if self.below.as_ref().is_none_or(|link| link.to != to || !link.joins) {
             return;
         }
+        if at_least > self.log.last().index {
+            return self.send(to, Body::Behind, out);
+        }
         let newest = self.files.newest().filter(|last| *last == self.log.base());
         let Some(newest) = newest.filter(|last| last.index >= at_least) else {
-            if self.applied.index >= at_least {
+            if self.applied.index >= at_least && !self.files.is_taking() {
                 self.files.want();
             }
             return;

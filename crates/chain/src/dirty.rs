@@ -1,13 +1,12 @@
 //! Which objects have writes that are not committed: CRAQ's dirty objects.
 
-use std::collections::BTreeMap;
-
 use quorate_contracts::Object;
+use rustc_hash::FxHashMap;
 
 /// Counts of writes on their way.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
-    objects: BTreeMap<Object, usize>,
+    objects: FxHashMap<Object, usize>,
     /// Writes that may change any object.
     any: usize,
 }

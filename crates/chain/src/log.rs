@@ -12,6 +12,8 @@ pub(crate) struct Log {
     base: EntryId,
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// Size of the entries that have left memory since the newest snapshot.
+    released_bytes: usize,
     mark: WriteMark,
     writing: VecDeque<Write>,
     durable: LogIndex,
@@ -43,10 +45,18 @@ impl Log {
         );
         let durable = entries.back().map_or(base.index, |entry| entry.id.index);
         let bytes = entries.iter().map(cost).sum();
-        Self { base, entries, bytes, mark: recovered.mark, writing: VecDeque::new(), durable }
+        Self {
+            base,
+            entries,
+            bytes,
+            released_bytes: 0,
+            mark: recovered.mark,
+            writing: VecDeque::new(),
+            durable,
+        }
     }
 
-    /// The last entry that the newest snapshot covers.
+    /// The entry before the first one in memory.
     pub(crate) fn base(&self) -> EntryId {
         self.base
     }
@@ -60,9 +70,9 @@ impl Log {
         self.durable
     }
 
-    /// Size of what is in memory.
+    /// Size of the entries after the newest snapshot.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.released_bytes
     }
 
     /// Since when the disk owes the oldest write.
@@ -105,18 +115,28 @@ impl Log {
         self.write(now, record)
     }
 
+    /// Drops entries up to `through` from memory until at most `kept_bytes` remain. They stay on the disk.
+    pub(crate) fn release(&mut self, through: LogIndex, kept_bytes: usize) {
+        while self.bytes > kept_bytes
+            && let Some(entry) = self.entries.pop_front_if(|entry| entry.id.index <= through)
+        {
+            self.bytes -= cost(&entry);
+            self.released_bytes += cost(&entry);
+            self.base = entry.id;
+        }
+    }
+
     /// A durable snapshot covers everything up to `base`.
     pub(crate) fn cut(&mut self, now: Time, base: EntryId) -> Writing {
-        while let Some(entry) = self.entries.pop_front_if(|entry| entry.id.index <= base.index) {
-            self.bytes -= cost(&entry);
-        }
-        self.base = base;
+        self.release(base.index, 0);
+        self.released_bytes = 0;
         self.write(now, Record { base: Some(base), ..Record::default() })
     }
 
     /// A durable snapshot of another replica takes the place of everything.
     pub(crate) fn replace(&mut self, now: Time, base: EntryId) -> Writing {
         (self.base, self.bytes, self.durable) = (base, 0, LogIndex::ZERO);
+        self.released_bytes = 0;
         self.entries.clear();
         // Old completions say nothing of the new log.
         self.writing.clear();

@@ -95,6 +95,8 @@ pub enum Body<M> {
         /// The last entry that the newcomer has.
         last: LogIndex,
     },
+    /// To a newcomer that has applied more entries than the tail has.
+    Behind,
     /// The service's own. It means the same in every epoch.
     Service(M),
 }
@@ -170,6 +172,7 @@ impl<M: Wire> Wire for Body<M> {
                 out.u8(12);
                 out.u64(last.0);
             }
+            Self::Behind => out.u8(14),
             Self::Service(message) => {
                 out.u8(13);
                 message.encode(out);
@@ -218,6 +221,7 @@ impl<M: Wire> Wire for Body<M> {
             }
             12 => Self::CopyAgain { last: LogIndex(input.u64()?) },
             13 => Self::Service(M::decode(input)?),
+            14 => Self::Behind,
             _ => return Err(Malformed("unknown message of a chain")),
         })
     }

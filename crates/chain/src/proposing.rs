@@ -86,7 +86,7 @@ impl<S: Service> Replica<S> {
 
     /// Adds entries to the log; they go down with the end of the step.
     pub(crate) fn extend(&mut self, now: Time, entries: Vec<Entry>, out: &mut Vec<Output<Self>>) {
-        entries.iter().for_each(|entry| self.dirty.add(changed::<S>(entry)));
+        entries.iter().for_each(|entry| changes::<S>(entry, |object| self.dirty.add(object)));
         self.in_flight_bytes += entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         let (mark, record) = self.log.append(now, entries);
         out.push(Output::Persist { mark, record });
@@ -107,6 +107,6 @@ pub(crate) fn proposal(entry: &Entry) -> Proposal {
         .unwrap_or_else(|| panic!("entry {} is shorter than a proposal's header", entry.id))
 }
 
-pub(crate) fn changed<S: Service>(entry: &Entry) -> Option<Object> {
-    S::changes(proposal(entry).command())
+pub(crate) fn changes<S: Service>(entry: &Entry, changed: impl FnMut(Option<Object>)) {
+    S::changes(proposal(entry).command(), changed);
 }

@@ -29,7 +29,7 @@ struct Waiting {
 pub(crate) struct Reads {
     waiting: Vec<Waiting>,
     /// Version queries so far.
-    queries: u64,
+    pub(crate) queries: u64,
     /// The state holds everything that was committed then; none if that was never known.
     fresh_at: Option<Time>,
 }

@@ -15,7 +15,7 @@ use crate::adopting::{Place, Standing};
 use crate::dirty::Dirty;
 use crate::link::Link;
 use crate::log::Log;
-use crate::proposing::{changed, proposal};
+use crate::proposing::{changes, proposal};
 use crate::reading::Reads;
 use crate::replication::Above;
 use crate::snapshots::Files;
@@ -48,6 +48,8 @@ pub struct Replica<S: Service> {
     pub(crate) files: Files<S::Machine>,
     pub(crate) room: Room,
     pub(crate) disk_failed: bool,
+    /// See [`Status::ahead`].
+    is_ahead: bool,
     /// Size of the entries that are not applied.
     pub(crate) in_flight_bytes: usize,
     /// Proposals that the next wake-up appends, or sends to the head.
@@ -103,7 +105,7 @@ impl<S: Service> Replica<S> {
         let applied = log.base();
         let mut dirty = Dirty::default();
         let entries = log.after(applied.index, usize::MAX);
-        entries.iter().for_each(|entry| dirty.add(changed::<S>(entry)));
+        entries.iter().for_each(|entry| changes::<S>(entry, |object| dirty.add(object)));
         Self {
             config,
             machine,
@@ -124,6 +126,7 @@ impl<S: Service> Replica<S> {
             files,
             room: Room::default(),
             disk_failed: false,
+            is_ahead: false,
             in_flight_bytes: entries.iter().map(|entry| entry.data.len()).sum(),
             batch: Vec::new(),
             tick_at: None,
@@ -163,6 +166,10 @@ impl<S: Service> Replica<S> {
             successor: self.place.below.map(|(node, _)| node),
             last: self.log.last(),
             applied: self.applied,
+            snapshot: self.files.newest(),
+            lease_until: self.outlook.lease_until,
+            version_queries: self.reads.queries,
+            ahead: self.is_ahead,
         }
     }
 
@@ -231,6 +238,10 @@ impl<S: Service> Replica<S> {
                     self.append(now, (prev, entries), (synced, commit), out);
                 }
             }
+            // Loading a large copy takes longer than the tail waits for a silent newcomer.
+            Body::Probe if matches!(self.standing, Standing::Copying(_)) => {
+                self.send(from, Body::Present { serving: false }, out);
+            }
             Body::Probe if self.place.above == Some(from) => self.acknowledge(true, out),
             Body::Ack { last, synced, commit, resend } => {
                 self.acknowledged(from, (last, synced, commit), resend, out);
@@ -253,6 +264,7 @@ impl<S: Service> Replica<S> {
                 self.take_piece(copy, (offset, bytes, last), out);
             }
             Body::CopyAgain { last } => self.copy_again(now, last),
+            Body::Behind => self.is_ahead |= matches!(self.standing, Standing::Copying(_)),
             Body::Probe | Body::Service(_) => {}
         }
     }
@@ -275,6 +287,7 @@ impl<S: Service> Replica<S> {
         self.send_down(out);
         self.propose_view(now, out);
         self.take_snapshot(out);
+        self.release_entries();
         if self.tick_at.is_none() && self.waits_for_something() {
             self.tick_at = Some(now + self.config.again);
         }
@@ -292,7 +305,7 @@ impl<S: Service> Replica<S> {
 
     fn apply(&mut self, now: Time, entry: &Entry) {
         self.applied = entry.id;
-        self.dirty.remove(changed::<S>(entry));
+        changes::<S>(entry, |object| self.dirty.remove(object));
         self.in_flight_bytes -= entry.data.len();
         let proposal = proposal(entry);
         let mut events = Vec::new();

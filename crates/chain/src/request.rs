@@ -58,4 +58,13 @@ pub struct Status {
     pub last: EntryId,
     /// The last entry that it applied.
     pub applied: EntryId,
+    /// The last entry that its newest snapshot covers.
+    pub snapshot: Option<EntryId>,
+    /// When its lease ends.
+    pub lease_until: Time,
+    /// How often it has asked the tail what is committed.
+    pub version_queries: u64,
+    /// It has applied entries that the chain has lost, which happens only if the driver reports writes as durable
+    /// early. It cannot join until the driver discards its data.
+    pub ahead: bool,
 }

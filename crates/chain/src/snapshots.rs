@@ -70,7 +70,8 @@ impl<S: Service> Replica<S> {
             self.config.snapshot_log_bytes.max(usize::try_from(estimate).unwrap_or(usize::MAX));
         let is_due = self.files.wanted || (!joins && self.log.bytes() >= due);
         let is_free = self.files.is_usable() && self.files.taking.is_none() && self.is_in_line();
-        if !is_due || !is_free || (self.applied == self.log.base() && !self.files.wanted) {
+        let is_covered = self.applied == self.files.newest.unwrap_or_default();
+        if !is_due || !is_free || (is_covered && !self.files.wanted) {
             return;
         }
         self.files.wanted = false;
@@ -79,6 +80,13 @@ impl<S: Service> Replica<S> {
         let meta = SnapshotMeta { last: self.applied, ..SnapshotMeta::default() };
         out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
         self.write_slice(0, out);
+    }
+
+    /// Every replica has the applied entries, so only a newcomer needs them in memory.
+    pub(crate) fn release_entries(&mut self) {
+        if self.below.as_ref().is_none_or(|link| !link.joins) {
+            self.log.release(self.applied.index, self.config.kept_bytes);
+        }
     }
 
     fn write_slice(&mut self, offset: u64, out: &mut Vec<Output<Self>>) {

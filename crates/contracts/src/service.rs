@@ -44,10 +44,10 @@ pub trait Service: Sized {
         proposal
     }
 
-    /// The single object that a command changes, or `None` if it may change any. A protocol that tracks in-flight
-    /// writes can serve reads of all other objects immediately.
-    fn changes(_command: &[u8]) -> Option<Object> {
-        None
+    /// Calls `changed` for each object that a command changes, or with `None` if it may change any. A chain replica
+    /// answers reads of all other objects without asking the tail.
+    fn changes(_command: &[u8], mut changed: impl FnMut(Option<Object>)) {
+        changed(None);
     }
 
     /// The requirements of the read waiting on this barrier. A protocol may ignore them and provide the strongest

@@ -268,12 +268,12 @@ impl Service for Front {
     type Request = (Ticket, Ask);
     type Reply = Reply;
 
-    fn changes(command: &[u8]) -> Option<Object> {
-        match Call::decode(command) {
+    fn changes(command: &[u8], mut changed: impl FnMut(Option<Object>)) {
+        changed(match Call::decode(command) {
             Ok(Call::Do { command: [key, ..], .. }) => Some(Object(u64::from(*key))),
             Ok(Call::Open) => Some(Object(u64::MAX)),
             _ => None,
-        }
+        });
     }
 
     fn before_append(

@@ -115,6 +115,7 @@ impl Weather {
         let config = Config {
             rejoin: Duration::from_millis(300),
             snapshot_log_bytes: self.snapshot_log_bytes,
+            kept_bytes: self.snapshot_log_bytes / 2,
             piece_bytes: self.piece_bytes,
             append_bytes: self.append_bytes,
             ..Config::new(NodeId(0), Incarnation(0))
