@@ -31,6 +31,8 @@ pub struct Keeper {
     terms: LeaseTerms,
     leader: Option<NodeId>,
     next: RequestId,
+    /// This node's newest request for a lease. A new leader gets it at once, before the old lease runs out.
+    last_ask: Option<Ask>,
     /// Present only on the leader.
     reign: Option<Reign>,
 }
@@ -65,7 +67,7 @@ type Outputs = Vec<ServiceOutput<Keeper>>;
 impl Keeper {
     /// Creates a keeper. `first` is the first request id; its upper 32 bits are random.
     pub fn new(node: NodeId, terms: LeaseTerms, first: RequestId) -> Self {
-        Self { node, terms, leader: None, next: first, reign: None }
+        Self { node, terms, leader: None, next: first, last_ask: None, reign: None }
     }
 
     fn next_id(&mut self) -> RequestId {
@@ -213,6 +215,7 @@ impl Service for Keeper {
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, views: &Views, out: &mut Outputs) {
         match input {
             ServiceInput::Requested(KeeperRequest::Ask(ask)) => {
+                self.last_ask = Some(ask);
                 self.ask(self.node, Message::Ask(ask), out);
             }
             ServiceInput::Requested(KeeperRequest::Change(change)) => {
@@ -223,7 +226,12 @@ impl Service for Keeper {
             }
             ServiceInput::Received { from, message } => self.ask(from, message, out),
             ServiceInput::ReadReady { id } => self.grant(now, id, views, out),
-            ServiceInput::Leader { leader, .. } => self.lead(now, leader),
+            ServiceInput::Leader { leader, .. } => {
+                self.lead(now, leader);
+                if let Some(ask) = self.last_ask.take_if(|_| leader.is_some()) {
+                    self.ask(self.node, Message::Ask(ask), out);
+                }
+            }
             ServiceInput::Wake | ServiceInput::Applied { .. } | ServiceInput::Restored => {
                 self.go_on(now, views, out);
             }
