@@ -1,0 +1,247 @@
+//! The format of log entries. Numbers are big-endian; a string is its length in 4 bytes, then its bytes.
+//!
+//! ```text
+//! entry      version 1 | time of day 8 | seed 8 | evicts 1 | kind 1 | body
+//! open (1)   node 8 | session 8 | replaced session 8 | client address | sentinel address
+//! close (2)  node 8 | session 8
+//! expire (3)
+//! batch (4)  node 8 | session 8 | number 8 | touches any key 1 | key hashes, 4 each | operations
+//! operation  kind 1 | count 4 | strings
+//! ```
+
+use quorate_contracts::{Malformed, NodeId, Object, WireReader, WireWriter};
+use quorate_keyspace::{Args, Protocol, Subscription};
+
+const VERSION: u8 = 1;
+
+/// What the head decides for an entry, so that all replicas compute the same result.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Stamp {
+    pub(crate) now_ms: i64,
+    pub(crate) seed: u64,
+    /// The entry may evict keys that it does not name.
+    pub(crate) evicts: bool,
+}
+
+/// Names the stream of batches from one node. A node opens a new session each time it joins the chain.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SessionId(pub(crate) u64);
+
+/// Where clients find a node, as `host:port`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Addresses {
+    /// For commands.
+    pub client: String,
+    /// For Sentinel's protocol; empty if the node does not offer it.
+    pub sentinel: String,
+}
+
+pub(crate) enum Entry<'a> {
+    /// A compare-and-set, so that a late duplicate cannot replace a newer session.
+    Open {
+        node: NodeId,
+        session: SessionId,
+        replaces: SessionId,
+        addresses: Addresses,
+    },
+    /// The node has left the chain: its watches and subscriptions end.
+    Close {
+        node: NodeId,
+        session: SessionId,
+    },
+    /// Deletes keys that are past their deadline.
+    Expire,
+    Batch(Batch<'a>),
+}
+
+/// The operations of one node's clients in one round.
+pub(crate) struct Batch<'a> {
+    pub(crate) node: NodeId,
+    pub(crate) session: SessionId,
+    pub(crate) number: u64,
+    pub(crate) touches_any: bool,
+    pub(crate) key_hashes: &'a [u8],
+    pub(crate) operations: &'a [u8],
+}
+
+/// The kind of an operation, and what its strings mean.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Operation {
+    /// The [`Origin`] of the operations that follow.
+    Origin,
+    /// A command and its arguments.
+    Command,
+    /// The commands up to `Exec` are one transaction.
+    Multi,
+    Exec,
+    /// Keys.
+    Watch,
+    Unwatch,
+    /// A position in [`SUBSCRIPTIONS`] as one byte, and a channel or pattern.
+    Subscribe,
+    Unsubscribe,
+    /// A client's name, a decimal sequence number, and a command.
+    Tagged,
+    /// A `TOUCH` command that records a local read for eviction. It needs no permission.
+    Touch,
+}
+
+/// The kinds of subscription, by their number in the log.
+pub(crate) const SUBSCRIPTIONS: [Subscription; 3] =
+    [Subscription::Channel, Subscription::Pattern, Subscription::Shard];
+
+/// The state of a connection that its commands depend on.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Origin<'a> {
+    pub(crate) client: u64,
+    pub(crate) db: usize,
+    pub(crate) protocol: Protocol,
+    pub(crate) user: &'a str,
+}
+
+/// A read waits only for writes of keys with the same hash.
+pub(crate) fn key_hash(key: &[u8]) -> u32 {
+    crc32c::crc32c(key)
+}
+
+impl Stamp {
+    pub(crate) const BYTES: usize = 18;
+
+    pub(crate) fn encode(self, out: &mut WireWriter) {
+        out.u8(VERSION);
+        out.u64(self.now_ms.cast_unsigned());
+        out.u64(self.seed);
+        out.bool(self.evicts);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        if input.u8()? != VERSION {
+            return Err(Malformed("a newer build wrote this entry"));
+        }
+        Ok(Self { now_ms: input.u64()?.cast_signed(), seed: input.u64()?, evicts: input.bool()? })
+    }
+}
+
+impl Addresses {
+    pub(crate) fn encode(&self, out: &mut WireWriter) {
+        out.bytes(self.client.as_bytes());
+        out.bytes(self.sentinel.as_bytes());
+    }
+
+    pub(crate) fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self { client: input.str()?.into(), sentinel: input.str()?.into() })
+    }
+}
+
+impl<'a> Entry<'a> {
+    /// Encodes the entry with an empty stamp, which the head replaces.
+    pub(crate) fn encode(&self, out: &mut WireWriter) {
+        Stamp::default().encode(out);
+        let mut begin = |kind, words: &[u64]| {
+            out.u8(kind);
+            words.iter().for_each(|word| out.u64(*word));
+        };
+        match self {
+            Self::Open { node, session, replaces, addresses } => {
+                begin(1, &[node.0, session.0, replaces.0]);
+                addresses.encode(out);
+            }
+            Self::Close { node, session } => begin(2, &[node.0, session.0]),
+            Self::Expire => begin(3, &[]),
+            Self::Batch(batch) => {
+                begin(4, &[batch.node.0, batch.session.0, batch.number]);
+                out.bool(batch.touches_any);
+                out.bytes(batch.key_hashes);
+                out.raw(batch.operations);
+            }
+        }
+    }
+
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<(Stamp, Self), Malformed> {
+        let input = &mut WireReader::from_slice(bytes);
+        let stamp = Stamp::decode(input)?;
+        let entry = match input.u8()? {
+            1 => Self::Open {
+                node: NodeId(input.u64()?),
+                session: SessionId(input.u64()?),
+                replaces: SessionId(input.u64()?),
+                addresses: Addresses::decode(input)?,
+            },
+            2 => Self::Close { node: NodeId(input.u64()?), session: SessionId(input.u64()?) },
+            3 => Self::Expire,
+            4 => Self::Batch(Batch {
+                node: NodeId(input.u64()?),
+                session: SessionId(input.u64()?),
+                number: input.u64()?,
+                touches_any: input.bool()?,
+                key_hashes: input.bytes()?,
+                operations: input.rest(),
+            }),
+            _ => return Err(Malformed("unknown kind of entry")),
+        };
+        Ok((stamp, entry))
+    }
+}
+
+impl Batch<'_> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = Object> {
+        let (hashes, _) = self.key_hashes.as_chunks();
+        hashes.iter().map(|hash| Object(u32::from_be_bytes(*hash).into()))
+    }
+}
+
+impl Operation {
+    const ALL: [Self; 10] = [
+        Self::Origin,
+        Self::Command,
+        Self::Multi,
+        Self::Exec,
+        Self::Watch,
+        Self::Unwatch,
+        Self::Subscribe,
+        Self::Unsubscribe,
+        Self::Tagged,
+        Self::Touch,
+    ];
+
+    pub(crate) fn encode(self, strings: Args<'_>, out: &mut Vec<u8>) {
+        out.push(self as u8);
+        out.extend_from_slice(&(strings.len() as u32).to_be_bytes());
+        for string in strings {
+            out.extend_from_slice(&(string.len() as u32).to_be_bytes());
+            out.extend_from_slice(string);
+        }
+    }
+
+    /// Reads the next operation, and replaces `strings` with its strings.
+    pub(crate) fn decode<'a>(
+        input: &mut WireReader<'a>,
+        strings: &mut Vec<&'a [u8]>,
+    ) -> Result<Self, Malformed> {
+        let kind = Self::ALL.get(usize::from(input.u8()?)).ok_or(Malformed("unknown operation"))?;
+        strings.clear();
+        for _ in 0..input.count(4)? {
+            strings.push(input.bytes()?);
+        }
+        Ok(*kind)
+    }
+}
+
+impl<'a> Origin<'a> {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        let mut numbers = [0; 10];
+        numbers[..2].copy_from_slice(&[self.db as u8, (self.protocol == Protocol::Resp3).into()]);
+        numbers[2..].copy_from_slice(&self.client.to_be_bytes());
+        Operation::Origin.encode(&[&numbers, self.user.as_bytes()], out);
+    }
+
+    pub(crate) fn decode(numbers: &[u8], user: &'a [u8]) -> Result<Self, Malformed> {
+        let mut input = WireReader::from_slice(numbers);
+        Ok(Self {
+            db: input.u8()?.into(),
+            protocol: if input.bool()? { Protocol::Resp3 } else { Protocol::Resp2 },
+            client: input.u64()?,
+            user: str::from_utf8(user).map_err(|_| Malformed("a user's name is not UTF-8"))?,
+        })
+    }
+}

@@ -1,0 +1,28 @@
+//! Redis' protocol in front of a replicated keyspace, as pure values.
+//!
+//! ```text
+//!   bytes ─▶ Server ── writes of one round, as one numbered batch ──▶ log ──▶ Store, on every replica
+//!              │  ▲                                                              │
+//!              │  └───────────────────── replies and events ◀────────────────────┘
+//!              └── reads: a read barrier, then the local Store
+//! ```
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `request` | parses RESP requests and inline commands |
+//! | `entry` | the format of log entries |
+//! | `store` | the state machine: applies each node's batches once and in order |
+//! | `tags` | the last reply to each client that tags its commands for exactly-once retries |
+//! | `server` | the service of one node: connections, ordering, retries |
+//!
+//! Not here: data types and their commands (`quorate_keyspace`), replication, sockets.
+
+mod entry;
+mod request;
+mod server;
+mod store;
+mod tags;
+
+pub use entry::Addresses;
+pub use server::{Config, ConnectionId, Counters, Peer, Port, Request, Response, Server};
+pub use store::{Applied, Store};

@@ -1,0 +1,292 @@
+//! Parses requests: arrays of bulk strings, and inline commands as typed into a terminal.
+//!
+//! A length is checked when it is read, and no memory is reserved for it. Parsing resumes where it stopped, so a
+//! request that arrives in many pieces takes linear time.
+
+use std::ops::Range;
+
+/// The longest inline command or length line.
+const LINE_BYTES_MAX: usize = 64 << 10;
+/// The largest request or transaction. It travels between replicas as one message.
+pub(crate) const REQUEST_BYTES_MAX: usize = 32 << 20;
+const ANONYMOUS_ARGS_MAX: i64 = 10;
+const ANONYMOUS_BULK_BYTES_MAX: i64 = 16 << 10;
+/// An idle connection keeps at most this much buffer.
+const KEPT_BYTES: usize = 16 << 10;
+
+/// What a connection may send.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) bulk_bytes: usize,
+    /// A client that has not authenticated may send only small requests.
+    pub(crate) is_anonymous: bool,
+}
+
+/// The text after `ERR Protocol error: `. The connection closes after it.
+pub(crate) type ProtocolError = String;
+
+/// The bytes that a client has sent, and the first request in them.
+#[derive(Default)]
+pub(crate) struct Requests {
+    buffer: Vec<u8>,
+    /// Where the first request starts in `buffer`. `parsed` and `args` count from here.
+    start: usize,
+    parsed: usize,
+    args: Vec<Range<usize>>,
+    /// The number of arguments, once it is known.
+    expected: Option<usize>,
+    /// Bytes of all earlier requests of the connection.
+    consumed: u64,
+}
+
+impl Requests {
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        if self.start > self.len() {
+            self.buffer.drain(..std::mem::take(&mut self.start));
+        }
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Bytes that are buffered.
+    pub(crate) fn len(&self) -> usize {
+        self.buffer.len() - self.start
+    }
+
+    /// The stream offset at which the first request ends.
+    pub(crate) fn end_of_first(&self) -> u64 {
+        self.consumed + self.parsed as u64
+    }
+
+    /// The stream offset at which the received bytes end.
+    pub(crate) fn end(&self) -> u64 {
+        self.consumed + self.len() as u64
+    }
+
+    /// Parses as much as has arrived, skipping empty requests. Returns whether the first request is complete.
+    pub(crate) fn parse(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
+        loop {
+            let progressed = match (self.expected, self.rest().first()) {
+                (Some(0), _) => {
+                    self.pop();
+                    true
+                }
+                (Some(expected), _) if expected == self.args.len() => return Ok(true),
+                (_, None) => false,
+                (Some(_), _) => self.parse_bulk(limits)?,
+                (None, Some(b'*')) => self.parse_count(limits)?,
+                (None, _) => self.parse_inline()?,
+            };
+            if !progressed {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Calls `run` with the arguments of the first request. Short requests need no allocation.
+    pub(crate) fn with_args<T>(&self, run: impl FnOnce(&[&[u8]]) -> T) -> T {
+        let request = &self.buffer[self.start..];
+        let args = self.args.iter().map(|range| &request[range.clone()]);
+        let mut few: [&[u8]; 8] = Default::default();
+        if args.len() > few.len() {
+            return run(&args.collect::<Vec<_>>());
+        }
+        few.iter_mut().zip(args).for_each(|(slot, arg)| *slot = arg);
+        run(&few[..self.args.len()])
+    }
+
+    /// Drops the first request.
+    pub(crate) fn pop(&mut self) {
+        self.consumed += self.parsed as u64;
+        self.start += std::mem::take(&mut self.parsed);
+        self.expected = None;
+        self.args.clear();
+        if self.len() == 0 {
+            self.start = 0;
+            self.buffer.clear();
+            self.buffer.shrink_to(KEPT_BYTES);
+            self.args.shrink_to(KEPT_BYTES / size_of::<Range<usize>>());
+        }
+    }
+
+    fn rest(&self) -> &[u8] {
+        &self.buffer[self.start + self.parsed..]
+    }
+
+    /// The next line with its terminator, if it is complete.
+    fn line(&self, what: &str) -> Result<Option<&[u8]>, ProtocolError> {
+        let rest = self.rest();
+        match rest.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') {
+            None if rest.len() >= LINE_BYTES_MAX => Err(format!("too big {what}")),
+            end => Ok(end.map(|end| &rest[..=end])),
+        }
+    }
+
+    fn parse_count(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
+        const ARGS_MAX: i64 = (REQUEST_BYTES_MAX / b"$0\r\n\r\n".len()) as i64;
+        let Some(line) = self.line("mbulk count string")? else { return Ok(false) };
+        let count = length(line).filter(|count| *count <= ARGS_MAX);
+        let count = count.ok_or("invalid multibulk length")?;
+        if limits.is_anonymous && count > ANONYMOUS_ARGS_MAX {
+            return Err("unauthenticated multibulk length".into());
+        }
+        self.parsed += line.len();
+        self.expected = Some(count.max(0) as usize);
+        Ok(true)
+    }
+
+    fn parse_bulk(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
+        let Some(line) = self.line("bulk count string")? else { return Ok(false) };
+        if line[0] != b'$' {
+            return Err(format!("expected '$', got '{}'", line[0].escape_ascii()));
+        }
+        let fits = |bytes: &i64| usize::try_from(*bytes).is_ok_and(|it| it <= limits.bulk_bytes);
+        let bytes = length(line).filter(fits).ok_or("invalid bulk length")?;
+        if limits.is_anonymous && bytes > ANONYMOUS_BULK_BYTES_MAX {
+            return Err("unauthenticated bulk length".into());
+        }
+        let start = self.parsed + line.len();
+        let end = start + bytes as usize;
+        if end > REQUEST_BYTES_MAX {
+            let limit = REQUEST_BYTES_MAX >> 20;
+            return Err(format!("invalid bulk length: a request is limited to {limit} MiB"));
+        }
+        if self.len() < end + 2 {
+            return Ok(false);
+        }
+        self.args.push(start..end);
+        self.parsed = end + 2;
+        Ok(true)
+    }
+
+    /// Unquoted words are never longer than their line, so they replace it in the buffer.
+    fn parse_inline(&mut self) -> Result<bool, ProtocolError> {
+        let Some(line) = self.line("inline request")? else { return Ok(false) };
+        let words = split_words(line).ok_or("unbalanced quotes in request")?;
+        self.parsed = line.len();
+        self.expected = Some(words.len());
+        let mut at = 0;
+        for word in words {
+            self.buffer[self.start + at..][..word.len()].copy_from_slice(&word);
+            self.args.push(at..at + word.len());
+            at += word.len();
+        }
+        Ok(true)
+    }
+}
+
+/// The number in a line such as `$12\r\n`.
+fn length(line: &[u8]) -> Option<i64> {
+    integer(line[1..].strip_suffix(b"\r\n")?)
+}
+
+/// A decimal integer.
+pub(crate) fn integer(text: &[u8]) -> Option<i64> {
+    let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
+    let append = |value: i64, digit: &u8| {
+        value.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
+    };
+    digits.iter().try_fold(0, append).filter(|_| !digits.is_empty()).map(|value| sign * value)
+}
+
+/// Splits a line as a shell does; `None` if a quote is not closed, or text follows it directly.
+fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (mut rest, mut words) = (line.trim_ascii(), Vec::new());
+    while !rest.is_empty() {
+        let ends_plain_text = |byte: &u8| byte.is_ascii_whitespace() || b"\"'".contains(byte);
+        let plain = rest.iter().position(ends_plain_text).unwrap_or(rest.len());
+        let mut word = rest[..plain].to_vec();
+        rest = match &rest[plain..] {
+            [quote @ (b'"' | b'\''), quoted @ ..] => unquote(*quote, quoted, &mut word)?,
+            after => after,
+        }
+        .trim_ascii_start();
+        words.push(word);
+    }
+    Some(words)
+}
+
+/// Appends the text up to the closing quote to `word`, and returns what follows.
+fn unquote<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
+    loop {
+        let (byte, bytes) = match (quote, rest) {
+            (b'"', [b'\\', escaped @ ..]) => unescape(escaped)?,
+            (b'\'', [b'\\', b'\'', ..]) => (b'\'', 2),
+            (_, [byte, after @ ..]) if *byte == quote => {
+                return after.first().is_none_or(u8::is_ascii_whitespace).then_some(after);
+            }
+            _ => (*rest.first()?, 1),
+        };
+        word.push(byte);
+        rest = &rest[bytes..];
+    }
+}
+
+/// The byte that the text after a backslash stands for, and the length of the whole escape.
+fn unescape(text: &[u8]) -> Option<(u8, usize)> {
+    let hex = |at: usize| char::from(*text.get(at)?).to_digit(16);
+    Some(match (text.first()?, hex(1).zip(hex(2))) {
+        (b'x', Some((high, low))) => ((high * 16 + low) as u8, 4),
+        (b'n', _) => (b'\n', 2),
+        (b'r', _) => (b'\r', 2),
+        (b't', _) => (b'\t', 2),
+        (b'a', _) => (7, 2),
+        (b'b', _) => (8, 2),
+        (other, _) => (*other, 2),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Random;
+
+    use super::*;
+
+    /// The requests in `bytes` as `arg|arg`, followed by the error if there is one.
+    fn parse(bytes: &[u8], piece_bytes: usize) -> Vec<String> {
+        let (mut requests, mut found) = (Requests::default(), Vec::new());
+        for piece in bytes.chunks(piece_bytes) {
+            requests.push(piece);
+            loop {
+                match requests.parse(Limits { bulk_bytes: 512 << 20, is_anonymous: false }) {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(error) => return [found, vec![error]].concat(),
+                }
+                found.push(requests.with_args(|args| args.join(&b'|').escape_ascii().to_string()));
+                requests.pop();
+            }
+        }
+        found
+    }
+
+    #[test]
+    fn requests_and_protocol_errors() {
+        let table: [(&str, &[&str]); 9] = [
+            ("*2\r\n$3\r\nGET\r\n$0\r\n\r\nPING\n", &["GET|", "PING"]),
+            ("*0\r\n*-1\r\n\r\n  a \t b\r\n", &["a|b"]),
+            ("set 'a b' \"\\x41\\n\" \"\"\r\n", &["set|a b|A\\n|"]),
+            ("set \"a\"b\r\n", &["unbalanced quotes in request"]),
+            ("set 'a\r\n", &["unbalanced quotes in request"]),
+            ("*x\r\n", &["invalid multibulk length"]),
+            ("*1\r\n$-1\r\n", &["invalid bulk length"]),
+            ("*1\r\nfoo\r\n", &["expected '$', got 'f'"]),
+            ("*1\r\n$40000000\r\n", &["invalid bulk length: a request is limited to 32 MiB"]),
+        ];
+        for (input, expected) in table {
+            assert_eq!(parse(input.as_bytes(), 100), expected, "{input:?}");
+        }
+        assert_eq!(parse(&[b'a'; 70_000], 9_000), ["too big inline request"]);
+    }
+
+    #[test]
+    fn any_input_parses_the_same_however_it_is_cut() {
+        let parts =
+            ["*1\r\n", "*2\r\n", "$1\r\na\r\n", "$", "7", "\r\n", "\"", "'", "\\x", " ", "b"];
+        for seed in 0..5_000 {
+            let mut random = Random::new(seed);
+            let input: String =
+                (0..12).map(|_| parts[random.below(parts.len() as u64) as usize]).collect();
+            assert_eq!(parse(input.as_bytes(), 1), parse(input.as_bytes(), 999), "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! `BLPOP` and the other blocking commands.
+//!
+//! Blocked clients are not replicated, so a dead node's clients take no elements with them. When a key gets data, each
+//! node proposes the commands of its own waiters again, oldest first. It does so in waves, so that one element does
+//! not wake thousands of clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_contracts::Time;
+use quorate_keyspace::{Block, Caller, Command, Reply, lookup};
+
+use super::connection::{Connection, DEFAULT_USER, OwnedArgs, Wait, borrow};
+use super::pipeline::Pending;
+use super::turn::Turn;
+use super::{ConnectionId, Server};
+use crate::Store;
+use crate::store::Ending;
+
+const WAVE_CLIENTS: usize = 8;
+/// Longer timeouts count as none.
+const TIMEOUT_MAX_MS: u64 = 1 << 40;
+
+/// A database and a key in it.
+type Key = (usize, Vec<u8>);
+/// Orders waiters by arrival, from 1.
+type Ticket = u64;
+
+/// The waiters of a key from this ticket on must try again.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Wave {
+    key: Key,
+    from: Ticket,
+}
+
+struct Waiter {
+    command: &'static Command,
+    args: OwnedArgs,
+    ticket: Ticket,
+    /// Empty until the first attempt has failed.
+    keys: Vec<Key>,
+    deadline: Option<Time>,
+    /// An attempt is in flight. It may take an element, so the waiter cannot time out before the result.
+    is_trying: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Waiters {
+    all: BTreeMap<ConnectionId, Waiter>,
+    by_key: BTreeMap<Key, BTreeMap<Ticket, ConnectionId>>,
+    deadlines: BTreeSet<(Time, ConnectionId)>,
+    waves: Vec<Wave>,
+    last_ticket: Ticket,
+}
+
+impl Waiters {
+    pub(super) fn count_blocked(&self) -> usize {
+        self.all.values().filter(|waiter| !waiter.keys.is_empty()).count()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn start_wave(&mut self, db: usize, key: &[u8]) {
+        if !self.by_key.is_empty() {
+            self.waves.push(Wave { key: (db, key.to_vec()), from: 0 });
+        }
+    }
+
+    pub(super) fn start_all_waves(&mut self) {
+        self.waves.extend(self.by_key.keys().map(|key| Wave { key: key.clone(), from: 0 }));
+    }
+
+    pub(super) fn continue_wave(&mut self, wave: Option<Box<Wave>>) {
+        self.waves.extend(wave.map(|wave| *wave));
+    }
+
+    pub(super) fn remove(&mut self, id: ConnectionId) {
+        let Some(waiter) = self.all.remove(&id) else { return };
+        if let Some(at) = waiter.deadline {
+            self.deadlines.remove(&(at, id));
+        }
+        for key in waiter.keys {
+            self.by_key.entry(key.clone()).and_modify(|queue| _ = queue.remove(&waiter.ticket));
+            if self.by_key.get(&key).is_some_and(BTreeMap::is_empty) {
+                self.by_key.remove(&key);
+            }
+        }
+    }
+
+    /// An attempt found nothing. The first one tells what to wait for.
+    fn park(&mut self, now: Time, connection: &Connection, block: Option<Box<Block>>) {
+        let id = connection.id;
+        let Some(waiter) = self.all.get_mut(&id) else { return };
+        if let Some(block) = block.filter(|_| waiter.keys.is_empty()) {
+            let timeout_ms = block.timeout_ms.filter(|ms| *ms < TIMEOUT_MAX_MS);
+            waiter.deadline = timeout_ms.map(|ms| now + Duration::from_millis(ms));
+            waiter.keys = block.keys.into_iter().map(|key| (connection.db, key)).collect();
+            for key in &waiter.keys {
+                self.by_key.entry(key.clone()).or_default().insert(waiter.ticket, id);
+            }
+            if let Some(args) = block.retry {
+                waiter.args = args;
+            }
+        }
+        waiter.is_trying = false;
+        self.deadlines.extend(waiter.deadline.map(|at| (at, id)));
+    }
+
+    /// The waiters of a wave, and the next wave if more remain. A stream entry is for all readers, so they do not count.
+    fn split(&self, wave: &Wave) -> (Vec<ConnectionId>, Option<Box<Wave>>) {
+        let (mut woken, mut consumers) = (Vec::new(), 0);
+        for (ticket, id) in
+            self.by_key.get(&wave.key).into_iter().flat_map(|it| it.range(wave.from..))
+        {
+            if consumers == WAVE_CLIENTS {
+                return (woken, Some(Box::new(Wave { key: wave.key.clone(), from: *ticket })));
+            }
+            if let Some(waiter) = self.all.get(id).filter(|waiter| !waiter.is_trying) {
+                consumers += usize::from(!waiter.command.name.starts_with("xread"));
+                woken.push(*id);
+            }
+        }
+        (woken, None)
+    }
+}
+
+impl Server {
+    /// Proposes the first attempt of a blocking command.
+    pub(super) fn start_blocking(
+        &mut self,
+        connection: &mut Connection,
+        command: &'static Command,
+        args: OwnedArgs,
+    ) {
+        self.pipeline
+            .add(connection, Pending::Blocking(None))
+            .push_command(command, &borrow(&args));
+        connection.wait = Wait::Blocked;
+        self.waiters.last_ticket += 1;
+        let ticket = self.waiters.last_ticket;
+        let waiter =
+            Waiter { command, args, ticket, keys: Vec::new(), deadline: None, is_trying: true };
+        self.waiters.all.insert(connection.id, waiter);
+    }
+
+    /// Proposes the attempts that are due, and returns whether there were any.
+    pub(super) fn run_waves(&mut self, store: &Store) -> bool {
+        let (mut seen, mut has_retried) = (BTreeSet::new(), false);
+        for wave in &std::mem::take(&mut self.waiters.waves) {
+            if !seen.insert(wave) || (wave.from > 0 && !exists(store, &wave.key)) {
+                continue;
+            }
+            let (woken, mut next) = self.waiters.split(wave);
+            for id in &woken {
+                self.retry(*id, next.take_if(|_| woken.last() == Some(id)));
+                has_retried = true;
+            }
+        }
+        has_retried
+    }
+
+    fn retry(&mut self, id: ConnectionId, next: Option<Box<Wave>>) {
+        if let Some((waiter, connection)) =
+            self.waiters.all.get_mut(&id).zip(self.connections.get_mut(&id))
+        {
+            (waiter.is_trying, connection.active_at) = (true, self.now);
+            let batch = self.pipeline.add(connection, Pending::Blocking(next));
+            batch.push_command(waiter.command, &borrow(&waiter.args));
+        }
+    }
+
+    pub(super) fn time_out_waiters(&mut self) {
+        while let Some(&(at, id)) = self.waiters.deadlines.first().filter(|(at, _)| *at <= self.now)
+        {
+            self.waiters.deadlines.remove(&(at, id));
+            self.unblock(id, Reply::null_array);
+        }
+    }
+
+    /// Ends a client's wait with a reply. Returns `false` if it is not blocked, or has an attempt in flight.
+    pub(super) fn unblock(&mut self, id: ConnectionId, write: impl FnOnce(&mut Reply)) -> bool {
+        let Some(waiter) = self.waiters.all.get(&id).filter(|it| !it.is_trying) else {
+            return false;
+        };
+        self.statistics.count_call(waiter.command, 0, b"");
+        self.waiters.remove(id);
+        let now = self.now;
+        self.update(id, |connection| {
+            write(&mut connection.reply);
+            connection.active_at = now;
+            connection.resume(Wait::Blocked);
+        });
+        true
+    }
+}
+
+impl Turn<'_> {
+    pub(super) fn finish_attempt(&mut self, reply: &[u8], ending: Ending) {
+        let Server { waiters, statistics, now, .. } = self.server;
+        let Some(waiter) = waiters.all.get(&self.connection.id) else { return };
+        // A key of another type does not end a wait, unless it is a destination or has replaced a consumer group.
+        let is_other_type = !waiter.keys.is_empty()
+            && reply.starts_with(b"-WRONGTYPE")
+            && !matches!(waiter.command.name, "blmove" | "brpoplpush" | "xreadgroup");
+        match ending {
+            Ending::Blocked(block) => waiters.park(*now, self.connection, Some(block)),
+            _ if is_other_type => waiters.park(*now, self.connection, None),
+            _ => {
+                statistics.count_call(waiter.command, 0, reply);
+                waiters.remove(self.connection.id);
+                self.connection.reply.bytes.extend_from_slice(reply);
+                self.connection.resume(Wait::Blocked);
+            }
+        }
+    }
+}
+
+fn exists(store: &Store, (db, key): &Key) -> bool {
+    let (args, mut reply) = ([b"EXISTS", &key[..]], Reply::default());
+    let caller = Caller { db: *db, user: DEFAULT_USER, now_ms: 0, may_block: false };
+    let command = lookup(&args).expect("EXISTS takes one key");
+    store.keyspace().read(&caller, command, &args, &mut reply);
+    reply.bytes == b":1\r\n"
+}

@@ -1,0 +1,130 @@
+//! The server's place in the chain: its own session, and the head's duty to expire keys and close sessions.
+
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Time};
+
+use super::{Outputs, Port, Server};
+use crate::Store;
+use crate::entry::{Entry, SessionId};
+
+/// An unanswered proposal of this file is repeated after this long.
+const REPEAT_AFTER: Duration = Duration::from_millis(200);
+/// The shortest time between two expiry entries. Each makes all reads ask the tail while it is in flight.
+const EXPIRE_EVERY: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub(super) struct Chain {
+    /// The source of the seeds that this node gives to entries as the head.
+    pub(super) seed: u64,
+    pub(super) head: Option<NodeId>,
+    /// The head that Sentinel's subscribers were last told of.
+    pub(super) announced_head: Option<NodeId>,
+    /// The serving replicas, by id.
+    pub(super) serving: Vec<NodeId>,
+    /// The session that this node is trying to open, and when to propose it again.
+    opening: Option<(SessionId, Time)>,
+    expire_at: Option<Time>,
+    expire_not_before: Time,
+}
+
+impl Chain {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { seed, ..Self::default() }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.opening.map(|(_, at)| at).into_iter().chain(self.expire_at).min()
+    }
+
+    /// The last expiry entry was applied.
+    pub(super) fn allow_expiry(&mut self, now: Time) {
+        self.expire_not_before = now + EXPIRE_EVERY;
+    }
+}
+
+impl Server {
+    fn is_serving(&self) -> bool {
+        self.chain.head.is_some() && self.chain.serving.contains(&self.config.node)
+    }
+
+    pub(super) fn accepts_writes(&self) -> bool {
+        let has_replicas = self.chain.serving.len() >= self.config.replicas_min;
+        self.is_serving() && has_replicas && self.pipeline.has_room()
+    }
+
+    pub(super) fn change_head(&mut self, head: Option<NodeId>, store: &Store) {
+        self.chain.head = head;
+        self.pipeline.repeat_now();
+        self.announce_head(store);
+        self.schedule_expiry(store);
+    }
+
+    pub(super) fn change_members(
+        &mut self,
+        serving: Vec<NodeId>,
+        store: &Store,
+        out: &mut Outputs,
+    ) {
+        self.chain.serving = serving;
+        if !self.is_serving() || self.pipeline.session().is_none() {
+            self.end_session();
+        }
+        if self.chain.head != Some(self.config.node) {
+            return;
+        }
+        for (node, session) in store.sessions() {
+            if session.is_open && !self.chain.serving.contains(node) {
+                self.pipeline
+                    .propose_entry(&Entry::Close { node: *node, session: session.id }, out);
+            }
+        }
+    }
+
+    /// This node misses entries, so it cannot tell what became of its clients' writes, watches and subscriptions.
+    pub(super) fn end_session(&mut self) {
+        self.close_where(|it| it.peer.port == Port::Data && it.depends_on_session());
+        self.pipeline.restart(None);
+        let next = SessionId(self.random.next_u64() | 1);
+        self.chain.opening = self.is_serving().then_some((next, self.now));
+    }
+
+    /// Notices that this node's session has opened or ended.
+    pub(super) fn check_session(&mut self, store: &Store) {
+        let Some(newest) = store.sessions().get(&self.config.node) else { return };
+        let has_opened = self.chain.opening.take_if(|(id, _)| *id == newest.id).is_some();
+        if has_opened {
+            self.pipeline.restart(Some(newest.id));
+        }
+        if self.pipeline.session().is_some_and(|id| id != newest.id || !newest.is_open) {
+            self.end_session();
+        }
+    }
+
+    pub(super) fn schedule_expiry(&mut self, store: &Store) {
+        const HORIZON_MS: i64 = 3_600_000;
+        let is_head = self.chain.head == Some(self.config.node);
+        let next_ms = if is_head { store.keyspace().next_expiry_ms() } else { None };
+        self.chain.expire_at = next_ms.map(|at_ms| {
+            let delay_ms = at_ms.saturating_sub(self.unix_ms(self.now)).clamp(0, HORIZON_MS) + 1;
+            let at = self.now + Duration::from_millis(delay_ms.cast_unsigned());
+            // An overdue key must not be put off again by every entry that is applied.
+            let at = self.chain.expire_at.filter(|_| delay_ms == 1).map_or(at, |old| old.min(at));
+            at.max(self.chain.expire_not_before)
+        });
+    }
+
+    pub(super) fn run_chain_timers(&mut self, store: &Store, out: &mut Outputs) {
+        let (now, node) = (self.now, self.config.node);
+        if let Some((session, _)) = self.chain.opening.filter(|(_, at)| *at <= now) {
+            self.chain.opening = Some((session, now + REPEAT_AFTER));
+            let (replaces, addresses) = (store.newest_session(node), self.config.addresses.clone());
+            self.pipeline.propose_entry(&Entry::Open { node, session, replaces, addresses }, out);
+        }
+        if self.chain.expire_at.take_if(|at| *at <= now).is_some() {
+            self.pipeline.propose_entry(&Entry::Expire, out);
+            self.chain.expire_not_before = now + REPEAT_AFTER;
+            self.schedule_expiry(store);
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! `CLIENT`: names, lists and ends the connections of this node.
+
+use quorate_keyspace::{Args, Protocol, Reply};
+
+use super::ConnectionId;
+use super::connection::{Connection, Labels, Wait};
+use super::local::{Handled, SYNTAX, is, number};
+use super::turn::Turn;
+
+const LABEL_BYTES_MAX: usize = 1 << 10;
+
+/// A name that fits into a field of `CLIENT LIST`.
+pub(super) fn label(what: &str, text: &[u8]) -> Result<String, String> {
+    if text.len() > LABEL_BYTES_MAX {
+        return Err(format!("ERR {what} cannot be longer than {LABEL_BYTES_MAX} bytes."));
+    }
+    if !text.iter().all(u8::is_ascii_graphic) {
+        return Err(format!("ERR {what} cannot contain spaces, newlines or special characters."));
+    }
+    Ok(String::from_utf8_lossy(text).into())
+}
+
+/// Selects connections for `CLIENT LIST` and `CLIENT KILL`.
+#[derive(Default)]
+struct Filter<'a> {
+    ids: Vec<u64>,
+    kind: Option<&'a [u8]>,
+    remote: Option<&'a [u8]>,
+    local: Option<&'a [u8]>,
+    user: Option<&'a [u8]>,
+    includes_caller: bool,
+}
+
+impl<'a> Filter<'a> {
+    fn parse(args: Args<'a>) -> Result<Self, String> {
+        const KINDS: [&str; 5] = ["normal", "pubsub", "master", "replica", "slave"];
+        let (pairs, []) = args.as_chunks() else { return Err(SYNTAX.into()) };
+        let mut filter = Self::default();
+        for &[option, value] in pairs {
+            match &option.to_ascii_lowercase()[..] {
+                b"id" => {
+                    let id = number(value).ok().filter(|id| *id > 0);
+                    filter.ids.push(id.ok_or("ERR client-id should be greater than 0")?);
+                }
+                b"type" if KINDS.iter().any(|kind| is(value, kind)) => filter.kind = Some(value),
+                b"type" => {
+                    return Err(format!("ERR Unknown client type '{}'", value.escape_ascii()));
+                }
+                b"addr" => filter.remote = Some(value),
+                b"laddr" => filter.local = Some(value),
+                b"user" => filter.user = Some(value),
+                b"skipme" if is(value, "yes") || is(value, "no") => {
+                    filter.includes_caller = is(value, "no")
+                }
+                _ => return Err(SYNTAX.into()),
+            }
+        }
+        Ok(filter)
+    }
+
+    fn matches(&self, connection: &Connection) -> bool {
+        let kind = if connection.is_subscribed() { "pubsub" } else { "normal" };
+        (self.ids.is_empty() || self.ids.contains(&connection.id.0))
+            && self.kind.is_none_or(|it| is(it, kind))
+            && self.remote.is_none_or(|it| is(it, &connection.peer.remote.to_string()))
+            && self.local.is_none_or(|it| is(it, &connection.peer.local.to_string()))
+            && self.user.is_none_or(|it| it == connection.user.as_bytes())
+    }
+}
+
+impl Turn<'_> {
+    pub(super) fn client(&mut self, verb: &str, args: Args<'_>) -> Handled {
+        let Connection { id, reply, labels, .. } = self.connection;
+        match (verb, args) {
+            ("id", _) => reply.integer(id.0.cast_signed()),
+            ("getname", _) if labels.name.is_empty() => reply.null(),
+            ("getname", _) => reply.bulk(labels.name.as_bytes()),
+            ("setname", [name]) => {
+                labels.name = label("Client names", name)?;
+                reply.ok();
+            }
+            ("setinfo", [field, value]) => {
+                match &field.to_ascii_lowercase()[..] {
+                    b"lib-name" => labels.library = label("lib-name", value)?,
+                    b"lib-ver" => labels.library_version = label("lib-ver", value)?,
+                    _ => return Err(format!("ERR Unrecognized option '{}'", field.escape_ascii())),
+                }
+                reply.ok();
+            }
+            // Clients are never evicted for their memory.
+            ("no-evict", [value]) if is(value, "on") || is(value, "off") => reply.ok(),
+            ("no-evict", _) => return Err(SYNTAX.into()),
+            ("getredir", _) => reply.integer(-1),
+            ("info", _) => {
+                let ids = vec![id.0];
+                self.list(&Filter { ids, ..Filter::default() });
+            }
+            ("list", [option, ids @ ..]) if is(option, "id") => {
+                let ids = ids.iter().map(|id| number(id).or(Err("ERR Invalid client ID")));
+                self.list(&Filter { ids: ids.collect::<Result<_, _>>()?, ..Filter::default() });
+            }
+            ("list", _) => self.list(&Filter::parse(args)?),
+            ("kill", _) => self.kill(args)?,
+            ("unblock", [id, how @ ..]) => self.unblock(ConnectionId(number(id)?), how)?,
+            _ => return Err(format!("ERR Quorate does not support 'client|{verb}'")),
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, filter: &Filter<'_>) {
+        let all = self.server.connections.values().map(Box::as_ref).chain([&*self.connection]);
+        let mut listed: Vec<&Connection> = all.filter(|it| filter.matches(it)).collect();
+        listed.sort_unstable_by_key(|connection| connection.id);
+        let text: String = listed.into_iter().map(|connection| self.describe(connection)).collect();
+        self.connection.reply.verbatim(&text);
+    }
+
+    /// Clients parse every field that Redis prints. Those that describe its internals are 0.
+    fn describe(&self, connection: &Connection) -> String {
+        let Connection { id: ConnectionId(id), peer, db, user, transaction, .. } = connection;
+        let Labels { name, library, library_version, last_command } = &connection.labels;
+        let [age, idle] = [connection.opened_at, connection.active_at]
+            .map(|at| self.server.now.since(at).as_secs());
+        let [sub, psub, ssub] = connection.subscriptions.each_ref().map(|names| names.len());
+        let (multi, queued) =
+            transaction.as_ref().map_or((-1, 0), |it| (it.commands.len() as i64, it.bytes));
+        let flags = match connection.wait {
+            Wait::Blocked => 'b',
+            _ if transaction.is_some() => 'x',
+            _ if connection.is_subscribed() => 'P',
+            _ if self.server.monitors.contains(&connection.id) => 'O',
+            _ => 'N',
+        };
+        let resp = if connection.reply.protocol == Protocol::Resp3 { 3 } else { 2 };
+        let (input, command) = (connection.requests.len(), last_command.unwrap_or("NULL"));
+        format!(
+            "id={id} addr={} laddr={} fd=0 name={name} age={age} idle={idle} flags={flags} db={db} sub={sub} \
+             psub={psub} ssub={ssub} multi={multi} qbuf={input} qbuf-free=0 argv-mem=0 multi-mem={queued} rbs=0 rbp=0 \
+             obl=0 oll=0 omem=0 tot-mem={} events=r cmd={command} user={user} redir=-1 resp={resp} \
+             lib-name={library} lib-ver={library_version}\n",
+            peer.remote,
+            peer.local,
+            input + queued,
+        )
+    }
+
+    fn kill(&mut self, args: Args<'_>) -> Handled {
+        let filter = match args {
+            [remote] => Filter { remote: Some(remote), includes_caller: true, ..Filter::default() },
+            _ => Filter::parse(args)?,
+        };
+        let others = self.server.select(|it| !it.is_closing && filter.matches(it));
+        others.iter().for_each(|id| self.server.update(*id, Connection::close));
+        let kills_caller = filter.includes_caller && filter.matches(self.connection);
+        self.connection.is_closing |= kills_caller;
+        match (args, others.len() + usize::from(kills_caller)) {
+            ([_], 0) => return Err("ERR No such client".into()),
+            ([_], _) => self.connection.reply.ok(),
+            (_, killed) => self.connection.reply.integer(killed as i64),
+        }
+        Ok(())
+    }
+
+    fn unblock(&mut self, id: ConnectionId, how: Args<'_>) -> Handled {
+        let write: fn(&mut Reply) = match how {
+            [] => Reply::null_array,
+            [how] if is(how, "timeout") => Reply::null_array,
+            [how] if is(how, "error") => {
+                |it| it.error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
+            }
+            _ => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
+        };
+        self.connection.reply.integer(self.server.unblock(id, write).into());
+        Ok(())
+    }
+}

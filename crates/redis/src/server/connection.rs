@@ -1,0 +1,174 @@
+//! The state of one client connection.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_contracts::Time;
+use quorate_keyspace::{Args, Reply};
+
+use super::transaction::Transaction;
+use super::{ConnectionId, Peer};
+use crate::entry::Origin;
+use crate::request::Requests;
+
+pub(super) const DEFAULT_USER: &str = "default";
+
+/// A command that outlives the connection's input buffer.
+pub(super) type OwnedArgs = Vec<Vec<u8>>;
+
+pub(super) fn own(args: Args<'_>) -> OwnedArgs {
+    args.iter().map(|arg| arg.to_vec()).collect()
+}
+
+pub(super) fn borrow(args: &OwnedArgs) -> Vec<&[u8]> {
+    args.iter().map(Vec::as_slice).collect()
+}
+
+/// What a connection waits for before its next command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Wait {
+    Nothing,
+    /// A read barrier.
+    Barrier,
+    /// The results of its operations in flight.
+    Results,
+    /// A pipeline that accepts writes.
+    Pipeline,
+    /// The end of its blocking command.
+    Blocked,
+    /// The client, which must read its replies.
+    Writable,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Access {
+    /// Undecided until a read barrier has passed: a replica that is behind may not know the passwords.
+    Unknown,
+    Anonymous,
+    Authenticated,
+}
+
+/// What `CLIENT` commands set and show.
+#[derive(Default)]
+pub(super) struct Labels {
+    pub(super) name: String,
+    pub(super) library: String,
+    pub(super) library_version: String,
+    pub(super) last_command: Option<&'static str>,
+}
+
+pub(super) struct Connection {
+    pub(super) id: ConnectionId,
+    pub(super) peer: Peer,
+    pub(super) requests: Requests,
+    /// Replies that the driver has not been given yet.
+    pub(super) reply: Reply,
+    pub(super) wait: Wait,
+    /// Operations that await their results.
+    pub(super) in_flight: usize,
+    /// Those of them that were answered in advance. Nothing is sent until they have committed.
+    pub(super) unconfirmed: usize,
+    /// Reads up to this stream offset have passed a barrier.
+    pub(super) fresh_until: u64,
+    /// Reads and writes up to these stream offsets have waited too long.
+    pub(super) reads_refused_until: u64,
+    pub(super) writes_refused_until: u64,
+    /// Until this batch is applied, reads go through the log. See `results`.
+    pub(super) reads_after_batch: Option<u64>,
+    /// Bytes sent since the driver last confirmed that the client reads.
+    pub(super) sent_bytes: usize,
+    pub(super) access: Access,
+    pub(super) user: String,
+    pub(super) db: usize,
+    pub(super) staleness_max: Duration,
+    pub(super) transaction: Option<Transaction>,
+    pub(super) is_watching: bool,
+    /// Indexed like `SUBSCRIPTIONS`.
+    pub(super) subscriptions: [BTreeSet<Vec<u8>>; 3],
+    pub(super) labels: Labels,
+    pub(super) opened_at: Time,
+    /// When it last started or finished a command.
+    pub(super) active_at: Time,
+    pub(super) is_runnable: bool,
+    pub(super) is_throttled: bool,
+    /// The client has closed its sending side.
+    pub(super) has_ended: bool,
+    pub(super) is_closing: bool,
+}
+
+impl Connection {
+    pub(super) fn new(id: ConnectionId, peer: Peer, now: Time) -> Self {
+        Self {
+            id,
+            peer,
+            requests: Requests::default(),
+            reply: Reply::default(),
+            wait: Wait::Nothing,
+            in_flight: 0,
+            unconfirmed: 0,
+            fresh_until: 0,
+            reads_refused_until: 0,
+            writes_refused_until: 0,
+            reads_after_batch: None,
+            sent_bytes: 0,
+            access: Access::Unknown,
+            user: DEFAULT_USER.into(),
+            db: 0,
+            staleness_max: Duration::ZERO,
+            transaction: None,
+            is_watching: false,
+            subscriptions: Default::default(),
+            labels: Labels::default(),
+            opened_at: now,
+            active_at: now,
+            is_runnable: false,
+            is_throttled: false,
+            has_ended: false,
+            is_closing: false,
+        }
+    }
+
+    pub(super) fn origin(&self) -> Origin<'_> {
+        Origin { client: self.id.0, db: self.db, protocol: self.reply.protocol, user: &self.user }
+    }
+
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.subscriptions.iter().any(|names| !names.is_empty())
+    }
+
+    pub(super) fn is_idle_for(&self, now: Time, duration: Duration) -> bool {
+        let waits = self.wait != Wait::Nothing || self.in_flight > 0 || self.is_subscribed();
+        !waits && now.since(self.active_at) > duration
+    }
+
+    /// Whether it would miss a result, a message or a change if the node's session ended.
+    pub(super) fn depends_on_session(&self) -> bool {
+        self.in_flight > 0 || self.is_watching || self.is_subscribed() || self.wait == Wait::Blocked
+    }
+
+    pub(super) fn resume(&mut self, from: Wait) {
+        if self.wait == from {
+            self.wait = Wait::Nothing;
+        }
+    }
+
+    pub(super) fn finish_barrier(&mut self, until: u64, has_passed: bool) {
+        *(if has_passed { &mut self.fresh_until } else { &mut self.reads_refused_until }) = until;
+        self.resume(Wait::Barrier);
+    }
+
+    pub(super) fn refuse_writes(&mut self) {
+        self.writes_refused_until = self.requests.end();
+        self.resume(Wait::Pipeline);
+    }
+
+    pub(super) fn close(&mut self) {
+        self.is_closing = true;
+    }
+
+    /// Sends an error and closes.
+    pub(super) fn fail(&mut self, error: &str) {
+        self.reply.error(error);
+        self.close();
+    }
+}

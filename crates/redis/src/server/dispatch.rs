@@ -1,0 +1,191 @@
+//! Checks a command, and sends it where it runs: the log, the local state, or the connection.
+
+use std::time::Duration;
+
+use quorate_contracts::Object;
+use quorate_keyspace::{Args, Caller, Command, Outcome, Protocol, Route, lookup};
+
+use super::Port;
+use super::connection::{Access, Wait, own};
+use super::local::{is, number};
+use super::pipeline::Pending;
+use super::turn::{Stop, Turn};
+use crate::entry::{Operation, key_hash};
+
+const TAG_BYTES_MAX: usize = 128;
+
+impl Turn<'_> {
+    /// Runs or proposes a command, or answers it with an error. Fails if the command must wait.
+    pub(super) fn dispatch(&mut self, args: Args<'_>) -> Result<(), Wait> {
+        let found = lookup(args);
+        let command = found.as_ref().ok().copied();
+        let result = match found {
+            _ if self.connection.peer.port == Port::Sentinel => self.run_sentinel(command, args),
+            Ok(command) => self.route(command, args),
+            Err(_) if is(args[0], "quorate") => self.run_extension(args),
+            // A web page can make a browser send commands here, in the body of an HTTP request.
+            Err(_) if is(args[0], "post") || is(args[0], "host:") => {
+                self.connection.close();
+                Ok(())
+            }
+            Err(error) => Err(error.into()),
+        };
+        match result {
+            Ok(()) => {}
+            Err(Stop::Wait(wait)) => return Err(wait),
+            Err(Stop::Error(_)) if self.connection.in_flight > 0 => return Err(Wait::Results),
+            Err(Stop::Error(error)) => self.reject(command, &error),
+        }
+        Ok(())
+    }
+
+    fn reject(&mut self, command: Option<&'static Command>, error: &str) {
+        self.server.statistics.count_rejection(command, error);
+        if !self.abort_transaction(command, error) {
+            self.connection.reply.error(error);
+        }
+    }
+
+    pub(super) fn route(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
+        self.connection.labels.last_command = Some(command.name);
+        self.authorize(command, args)?;
+        if self.queues(command) {
+            return self.enqueue(command, args);
+        }
+        match command.route {
+            Route::Connection => self.run_local(command, args)?,
+            Route::Read | Route::ReadAny if !self.follows_writes() => self.read(command, args)?,
+            _ => self.propose(command, args)?,
+        }
+        self.feed_monitors(command, args);
+        Ok(())
+    }
+
+    pub(super) fn require_authenticated(&self) -> Result<(), Stop> {
+        let is_open = || self.default_access() == Access::Authenticated;
+        if self.connection.access == Access::Authenticated || is_open() {
+            return Ok(());
+        }
+        Err("NOAUTH Authentication required.".into())
+    }
+
+    fn authorize(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
+        if !command.allows_no_auth() {
+            self.require_authenticated()?;
+            self.store.keyspace().users().check(&self.connection.user, command, args)?;
+        }
+        let name = command.name;
+        let only_listens =
+            self.connection.reply.protocol == Protocol::Resp2 && self.connection.is_subscribed();
+        if only_listens
+            && !name.ends_with("subscribe")
+            && !matches!(name, "ping" | "quit" | "reset")
+        {
+            return Err(Stop::Error(format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+                 are allowed in this context"
+            )));
+        }
+        Ok(())
+    }
+
+    /// A read behind unanswered writes joins them in the log. That keeps its place, and costs no extra round trip.
+    fn follows_writes(&self) -> bool {
+        let is_open = |batch| !self.server.pipeline.has_applied(batch);
+        self.connection.in_flight > 0 || self.connection.reads_after_batch.is_some_and(is_open)
+    }
+
+    fn read(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
+        self.require_fresh(|| only_key(command, args))?;
+        let (timer, now_ms) = (self.start_timer(), self.server.unix_ms(self.server.now));
+        let (keyspace, connection) = (self.store.keyspace(), &mut *self.connection);
+        let caller = Caller { db: connection.db, user: &connection.user, now_ms, may_block: true };
+        match keyspace.read(&caller, command, args, &mut connection.reply) {
+            Outcome::Done => {}
+            Outcome::NeedsLog | Outcome::Blocked(_) => return self.propose(command, args),
+        }
+        self.record(timer, command, args);
+        if keyspace.may_evict() && self.server.accepts_writes() {
+            self.touch(command, args, now_ms);
+        }
+        Ok(())
+    }
+
+    /// Tells all replicas that keys were read, so that they agree on what is least recently used.
+    fn touch(&mut self, command: &Command, args: Args<'_>, now_ms: i64) {
+        let family = command.name.split('|').next().unwrap_or_default();
+        if matches!(family, "object" | "memory" | "type" | "ttl" | "pttl" | "exists") {
+            return;
+        }
+        command.for_each_key(args, |key| {
+            if self.store.keyspace().wants_touch(self.connection.db, key, now_ms) {
+                let batch = self.server.pipeline.add(self.connection, Pending::Nothing);
+                batch.touch_key(key);
+                batch.push(Operation::Touch, &[b"TOUCH", key]);
+            }
+        });
+    }
+
+    fn propose(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Stop> {
+        self.require_writable()?;
+        if command.is_blocking() {
+            self.server.start_blocking(self.connection, command, own(args));
+        } else {
+            let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));
+            batch.push_command(command, args);
+        }
+        Ok(())
+    }
+
+    /// `QUORATE ONCE client sequence command...` (CR-9) and `QUORATE STALENESS milliseconds|ANY` (CR-6).
+    fn run_extension(&mut self, args: Args<'_>) -> Result<(), Stop> {
+        self.require_authenticated()?;
+        match args {
+            _ if self.connection.transaction.is_some() => {
+                Err("ERR Command not allowed inside a transaction".into())
+            }
+            [_, verb, _, _, _, ..] if is(verb, "once") => self.propose_tagged(&args[2..]),
+            [_, verb, bound] if is(verb, "staleness") => {
+                self.require_answered()?;
+                self.connection.staleness_max = if is(bound, "any") {
+                    Duration::MAX
+                } else {
+                    Duration::from_millis(number(bound)?)
+                };
+                // A barrier that passed under the old bound does not count for the new one.
+                self.connection.fresh_until = self.request_end;
+                self.connection.reply.ok();
+                Ok(())
+            }
+            _ => Err("ERR use QUORATE ONCE client sequence command [arg ...] \
+                      or QUORATE STALENESS milliseconds|ANY"
+                .into()),
+        }
+    }
+
+    fn propose_tagged(&mut self, tagged: Args<'_>) -> Result<(), Stop> {
+        let (client, sequence, args) = (tagged[0], tagged[1], &tagged[2..]);
+        if client.len() > TAG_BYTES_MAX {
+            return Err(format!("ERR a client's name is limited to {TAG_BYTES_MAX} bytes").into());
+        }
+        number::<u64>(sequence)?;
+        let command = lookup(args)?;
+        if matches!(command.route, Route::Connection) {
+            return Err(format!("ERR '{}' cannot be sent with QUORATE ONCE", command.name).into());
+        }
+        self.authorize(command, args)?;
+        self.require_writable()?;
+        let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));
+        batch.touch_keys(command, args);
+        batch.push(Operation::Tagged, tagged);
+        self.feed_monitors(command, args);
+        Ok(())
+    }
+}
+
+/// The object that a command reads, if it reads exactly one.
+fn only_key(command: &Command, args: Args<'_>) -> Option<Object> {
+    let (mut count, mut hash) = (0, 0);
+    command.for_each_key(args, |key| (count, hash) = (count + 1, key_hash(key)));
+    (count == 1 && matches!(command.route, Route::Read)).then_some(Object(hash.into()))
+}

@@ -1,0 +1,103 @@
+//! What the driver tells the server, and what it hears back.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use quorate_contracts::NodeId;
+
+use crate::Addresses;
+
+/// The settings of one node's server.
+#[derive(Clone)]
+pub struct Config {
+    /// This node.
+    pub node: NodeId,
+    /// Where clients find it.
+    pub addresses: Addresses,
+    /// With fewer serving replicas, writes wait and are then refused.
+    pub replicas_min: usize,
+    /// The default user's password, unless ACL commands have given it one.
+    pub password: Option<Vec<u8>>,
+    /// Whether clients from other hosts may connect while the default user has no password.
+    pub allows_anonymous: bool,
+    /// Whether a write is on disk when it is acknowledged.
+    pub is_durable: bool,
+    /// For `INFO`.
+    pub process_id: u32,
+    /// A monotonic clock in microseconds. It feeds the slow log and statistics, and no decision.
+    pub stopwatch_us: fn() -> u64,
+}
+
+impl Config {
+    /// The defaults: no password, and no timing of commands.
+    pub fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            addresses: Addresses::default(),
+            replicas_min: 1,
+            password: None,
+            allows_anonymous: false,
+            is_durable: true,
+            process_id: 0,
+            stopwatch_us: || 0,
+        }
+    }
+}
+
+/// Names a connection. The driver never uses an id twice.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ConnectionId(pub u64);
+
+/// Which of the node's ports a client connected to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Port {
+    /// Redis' commands.
+    Data,
+    /// Sentinel's commands.
+    Sentinel,
+}
+
+/// The two ends of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    /// The client's address.
+    pub remote: SocketAddr,
+    /// The node's address.
+    pub local: SocketAddr,
+    /// The port's protocol.
+    pub port: Port,
+}
+
+/// What happened at the sockets.
+#[derive(Debug)]
+pub enum Request {
+    /// A client connected.
+    Connected(ConnectionId, Box<Peer>),
+    /// It sent bytes.
+    Received(ConnectionId, Bytes),
+    /// It will send no more. It still gets the replies to its complete requests.
+    Ended(ConnectionId),
+    /// The connection broke.
+    Closed(ConnectionId),
+    /// The answer to [`Response::AwaitWritable`].
+    Writable(ConnectionId),
+    /// Asks for [`Response::CaughtUp`] once this replica has every write acknowledged so far.
+    CatchUp(u64),
+    /// The node is about to stop: start no more commands.
+    Drain,
+}
+
+/// What the driver must do.
+#[derive(PartialEq, Eq, Debug)]
+pub enum Response {
+    /// Send bytes.
+    Send(ConnectionId, Vec<u8>),
+    /// Close the connection after sending everything.
+    Close(ConnectionId),
+    /// Stop reading from it (`true`), or resume.
+    Throttle(ConnectionId, bool),
+    /// Send [`Request::Writable`] once the connection can take more replies.
+    AwaitWritable(ConnectionId),
+    /// The answer to [`Request::CatchUp`] with the same number; `false` if the replica gave up.
+    CaughtUp(u64, bool),
+}

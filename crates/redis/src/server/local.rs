@@ -1,0 +1,285 @@
+//! Commands that concern the connection or this node rather than the data.
+
+use std::time::Duration;
+
+use quorate_keyspace::{Args, Command, Protocol};
+use subtle::ConstantTimeEq;
+
+use super::Port;
+use super::clients::label;
+use super::connection::{Access, DEFAULT_USER};
+use super::info::REDIS_VERSION;
+use super::pubsub::Kind;
+use super::turn::{Stop, Turn, USERS};
+use crate::request::integer;
+
+const DATABASES: usize = 16;
+pub(super) const SYNTAX: &str = "ERR syntax error";
+
+/// A handler has written its reply, or returns the error to send.
+pub(super) type Handled = Result<(), String>;
+
+pub(super) fn is(arg: &[u8], word: &str) -> bool {
+    arg.eq_ignore_ascii_case(word.as_bytes())
+}
+
+pub(super) fn number<T: TryFrom<i64>>(arg: &[u8]) -> Result<T, &'static str> {
+    integer(arg)
+        .and_then(|it| it.try_into().ok())
+        .ok_or("ERR value is not an integer or out of range")
+}
+
+impl Turn<'_> {
+    pub(super) fn run_local(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Result<(), Stop> {
+        self.require_answered()?;
+        match command.name {
+            // `PING` is the health check: a node that cannot read must fail it.
+            "auth" | "hello" | "ping" => self.require_fresh(|| Some(USERS))?,
+            "exec" | "watch" | "subscribe" | "psubscribe" | "ssubscribe"
+                if self.connection.peer.port == Port::Data =>
+            {
+                self.require_writable()?;
+            }
+            _ => {}
+        }
+        let timer = self.start_timer();
+        self.answer_local(command, args);
+        self.record(timer, command, args);
+        Ok(())
+    }
+
+    pub(super) fn answer_local(&mut self, command: &Command, args: Args<'_>) {
+        if let Err(error) = self.handle(command.name, &args[1..]) {
+            self.connection.reply.error(&error);
+        }
+    }
+
+    fn handle(&mut self, name: &str, args: Args<'_>) -> Handled {
+        match name {
+            "ping" => self.ping(args)?,
+            "echo" => self.connection.reply.bulk(args[0]),
+            "time" => self.time(),
+            "select" => self.select(args[0])?,
+            "auth" => self.auth(args)?,
+            "hello" => self.hello(args)?,
+            "acl|whoami" => self.connection.reply.bulk(self.connection.user.as_bytes()),
+            "quit" => {
+                self.connection.close();
+                self.ok()?;
+            }
+            "reset" => {
+                self.reset();
+                self.connection.reply.status("RESET");
+            }
+            "multi" => self.multi()?,
+            "exec" => self.exec()?,
+            "discard" => self.discard()?,
+            "watch" => self.watch(args)?,
+            "unwatch" => {
+                self.end_transaction();
+                self.ok()?;
+            }
+            "subscribe" => self.subscribe(Kind::Channel, args),
+            "psubscribe" => self.subscribe(Kind::Pattern, args),
+            "ssubscribe" => self.subscribe(Kind::Shard, args),
+            "unsubscribe" => self.unsubscribe(Kind::Channel, args),
+            "punsubscribe" => self.unsubscribe(Kind::Pattern, args),
+            "sunsubscribe" => self.unsubscribe(Kind::Shard, args),
+            _ => match name.split_once('|') {
+                Some(("client", verb)) => self.client(verb, &args[1..])?,
+                Some(("slowlog", verb)) => self.slow_log(verb, &args[1..])?,
+                _ => self.handle_node_command(name, args)?,
+            },
+        }
+        Ok(())
+    }
+
+    fn handle_node_command(&mut self, name: &str, args: Args<'_>) -> Handled {
+        match name {
+            "info" => self.info(args),
+            "role" => self.role(),
+            "wait" | "waitaof" => self.wait(name, args)?,
+            "monitor" => {
+                self.server.monitors.insert(self.connection.id);
+                self.ok()?;
+            }
+            "config|resetstat" => {
+                self.server.statistics.reset();
+                self.store.keyspace().reset_stats();
+                self.ok()?;
+            }
+            "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "sync" | "psync" => {
+                return Err("ERR Quorate keeps no RDB or AOF file; use `quorate backup` or `quorate export redis`".into());
+            }
+            "replicaof" | "slaveof" | "failover" => {
+                return Err("ERR Quorate manages replication itself; to copy a Redis server, use `quorate import redis`".into());
+            }
+            _ if name.starts_with("cluster")
+                || matches!(name, "readonly" | "readwrite" | "asking") =>
+            {
+                return Err("ERR This instance has cluster support disabled".into());
+            }
+            _ => return Err(format!("ERR Quorate does not support '{name}'")),
+        }
+        Ok(())
+    }
+
+    pub(super) fn ok(&mut self) -> Handled {
+        self.connection.reply.ok();
+        Ok(())
+    }
+
+    /// Returns the connection to its initial state, and releases everything that it holds in the server.
+    pub(super) fn reset(&mut self) {
+        self.end_transaction();
+        self.drop_subscriptions();
+        self.server.waiters.remove(self.connection.id);
+        self.server.monitors.remove(&self.connection.id);
+        self.server.held_writers.remove(&self.connection.id);
+        self.connection.access = self.default_access();
+        self.connection.user = DEFAULT_USER.into();
+        self.connection.db = 0;
+        self.connection.staleness_max = Duration::ZERO;
+        self.connection.fresh_until = self.request_end;
+        self.connection.reply.protocol = Protocol::Resp2;
+        self.connection.labels.name.clear();
+    }
+
+    fn ping(&mut self, args: Args<'_>) -> Handled {
+        let is_subscribed = self.connection.is_subscribed();
+        let reply = &mut self.connection.reply;
+        match args {
+            [_, _, ..] => return Err("ERR wrong number of arguments for 'ping' command".into()),
+            _ if is_subscribed && reply.protocol == Protocol::Resp2 => {
+                reply.array(2);
+                reply.bulk(b"pong");
+                reply.bulk(args.first().copied().unwrap_or_default());
+            }
+            [] => reply.status("PONG"),
+            [message] => reply.bulk(message),
+        }
+        Ok(())
+    }
+
+    fn time(&mut self) {
+        let now_us =
+            self.server.epoch_ms * 1_000 + (self.server.now.as_nanos() / 1_000).cast_signed();
+        self.connection.reply.array(2);
+        for part in [now_us / 1_000_000, now_us % 1_000_000] {
+            self.connection.reply.bulk(part.to_string().as_bytes());
+        }
+    }
+
+    fn select(&mut self, db: &[u8]) -> Handled {
+        let db = usize::try_from(number::<i32>(db)?).ok().filter(|db| *db < DATABASES);
+        self.connection.db = db.ok_or("ERR DB index is out of range")?;
+        self.ok()
+    }
+
+    /// Every answered write is on all serving replicas already, so there is nothing to wait for.
+    fn wait(&mut self, name: &str, args: Args<'_>) -> Handled {
+        args.iter().try_for_each(|arg| number::<u64>(arg).map(drop))?;
+        let others = self.server.chain.serving.len().saturating_sub(1) as i64;
+        let (reply, synced) =
+            (&mut self.connection.reply, i64::from(self.server.config.is_durable));
+        if name == "wait" {
+            reply.integer(others);
+        } else {
+            reply.array(2);
+            reply.integer(synced);
+            reply.integer(synced * others);
+        }
+        Ok(())
+    }
+
+    /// The access of a connection that has sent no password.
+    pub(super) fn default_access(&self) -> Access {
+        let is_open =
+            self.server.config.password.is_none() && self.store.keyspace().users().is_open();
+        if is_open { Access::Authenticated } else { Access::Anonymous }
+    }
+
+    fn auth(&mut self, args: Args<'_>) -> Handled {
+        match args {
+            [_] if self.default_access() == Access::Authenticated => {
+                return Err("ERR AUTH <password> called without any password configured for the default user. \
+                            Are you sure your configuration is correct?".into());
+            }
+            [password] => self.log_in(DEFAULT_USER.as_bytes(), password)?,
+            [user, password] => self.log_in(user, password)?,
+            _ => return Err(SYNTAX.into()),
+        }
+        self.ok()
+    }
+
+    fn log_in(&mut self, user: &[u8], password: &[u8]) -> Handled {
+        let users = self.store.keyspace().users();
+        let is_valid = match &self.server.config.password {
+            Some(configured) if user == DEFAULT_USER.as_bytes() && users.is_open() => {
+                configured.ct_eq(password).into()
+            }
+            _ => users.authenticate(user, password),
+        };
+        let user = str::from_utf8(user).ok().filter(|_| is_valid);
+        self.connection.user =
+            user.ok_or("WRONGPASS invalid username-password pair or user is disabled.")?.into();
+        self.connection.access = Access::Authenticated;
+        Ok(())
+    }
+
+    fn hello(&mut self, args: Args<'_>) -> Handled {
+        let protocol = match args.first().map(|version| integer(version)) {
+            None => self.connection.reply.protocol,
+            Some(Some(2)) => Protocol::Resp2,
+            Some(Some(3)) => Protocol::Resp3,
+            Some(Some(_)) => return Err("NOPROTO unsupported protocol version".into()),
+            Some(None) => {
+                return Err("ERR Protocol version is not an integer or out of range".into());
+            }
+        };
+        let mut options = args.get(1..).unwrap_or_default();
+        while let [option, rest @ ..] = options {
+            options = match rest {
+                [user, password, rest @ ..] if is(option, "auth") => {
+                    self.log_in(user, password).map(|()| rest)?
+                }
+                [name, rest @ ..] if is(option, "setname") => {
+                    self.connection.labels.name = label("Client names", name)?;
+                    rest
+                }
+                _ => {
+                    return Err(format!(
+                        "ERR Syntax error in HELLO option '{}'",
+                        option.escape_ascii()
+                    ));
+                }
+            };
+        }
+        if self.require_authenticated().is_err() {
+            return Err("NOAUTH HELLO must be called with the client already authenticated, or with its AUTH option".into());
+        }
+        self.connection.reply.protocol = protocol;
+        self.describe_server();
+        Ok(())
+    }
+
+    fn describe_server(&mut self) {
+        let (mode, id) = (self.mode(), self.connection.id.0.cast_signed());
+        let reply = &mut self.connection.reply;
+        reply.map(7);
+        for word in ["server", "redis", "version", REDIS_VERSION, "proto"] {
+            reply.bulk(word.as_bytes());
+        }
+        reply.integer(if reply.protocol == Protocol::Resp3 { 3 } else { 2 });
+        reply.bulk(b"id");
+        reply.integer(id);
+        for word in ["mode", mode, "role", "master", "modules"] {
+            reply.bulk(word.as_bytes());
+        }
+        reply.array(0);
+    }
+}

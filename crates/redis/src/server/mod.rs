@@ -1,0 +1,317 @@
+//! The Redis server of one node: it takes any command, and owns the retries of its writes.
+//!
+//! Invariants:
+//!
+//! - The commands of a connection take effect, and are answered, in the order in which they arrived.
+//! - A read is answered from the local state only after a read barrier that started after the read arrived.
+//! - An error that clients retry (`NOREPLICAS`, `MASTERDOWN`) is sent only for a command that was never proposed.
+//!   If the outcome is unknown, the connection closes.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `interface` | inputs and outputs |
+//! | `connection` | the state of one connection |
+//! | `turn` | runs a connection's commands until one must wait |
+//! | `dispatch` | checks a command, and sends it to the log, the local state or the connection |
+//! | `pipeline` | collects writes into batches, and proposes them until they are applied |
+//! | `results` | turns applied batches into replies |
+//! | `chain` | this node's session, and the head's duties |
+//! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; `BLPOP` and its kin; subscriptions |
+//! | `local`, `clients`, `info`, `statistics`, `sentinel` | commands that need no log |
+
+mod blocking;
+mod chain;
+mod clients;
+mod connection;
+mod dispatch;
+mod info;
+mod interface;
+mod local;
+mod pipeline;
+mod pubsub;
+mod results;
+mod sentinel;
+mod settings;
+mod statistics;
+mod transaction;
+mod turn;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use quorate_contracts::{
+    Object, Proposal, Random, ReadOptions, RequestId, Service, ServiceInput, ServiceOutput, Time,
+};
+use rustc_hash::FxHashMap;
+
+use crate::entry::{Entry, Stamp};
+use crate::{Applied, Store};
+use connection::{Connection, Wait};
+pub use interface::{Config, ConnectionId, Peer, Port, Request, Response};
+pub use statistics::Counters;
+use turn::Turn;
+
+/// How long a write waits for the chain before it is refused, or its connection is closed.
+const WRITE_PATIENCE: Duration = Duration::from_secs(10);
+/// How often connections are checked for that, and for being idle.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+type Outputs = Vec<ServiceOutput<Server>>;
+
+/// The service of one node.
+pub struct Server {
+    config: Config,
+    random: Random,
+    now: Time,
+    /// The time of day at `Time::ZERO`.
+    epoch_ms: i64,
+    connections: FxHashMap<ConnectionId, Box<Connection>>,
+    /// Connections that get a turn before this step ends.
+    runnable: VecDeque<ConnectionId>,
+    /// Connections with a write that the pipeline cannot take yet.
+    held_writers: BTreeSet<ConnectionId>,
+    barriers: FxHashMap<RequestId, (Reader, ReadOptions)>,
+    next_barrier: RequestId,
+    pipeline: pipeline::Pipeline,
+    chain: chain::Chain,
+    waiters: blocking::Waiters,
+    subscribers: pubsub::Subscribers,
+    monitors: BTreeSet<ConnectionId>,
+    statistics: statistics::Statistics,
+    settings: settings::Settings,
+    sweep_at: Time,
+    is_draining: bool,
+}
+
+/// What waits for a read barrier.
+#[derive(Clone, Copy)]
+enum Reader {
+    /// The connection's requests up to this offset in its stream.
+    Connection(ConnectionId, u64),
+    Driver(u64),
+}
+
+impl Server {
+    /// `seed` must differ between the starts of a node.
+    pub fn new(config: Config, seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        Self {
+            pipeline: pipeline::Pipeline::new(config.node, RequestId(random.next_u64() << 32)),
+            chain: chain::Chain::new(random.next_u64()),
+            config,
+            random,
+            now: Time::ZERO,
+            epoch_ms: 0,
+            connections: FxHashMap::default(),
+            runnable: VecDeque::new(),
+            held_writers: BTreeSet::new(),
+            barriers: FxHashMap::default(),
+            next_barrier: RequestId(0),
+            waiters: Default::default(),
+            subscribers: Default::default(),
+            monitors: BTreeSet::new(),
+            statistics: Default::default(),
+            settings: Default::default(),
+            sweep_at: Time::ZERO,
+            is_draining: false,
+        }
+    }
+
+    /// Whether writes of this node's clients are unanswered.
+    pub fn has_writes_in_flight(&self) -> bool {
+        !self.pipeline.is_empty()
+    }
+
+    fn unix_ms(&self, at: Time) -> i64 {
+        self.epoch_ms + (at.as_nanos() / 1_000_000).cast_signed()
+    }
+
+    /// Ignores rounding noise, which would let a time to live grow between two reads.
+    fn set_clock(&mut self, unix_ms: i64) {
+        let drift_ms = unix_ms - self.unix_ms(self.now);
+        if drift_ms.abs() > 1 {
+            self.epoch_ms += drift_ms;
+        }
+    }
+
+    /// Changes a connection, if it still exists, and gives it a turn.
+    fn update(&mut self, id: ConnectionId, change: impl FnOnce(&mut Connection)) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            change(connection);
+            if !std::mem::replace(&mut connection.is_runnable, true) {
+                self.runnable.push_back(id);
+            }
+        }
+    }
+
+    /// The ids of the connections that match, in order.
+    fn select(&self, matches: impl Fn(&Connection) -> bool) -> BTreeSet<ConnectionId> {
+        self.connections.values().filter(|it| matches(it)).map(|it| it.id).collect()
+    }
+
+    fn close_where(&mut self, matches: impl Fn(&Connection) -> bool) {
+        self.select(matches).into_iter().for_each(|id| self.update(id, Connection::close));
+    }
+
+    fn handle(&mut self, request: Request, out: &mut Outputs) {
+        match request {
+            Request::Connected(id, peer) => self.accept(id, *peer),
+            Request::Received(id, bytes) => {
+                self.statistics.counters.input_bytes += bytes.len() as u64;
+                self.update(id, |connection| connection.requests.push(&bytes));
+            }
+            Request::Ended(id) => self.update(id, |connection| connection.has_ended = true),
+            Request::Closed(id) => self.update(id, Connection::close),
+            Request::Writable(id) => {
+                self.update(id, |connection| connection.resume(Wait::Writable))
+            }
+            Request::CatchUp(number) => {
+                self.start_barrier(Reader::Driver(number), ReadOptions::default(), out);
+            }
+            Request::Drain => self.is_draining = true,
+        }
+    }
+
+    fn accept(&mut self, id: ConnectionId, peer: Peer) {
+        self.statistics.counters.connections_received += 1;
+        self.connections.insert(id, Box::new(Connection::new(id, peer, self.now)));
+        if self.connections.len() > self.settings.clients_max {
+            self.statistics.counters.connections_rejected += 1;
+            self.update(id, |connection| connection.fail("ERR max number of clients reached"));
+        }
+    }
+
+    fn start_barrier(&mut self, reader: Reader, options: ReadOptions, out: &mut Outputs) {
+        let id = self.next_barrier;
+        self.next_barrier = id.next();
+        self.barriers.insert(id, (reader, options));
+        out.push(ServiceOutput::ReadBarrier { id });
+    }
+
+    fn finish_barrier(&mut self, id: RequestId, has_passed: bool, out: &mut Outputs) {
+        match self.barriers.remove(&id) {
+            Some((Reader::Connection(id, until), _)) => {
+                self.update(id, |connection| connection.finish_barrier(until, has_passed));
+            }
+            Some((Reader::Driver(number), _)) => {
+                out.push(ServiceOutput::Reply(Response::CaughtUp(number, has_passed)));
+            }
+            None => {}
+        }
+    }
+
+    fn wake(&mut self, store: &Store, out: &mut Outputs) {
+        self.time_out_waiters();
+        if self.sweep_at <= self.now {
+            self.sweep();
+        }
+        self.run_chain_timers(store, out);
+        self.pipeline.propose(self.now, out);
+    }
+
+    /// Gives up on writes that have waited too long, and closes idle connections.
+    fn sweep(&mut self) {
+        let (now, idle_max) = (self.now, self.settings.idle_max);
+        self.sweep_at = now + SWEEP_EVERY;
+        self.statistics.sample_rate(now);
+        let is_late = |it: &Connection| now.since(it.active_at) >= WRITE_PATIENCE;
+        self.close_where(|it| (it.in_flight > 0 && is_late(it)) || it.is_idle_for(now, idle_max));
+        for id in self.select(|it| it.wait == Wait::Pipeline && is_late(it)) {
+            self.update(id, Connection::refuse_writes);
+        }
+    }
+
+    fn run_turns(&mut self, store: &Store, out: &mut Outputs) {
+        if !self.held_writers.is_empty() && self.accepts_writes() {
+            for id in std::mem::take(&mut self.held_writers) {
+                self.update(id, |connection| connection.resume(Wait::Pipeline));
+            }
+        }
+        while let Some(id) = self.runnable.pop_front() {
+            Turn::run(self, id, store, out);
+        }
+    }
+}
+
+impl Service for Server {
+    type Machine = Store;
+    type Message = Infallible;
+    /// Everything that happened in one round of the driver.
+    type Request = Vec<Request>;
+    type Reply = Response;
+
+    fn changes(entry: &[u8], mut changed: impl FnMut(Option<Object>)) {
+        match Entry::decode(entry) {
+            Ok((stamp, Entry::Batch(batch))) if !stamp.evicts && !batch.touches_any => {
+                batch.objects().map(Some).for_each(changed);
+            }
+            _ => changed(None),
+        }
+    }
+
+    fn before_append(
+        &self,
+        now: Time,
+        proposal: Proposal,
+        _: Option<&[u8]>,
+        store: &Store,
+    ) -> Proposal {
+        let (origin, id) = (proposal.origin(), proposal.id());
+        let seed = self.chain.seed ^ id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let stamp = Stamp { now_ms: self.unix_ms(now), seed, evicts: store.keyspace().may_evict() };
+        Proposal::encode(origin, id, |out| {
+            stamp.encode(out);
+            out.raw(&proposal.command()[Stamp::BYTES..]);
+        })
+    }
+
+    fn read_options(&self, barrier: RequestId) -> ReadOptions {
+        self.barriers.get(&barrier).map(|(_, options)| *options).unwrap_or_default()
+    }
+
+    fn deadline(&self) -> Option<(Time, &'static str)> {
+        let deadlines = [
+            (self.pipeline.deadline(), "writes must be proposed"),
+            (self.chain.deadline(), "a session or an expiry must be proposed"),
+            (self.waiters.deadline(), "a blocked client times out"),
+            ((!self.connections.is_empty()).then_some(self.sweep_at), "connections are checked"),
+        ];
+        deadlines.into_iter().filter_map(|(at, why)| Some((at?, why))).min_by_key(|(at, _)| *at)
+    }
+
+    fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, store: &Store, out: &mut Outputs) {
+        self.now = now;
+        self.settings.refresh(store.keyspace());
+        match input {
+            ServiceInput::Wake => self.wake(store, out),
+            ServiceInput::WallClock { unix_ms } => {
+                self.set_clock(unix_ms);
+                self.schedule_expiry(store);
+            }
+            ServiceInput::Requested(all) => all.into_iter().for_each(|it| self.handle(it, out)),
+            ServiceInput::Applied { id, outcome, events, .. } => {
+                match outcome {
+                    Applied::Batch(results) => self.deliver(id, results, store, out),
+                    Applied::Session => self.check_session(store),
+                    Applied::Expiry => self.chain.allow_expiry(now),
+                    Applied::Skipped => {}
+                }
+                self.react_to(events, store);
+                self.schedule_expiry(store);
+            }
+            ServiceInput::ReadReady { id } => self.finish_barrier(id, true, out),
+            ServiceInput::ReadRefused { id, .. } => self.finish_barrier(id, false, out),
+            // Another copy of the proposal may be in the log, so a refusal proves nothing to the client.
+            ServiceInput::Refused { .. } => self.pipeline.repeat_soon(now),
+            ServiceInput::Leader { leader, .. } => self.change_head(leader, store),
+            ServiceInput::Members { voters, .. } => self.change_members(voters, store, out),
+            ServiceInput::Restored => {
+                self.settings = Default::default();
+                self.settings.refresh(store.keyspace());
+                self.end_session();
+            }
+        }
+        self.run_turns(store, out);
+    }
+}

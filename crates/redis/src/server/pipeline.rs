@@ -1,0 +1,240 @@
+//! Collects the writes of all connections into numbered batches, and proposes each until it is applied.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Proposal, RequestId, ServiceOutput, Time};
+use quorate_keyspace::{Args, Command, Protocol, Route};
+
+use super::blocking::Wave;
+use super::connection::{Connection, OwnedArgs};
+use super::{ConnectionId, Outputs};
+use crate::entry::{Batch, Entry, Operation, SessionId, key_hash};
+
+/// A batch takes no more operations beyond this size.
+const BATCH_BYTES: usize = 256 << 10;
+/// Beyond this many unanswered bytes, writers wait.
+const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
+/// While this many batches are in flight, the next one keeps growing: fewer, larger batches cost less.
+const IN_FLIGHT_BATCHES: usize = 2;
+/// Batches are proposed again after this long without progress. The delay doubles each time.
+const REPEAT_AFTER: Duration = Duration::from_millis(500);
+const REPEAT_AFTER_MAX: Duration = Duration::from_secs(2);
+/// The delay after a refusal, or a change of the chain.
+const REPEAT_SOON: Duration = Duration::from_millis(50);
+
+/// What to do with the result of an operation.
+pub(super) enum Pending {
+    Nothing,
+    /// Send the reply.
+    Reply(&'static Command),
+    /// Release a reply that was written in advance.
+    Confirmation,
+    /// Complete the reply to `EXEC`, which ran these commands.
+    Transaction(Vec<(&'static Command, OwnedArgs)>),
+    /// Send the reply, or keep the client blocked. Then wake more clients, if a wave ends here.
+    Blocking(Option<Box<Wave>>),
+}
+
+/// The batch that is being filled.
+#[derive(Default)]
+pub(super) struct OpenBatch {
+    operations: Vec<u8>,
+    key_hashes: Vec<u8>,
+    touches_any: bool,
+    /// The origin of the last operation, if the next one may share it.
+    origin: Option<(ConnectionId, usize, Protocol)>,
+    pending: Vec<(ConnectionId, Pending)>,
+}
+
+/// A batch that has its number.
+pub(super) struct SealedBatch {
+    pub(super) proposal: Proposal,
+    pub(super) pending: Vec<(ConnectionId, Pending)>,
+    pub(super) proposed_at: Option<Time>,
+}
+
+pub(super) struct Pipeline {
+    node: NodeId,
+    next_request: RequestId,
+    /// The node's open session, and the value of `applied` when it opened.
+    session: Option<(SessionId, u64)>,
+    /// Batches that were applied, over all sessions.
+    applied: u64,
+    open: OpenBatch,
+    sealed: VecDeque<SealedBatch>,
+    sealed_bytes: usize,
+    repeat_at: Time,
+    repeat_after: Duration,
+}
+
+impl OpenBatch {
+    pub(super) fn push(&mut self, operation: Operation, strings: Args<'_>) {
+        operation.encode(strings, &mut self.operations);
+    }
+
+    pub(super) fn push_command(&mut self, command: &Command, args: Args<'_>) {
+        self.touch_keys(command, args);
+        self.push(Operation::Command, args);
+    }
+
+    /// Reads count as well, because they delete the expired keys that they meet.
+    pub(super) fn touch_keys(&mut self, command: &Command, args: Args<'_>) {
+        self.touches_any |= matches!(command.route, Route::ReadAny | Route::WriteAny);
+        command.for_each_key(args, |key| self.touch_key(key));
+    }
+
+    pub(super) fn touch_key(&mut self, key: &[u8]) {
+        self.key_hashes.extend_from_slice(&key_hash(key).to_be_bytes());
+    }
+
+    fn clear(&mut self) {
+        for buffer in [&mut self.operations, &mut self.key_hashes] {
+            buffer.clear();
+            buffer.shrink_to(2 * BATCH_BYTES);
+        }
+        self.pending.clear();
+        (self.touches_any, self.origin) = (false, None);
+    }
+}
+
+impl Pipeline {
+    pub(super) fn new(node: NodeId, next_request: RequestId) -> Self {
+        Self {
+            node,
+            next_request,
+            session: None,
+            applied: 0,
+            open: OpenBatch::default(),
+            sealed: VecDeque::new(),
+            sealed_bytes: 0,
+            repeat_at: Time::ZERO,
+            repeat_after: REPEAT_AFTER,
+        }
+    }
+
+    pub(super) fn session(&self) -> Option<SessionId> {
+        self.session.map(|(id, _)| id)
+    }
+
+    /// Drops all unanswered batches, and numbers the next ones within this session.
+    pub(super) fn restart(&mut self, session: Option<SessionId>) {
+        self.applied = self.open_number() + 1;
+        self.session = session.map(|id| (id, self.applied));
+        self.open.clear();
+        self.sealed.clear();
+        self.sealed_bytes = 0;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.sealed.is_empty() && self.open.pending.is_empty()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.session.is_some()
+            && self.sealed_bytes + self.open.operations.len() < IN_FLIGHT_BYTES_MAX
+    }
+
+    /// The position of the open batch, for [`Self::has_applied`].
+    pub(super) fn open_number(&self) -> u64 {
+        self.applied + self.sealed.len() as u64
+    }
+
+    pub(super) fn has_applied(&self, batch: u64) -> bool {
+        batch < self.applied
+    }
+
+    /// Starts an operation of a connection. The caller pushes it into the returned batch.
+    pub(super) fn add(&mut self, connection: &mut Connection, pending: Pending) -> &mut OpenBatch {
+        if self.open.operations.len() > BATCH_BYTES {
+            self.seal();
+        }
+        let origin = Some((connection.id, connection.db, connection.reply.protocol));
+        if self.open.origin != origin {
+            connection.origin().encode(&mut self.open.operations);
+        }
+        // The user cannot change while a reply is pending.
+        self.open.origin = origin.filter(|_| matches!(pending, Pending::Reply(_)));
+        connection.in_flight += usize::from(!matches!(pending, Pending::Nothing));
+        connection.unconfirmed += usize::from(matches!(pending, Pending::Confirmation));
+        self.open.pending.push((connection.id, pending));
+        &mut self.open
+    }
+
+    /// A proposal that is not a batch, and is not repeated from here.
+    pub(super) fn propose_entry(&mut self, entry: &Entry<'_>, out: &mut Outputs) {
+        let id = self.take_request_id();
+        out.push(ServiceOutput::Propose(Proposal::encode(self.node, id, |it| entry.encode(it))));
+    }
+
+    fn take_request_id(&mut self) -> RequestId {
+        self.next_request = self.next_request.next();
+        self.next_request
+    }
+
+    /// Without a session, the open batch holds only the cleanup of closed connections. The next session does that too.
+    fn seal(&mut self) {
+        if let Some((session, first)) = self.session {
+            let id = self.take_request_id();
+            let entry = Entry::Batch(Batch {
+                node: self.node,
+                session,
+                number: self.open_number() - first,
+                touches_any: self.open.touches_any,
+                key_hashes: &self.open.key_hashes,
+                operations: &self.open.operations,
+            });
+            let proposal = Proposal::encode(self.node, id, |out| entry.encode(out));
+            self.sealed_bytes += proposal.len();
+            let pending = self.open.pending.drain(..).collect();
+            self.sealed.push_back(SealedBatch { proposal, pending, proposed_at: None });
+        }
+        self.open.clear();
+    }
+
+    fn is_seal_due(&self) -> bool {
+        !self.open.pending.is_empty() && self.sealed.len() < IN_FLIGHT_BATCHES
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        if self.is_seal_due() {
+            return Some(Time::ZERO);
+        }
+        self.sealed.back().map(|last| last.proposed_at.map_or(Time::ZERO, |_| self.repeat_at))
+    }
+
+    /// Proposes new batches, and all unanswered ones if their time is up.
+    pub(super) fn propose(&mut self, now: Time, out: &mut Outputs) {
+        if self.is_seal_due() {
+            self.seal();
+        }
+        let Some(oldest) = self.sealed.front() else { return };
+        let sends_all = oldest.proposed_at.is_none() || self.repeat_at <= now;
+        if sends_all {
+            self.repeat_at = now + self.repeat_after;
+            self.repeat_after = (2 * self.repeat_after).min(REPEAT_AFTER_MAX);
+        }
+        for batch in self.sealed.iter_mut().filter(|it| sends_all || it.proposed_at.is_none()) {
+            batch.proposed_at.get_or_insert(now);
+            out.push(ServiceOutput::Propose(batch.proposal.clone()));
+        }
+    }
+
+    pub(super) fn repeat_soon(&mut self, now: Time) {
+        self.repeat_at = self.repeat_at.min(now + REPEAT_SOON);
+    }
+
+    /// The chain has changed. The head drops a proposal if it has not heard of the change yet, so repeats come quickly.
+    pub(super) fn repeat_now(&mut self) {
+        (self.repeat_at, self.repeat_after) = (Time::ZERO, REPEAT_SOON);
+    }
+
+    /// Removes the batch that was applied, unless it belongs to an earlier session.
+    pub(super) fn complete(&mut self, now: Time, id: RequestId) -> Option<SealedBatch> {
+        let batch = self.sealed.pop_front_if(|batch| batch.proposal.id() == id)?;
+        self.applied += 1;
+        self.sealed_bytes -= batch.proposal.len();
+        (self.repeat_at, self.repeat_after) = (now + REPEAT_AFTER, REPEAT_AFTER);
+        Some(batch)
+    }
+}

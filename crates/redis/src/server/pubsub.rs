@@ -1,0 +1,154 @@
+//! Subscriptions. `PUBLISH` goes through the log, so subscribers on all nodes see messages in the same order.
+//! Each node delivers to its own subscribers; only their counts are replicated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_keyspace::{Args, glob_matches, lookup};
+
+use super::connection::{Connection, own};
+use super::pipeline::Pending;
+use super::turn::Turn;
+use super::{ConnectionId, Port, Server};
+use crate::Store;
+use crate::entry::Operation;
+
+/// A kind of subscription, numbered as in `SUBSCRIPTIONS`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Channel,
+    Pattern,
+    Shard,
+}
+
+impl Kind {
+    pub(super) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
+
+    /// `subscribe`, `psubscribe` or `ssubscribe`, and likewise for other words.
+    fn word(self, word: &str) -> String {
+        [["", "p", "s"][self as usize], word].concat()
+    }
+}
+
+/// This node's subscribers, by kind and name.
+pub(super) type Subscribers = [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3];
+
+impl Server {
+    pub(super) fn publish(
+        &mut self,
+        port: Port,
+        message: (&[u8], &[u8]),
+        sharded: bool,
+        store: &Store,
+    ) {
+        let (channel, _) = message;
+        self.send_message(
+            port,
+            (if sharded { Kind::Shard } else { Kind::Channel }, channel),
+            message,
+            store,
+        );
+        let patterns = self.subscribers[Kind::Pattern as usize].keys();
+        let matching = patterns.filter(|pattern| !sharded && glob_matches(pattern, channel));
+        for pattern in matching.cloned().collect::<Vec<_>>() {
+            self.send_message(port, (Kind::Pattern, &pattern), message, store);
+        }
+    }
+
+    /// A subscriber that has lost its permission is disconnected instead.
+    fn send_message(
+        &mut self,
+        port: Port,
+        (kind, name): (Kind, &[u8]),
+        (channel, payload): (&[u8], &[u8]),
+        store: &Store,
+    ) {
+        let Some(ids) = self.subscribers[kind as usize].get(name) else { return };
+        let (word, subscribe) = (kind.word("message"), kind.word("subscribe"));
+        let subscribe = [subscribe.as_bytes(), name];
+        let command = lookup(&subscribe).expect("subscriptions take one name");
+        let parts: Args<'_> = match kind {
+            Kind::Pattern => &[word.as_bytes(), name, channel, payload],
+            _ => &[word.as_bytes(), channel, payload],
+        };
+        let send = |connection: &mut Connection| {
+            if store.keyspace().users().check(&connection.user, command, &subscribe).is_err() {
+                connection.close();
+            } else if connection.peer.port == port {
+                connection.reply.push(parts.len());
+                parts.iter().for_each(|part| connection.reply.bulk(part));
+            }
+        };
+        for id in ids.iter().copied().collect::<Vec<_>>() {
+            self.update(id, send);
+        }
+    }
+}
+
+impl Turn<'_> {
+    pub(super) fn subscribe(&mut self, kind: Kind, names: Args<'_>) {
+        for name in names {
+            if self.connection.subscriptions[kind as usize].insert(name.to_vec()) {
+                let subscribers = self.server.subscribers[kind as usize].entry(name.to_vec());
+                subscribers.or_default().insert(self.connection.id);
+                self.replicate(Operation::Subscribe, kind, name, Pending::Confirmation);
+            }
+            self.confirm(kind, "subscribe", Some(name));
+        }
+    }
+
+    /// Without names, ends all subscriptions of the kind.
+    pub(super) fn unsubscribe(&mut self, kind: Kind, names: Args<'_>) {
+        let all = &self.connection.subscriptions[kind as usize];
+        let names = if names.is_empty() { all.iter().cloned().collect() } else { own(names) };
+        if names.is_empty() {
+            self.confirm(kind, "unsubscribe", None);
+        }
+        for name in names {
+            if self.connection.subscriptions[kind as usize].remove(&name) {
+                self.forget_subscriber(kind, &name, Pending::Confirmation);
+            }
+            self.confirm(kind, "unsubscribe", Some(&name));
+        }
+    }
+
+    pub(super) fn drop_subscriptions(&mut self) {
+        for kind in Kind::ALL {
+            for name in std::mem::take(&mut self.connection.subscriptions[kind as usize]) {
+                self.forget_subscriber(kind, &name, Pending::Nothing);
+            }
+        }
+    }
+
+    fn forget_subscriber(&mut self, kind: Kind, name: &[u8], pending: Pending) {
+        let subscribers = &mut self.server.subscribers[kind as usize];
+        if let Some(ids) = subscribers.get_mut(name) {
+            ids.remove(&self.connection.id);
+            if ids.is_empty() {
+                subscribers.remove(name);
+            }
+        }
+        self.replicate(Operation::Unsubscribe, kind, name, pending);
+    }
+
+    fn replicate(&mut self, operation: Operation, kind: Kind, name: &[u8], pending: Pending) {
+        if self.connection.peer.port == Port::Data {
+            let batch = self.server.pipeline.add(self.connection, pending);
+            // Any dirty object makes `PUBSUB` wait for this batch.
+            batch.touch_key(name);
+            batch.push(operation, &[&[kind as u8], name]);
+        }
+    }
+
+    fn confirm(&mut self, kind: Kind, word: &str, name: Option<&[u8]>) {
+        let Connection { reply, subscriptions: [channels, patterns, shards], .. } = self.connection;
+        let count =
+            if kind == Kind::Shard { shards.len() } else { channels.len() + patterns.len() };
+        reply.push(3);
+        reply.bulk(kind.word(word).as_bytes());
+        match name {
+            Some(name) => reply.bulk(name),
+            None => reply.null(),
+        }
+        reply.integer(count as i64);
+    }
+}

@@ -1,0 +1,96 @@
+//! Turns an applied entry into replies, messages and wake-ups.
+
+use quorate_contracts::RequestId;
+use quorate_keyspace::Event;
+
+use super::connection::Wait;
+use super::pipeline::Pending;
+use super::turn::Turn;
+use super::{Outputs, Port, Server};
+use crate::Store;
+use crate::store::{Ending, Results};
+
+impl Server {
+    /// Hands the results of a batch to its connections, if this node proposed it.
+    pub(super) fn deliver(
+        &mut self,
+        id: Option<RequestId>,
+        results: Results,
+        store: &Store,
+        out: &mut Outputs,
+    ) {
+        let Some(batch) = id.and_then(|id| self.pipeline.complete(self.now, id)) else { return };
+        assert_eq!(batch.pending.len(), results.endings.len(), "each operation has one result");
+        let took_us = self.now.since(batch.proposed_at.unwrap_or(self.now)).as_micros() as u64;
+        self.log_slow_batch(batch.proposal.command(), took_us);
+        let mut replies = &results.replies[..];
+        let mut all = batch
+            .pending
+            .into_iter()
+            .zip(results.endings)
+            .map(|((id, pending), (bytes, ending))| {
+                let reply;
+                (reply, replies) = replies.split_at(bytes);
+                (id, pending, reply, ending)
+            })
+            .peekable();
+        while let Some(&(id, ..)) = all.peek() {
+            let mut of_connection = std::iter::from_fn(|| all.next_if(|next| next.0 == id));
+            Turn::with(self, id, store, out, |turn| {
+                for (_, pending, reply, ending) in &mut of_connection {
+                    turn.finish(pending, reply, ending, took_us);
+                }
+            });
+            // If the connection has closed, a wave that ends with it must still continue.
+            for (_, pending, ..) in of_connection {
+                if let Pending::Blocking(wave) = pending {
+                    self.waiters.continue_wave(wave);
+                }
+            }
+            self.update(id, |_| {});
+        }
+    }
+
+    pub(super) fn react_to(&mut self, events: &[Event], store: &Store) {
+        for event in events {
+            match event {
+                Event::Ready { db, key } => self.waiters.start_wave(*db, key),
+                Event::Swapped => self.waiters.start_all_waves(),
+                Event::Message { channel, payload, sharded } => {
+                    self.publish(Port::Data, (channel, payload), *sharded, store);
+                }
+            }
+        }
+        if self.run_waves(store) {
+            // In Redis, a client that pushes to a list never sees an element that a blocked client was waiting for.
+            // So the connections that this entry answered read behind the retries.
+            let batch = Some(self.pipeline.open_number());
+            for id in &self.runnable {
+                self.connections.entry(*id).and_modify(|it| it.reads_after_batch = batch);
+            }
+        }
+    }
+}
+
+impl Turn<'_> {
+    fn finish(&mut self, pending: Pending, reply: &[u8], ending: Ending, took_us: u64) {
+        match pending {
+            Pending::Nothing => return,
+            Pending::Reply(command) => {
+                self.server.statistics.count_call(command, took_us, reply);
+                self.connection.reply.bytes.extend_from_slice(reply);
+            }
+            Pending::Confirmation => self.connection.unconfirmed -= 1,
+            Pending::Transaction(commands) => self.finish_transaction(&commands, reply, ending),
+            Pending::Blocking(wave) => {
+                self.finish_attempt(reply, ending);
+                self.server.waiters.continue_wave(wave);
+            }
+        }
+        self.connection.active_at = self.server.now;
+        self.connection.in_flight -= 1;
+        if self.connection.in_flight == 0 {
+            self.connection.resume(Wait::Results);
+        }
+    }
+}

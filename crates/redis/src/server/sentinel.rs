@@ -1,0 +1,155 @@
+//! Sentinel's protocol, by which a client whose node has died finds another.
+//!
+//! Sentinels name the head as the master, because writes are shortest there. A client that stays with another node
+//! still gets correct answers.
+
+use quorate_contracts::NodeId;
+use quorate_keyspace::{Args, Command, Reply};
+
+use super::local::is;
+use super::turn::{Stop, Turn, USERS};
+use super::{Port, Server};
+use crate::{Addresses, Store};
+
+/// The name that Sentinel's documentation and most deployments use.
+pub(super) const MASTER_NAME: &str = "mymaster";
+
+const COMMANDS: [&str; 16] = [
+    "auth",
+    "hello",
+    "ping",
+    "quit",
+    "reset",
+    "echo",
+    "info",
+    "role",
+    "subscribe",
+    "unsubscribe",
+    "psubscribe",
+    "punsubscribe",
+    "client|id",
+    "client|getname",
+    "client|setname",
+    "client|setinfo",
+];
+
+pub(super) fn host_and_port(address: &str) -> (&str, &str) {
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    (host.trim_matches(['[', ']']), port)
+}
+
+impl Server {
+    /// The other serving replicas whose addresses are known.
+    pub(super) fn replicas_except<'s>(
+        &self,
+        node: NodeId,
+        store: &'s Store,
+    ) -> Vec<(NodeId, &'s Addresses)> {
+        let others = self.chain.serving.iter().filter(|other| **other != node);
+        others.filter_map(|other| Some((*other, &store.sessions().get(other)?.addresses))).collect()
+    }
+
+    /// A node and its address for clients; this node, if the other's address is not known yet.
+    fn locate(&self, node: Option<NodeId>, store: &Store) -> (NodeId, String) {
+        let known = node.and_then(|node| Some((node, &store.sessions().get(&node)?.addresses)));
+        let (node, addresses) = known.unwrap_or((self.config.node, &self.config.addresses));
+        (node, addresses.client.clone())
+    }
+
+    /// Publishes `+switch-master` if the head has changed.
+    pub(super) fn announce_head(&mut self, store: &Store) {
+        let Some(head) = self.chain.head else { return };
+        let Some(old) = self.chain.announced_head.replace(head).filter(|old| *old != head) else {
+            return;
+        };
+        let [(_, old), (_, new)] = [old, head].map(|node| self.locate(Some(node), store));
+        let (old, new) = (host_and_port(&old), host_and_port(&new));
+        let message = [MASTER_NAME, old.0, old.1, new.0, new.1].join(" ");
+        self.publish(Port::Sentinel, (b"+switch-master", message.as_bytes()), false, store);
+    }
+}
+
+impl Turn<'_> {
+    pub(super) fn run_sentinel(
+        &mut self,
+        command: Option<&'static Command>,
+        args: Args<'_>,
+    ) -> Result<(), Stop> {
+        match (command, args) {
+            (_, [name, verb, rest @ ..]) if is(name, "sentinel") => {
+                self.require_authenticated()?;
+                // Only a node with a lease knows who serves.
+                self.require_fresh(|| Some(USERS))?;
+                self.answer_sentinel(&verb.to_ascii_lowercase(), rest)
+            }
+            (Some(command), _) if COMMANDS.contains(&command.name) => self.route(command, args),
+            _ => Err("ERR unknown command: this is the Sentinel port".into()),
+        }
+    }
+
+    fn answer_sentinel(&mut self, verb: &[u8], args: Args<'_>) -> Result<(), Stop> {
+        let (server, reply) = (&*self.server, &mut self.connection.reply);
+        let (master, address) = server.locate(server.chain.head, self.store);
+        let replicas = server.replicas_except(master, self.store);
+        let mut sentinels = server.replicas_except(server.config.node, self.store);
+        sentinels.retain(|(_, addresses)| !addresses.sentinel.is_empty());
+        let [slaves, others] = [replicas.len(), sentinels.len()].map(|count| count.to_string());
+        let counts = [("num-slaves", &*slaves), ("num-other-sentinels", &*others)];
+        match (verb, args) {
+            (_, [name]) if *name != MASTER_NAME.as_bytes() => {
+                return Err(format!(
+                    "ERR No such master with that name; Quorate's is '{MASTER_NAME}'"
+                )
+                .into());
+            }
+            (b"get-master-addr-by-name", [_]) => {
+                let (host, port) = host_and_port(&address);
+                reply.array(2);
+                [host, port].iter().for_each(|text| reply.bulk(text.as_bytes()));
+            }
+            (b"master", [_]) => describe(reply, "master", (master, &address), &counts),
+            (b"masters", []) => {
+                reply.array(1);
+                describe(reply, "master", (master, &address), &counts);
+            }
+            (b"replicas" | b"slaves", [_]) => {
+                let (host, port) = host_and_port(&address);
+                let link =
+                    [("master-link-status", "ok"), ("master-host", host), ("master-port", port)];
+                reply.array(replicas.len());
+                replicas
+                    .iter()
+                    .for_each(|(node, at)| describe(reply, "slave", (*node, &at.client), &link));
+            }
+            (b"sentinels", [_]) => {
+                reply.array(sentinels.len());
+                sentinels
+                    .iter()
+                    .for_each(|(node, at)| describe(reply, "sentinel", (*node, &at.sentinel), &[]));
+            }
+            _ => {
+                return Err("ERR use SENTINEL MASTERS, or GET-MASTER-ADDR-BY-NAME, MASTER, REPLICAS or SENTINELS \
+                            with the master's name".into());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn describe(reply: &mut Reply, role: &str, (node, address): (NodeId, &str), more: &[(&str, &str)]) {
+    let ((host, port), id) = (host_and_port(address), format!("{:040x}", node.0));
+    let name = if role == "master" { MASTER_NAME } else { address };
+    let fields = [
+        ("name", name),
+        ("ip", host),
+        ("port", port),
+        ("runid", &id),
+        ("flags", role),
+        ("role-reported", role),
+    ];
+    reply.map(fields.len() + more.len());
+    for (field, value) in fields.iter().chain(more) {
+        reply.bulk(field.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}

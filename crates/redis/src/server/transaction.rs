@@ -1,0 +1,154 @@
+//! `MULTI`, `EXEC` and `WATCH`. Commands are queued here, and go through the log as one operation.
+//! Watches are replicated, so that every replica takes the same decision at `EXEC`.
+
+use quorate_keyspace::{Args, Command, Route};
+
+use super::connection::{OwnedArgs, Wait, borrow, own};
+use super::local::Handled;
+use super::pipeline::Pending;
+use super::turn::{Stop, Turn};
+use crate::entry::Operation;
+use crate::request::REQUEST_BYTES_MAX;
+use crate::store::Ending;
+
+/// More than an argument takes in the log besides its bytes.
+const ARG_OVERHEAD_BYTES: usize = 12;
+
+#[derive(Default)]
+pub(super) struct Transaction {
+    pub(super) commands: Vec<(&'static Command, OwnedArgs)>,
+    pub(super) bytes: usize,
+    /// A command was rejected, so `EXEC` will fail.
+    is_aborted: bool,
+}
+
+impl Turn<'_> {
+    pub(super) fn queues(&self, command: &Command) -> bool {
+        self.connection.transaction.is_some()
+            && !matches!(command.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
+    }
+
+    pub(super) fn enqueue(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Result<(), Stop> {
+        let keyspace = self.store.keyspace();
+        // The replicas run a transaction under one user and one protocol.
+        if !command.allows_multi() || matches!(command.name, "auth" | "hello") {
+            return Err("ERR Command not allowed inside a transaction".into());
+        }
+        if command.denies_oom() && keyspace.is_out_of_memory() {
+            return Err("OOM command not allowed when used memory > 'maxmemory'.".into());
+        }
+        let transaction = self.connection.transaction.get_or_insert_default();
+        transaction.bytes += args.iter().map(|arg| ARG_OVERHEAD_BYTES + arg.len()).sum::<usize>();
+        if transaction.bytes > REQUEST_BYTES_MAX {
+            return Err(
+                format!("ERR a transaction is limited to {} MiB", REQUEST_BYTES_MAX >> 20).into()
+            );
+        }
+        transaction.commands.push((command, own(args)));
+        self.connection.reply.status("QUEUED");
+        Ok(())
+    }
+
+    /// A command was rejected. Returns whether that ended a transaction, and the client has its reply.
+    pub(super) fn abort_transaction(&mut self, command: Option<&Command>, error: &str) -> bool {
+        let Some(transaction) = &mut self.connection.transaction else { return false };
+        transaction.is_aborted = true;
+        let is_exec = command.is_some_and(|command| command.name == "exec");
+        if is_exec {
+            self.end_transaction();
+            self.connection
+                .reply
+                .error(&format!("EXECABORT Transaction discarded because of: {error}"));
+        }
+        is_exec
+    }
+
+    pub(super) fn multi(&mut self) -> Handled {
+        if self.connection.transaction.is_some() {
+            return Err("ERR MULTI calls can not be nested".into());
+        }
+        self.connection.transaction = Some(Transaction::default());
+        self.ok()
+    }
+
+    pub(super) fn discard(&mut self) -> Handled {
+        self.connection.transaction.as_ref().ok_or("ERR DISCARD without MULTI")?;
+        self.end_transaction();
+        self.ok()
+    }
+
+    pub(super) fn exec(&mut self) -> Handled {
+        let transaction = self.connection.transaction.take().ok_or("ERR EXEC without MULTI")?;
+        if transaction.is_aborted {
+            self.end_transaction();
+            return Err("EXECABORT Transaction discarded because of previous errors.".into());
+        }
+        // Only commands that run here need their arguments again.
+        let kept = transaction.commands.iter().map(|(command, args)| match command.route {
+            Route::Connection => (*command, args.clone()),
+            _ => (*command, Vec::new()),
+        });
+        let batch = self.server.pipeline.add(self.connection, Pending::Transaction(kept.collect()));
+        batch.push(Operation::Multi, &[]);
+        let commands =
+            || transaction.commands.iter().map(|(command, args)| (*command, borrow(args)));
+        commands().for_each(|(command, args)| batch.push_command(command, &args));
+        batch.push(Operation::Exec, &[]);
+        if !self.server.monitors.is_empty() {
+            commands().for_each(|(command, args)| self.feed_monitors(command, &args));
+        }
+        // The transaction may select another database for the commands behind it.
+        (self.connection.is_watching, self.connection.wait) = (false, Wait::Results);
+        Ok(())
+    }
+
+    /// Sends the reply to `EXEC`, and runs the commands that concern the connection at their places in it.
+    pub(super) fn finish_transaction(
+        &mut self,
+        commands: &[(&'static Command, OwnedArgs)],
+        reply: &[u8],
+        ending: Ending,
+    ) {
+        let mut sent = 0;
+        if let Ending::Transaction { db, gaps } = ending {
+            self.connection.db = db;
+            for (position, offset) in gaps {
+                self.connection.reply.bytes.extend_from_slice(&reply[sent..offset]);
+                sent = offset;
+                let (command, args) = &commands[position];
+                self.answer_local(command, &borrow(args));
+            }
+            commands
+                .iter()
+                .for_each(|(command, _)| self.server.statistics.count_call(command, 0, b""));
+        }
+        self.connection.reply.bytes.extend_from_slice(&reply[sent..]);
+    }
+
+    pub(super) fn watch(&mut self, keys: Args<'_>) -> Handled {
+        if self.connection.transaction.is_some() {
+            return Err("ERR WATCH inside MULTI is not allowed".into());
+        }
+        self.connection.is_watching = true;
+        self.server
+            .pipeline
+            .add(self.connection, Pending::Confirmation)
+            .push(Operation::Watch, keys);
+        self.ok()
+    }
+
+    /// Drops the queue and the watches.
+    pub(super) fn end_transaction(&mut self) {
+        self.connection.transaction = None;
+        if std::mem::take(&mut self.connection.is_watching) {
+            self.server
+                .pipeline
+                .add(self.connection, Pending::Nothing)
+                .push(Operation::Unwatch, &[]);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! A connection's turn: it runs its buffered commands until one must wait, and its replies leave together.
+
+use quorate_contracts::{Object, ReadOptions, ServiceOutput};
+
+use super::connection::{Access, Connection, Wait};
+use super::{ConnectionId, Outputs, Reader, Response, Server};
+use crate::Store;
+use crate::request::{Limits, Requests};
+
+/// A waiting connection is not read while this much of its input is buffered.
+const INPUT_BYTES_MAX: usize = 1 << 20;
+/// After this much output, the driver must confirm that the client reads.
+const OUTPUT_BYTES_MAX: usize = 1 << 20;
+
+/// An object that no key hashes to. Only entries that may touch anything make it dirty, and ACL changes are among them.
+pub(super) const USERS: Object = Object(u64::MAX);
+
+pub(super) const NOT_SERVING: &str = "MASTERDOWN this node is not serving: it is joining the chain, or cannot reach a majority of the cluster";
+const PROTECTED: &str = "DENIED the default user has no password, so only clients on this host may connect. \
+    Set `password_file` or `allow_anonymous` in the [redis] table of the configuration";
+
+/// Why a command has not run.
+pub(super) enum Stop {
+    /// It stays in the buffer, and runs after the wait.
+    Wait(Wait),
+    /// It is answered with this error.
+    Error(String),
+}
+
+impl<T: Into<String>> From<T> for Stop {
+    fn from(error: T) -> Self {
+        Self::Error(error.into())
+    }
+}
+
+/// The server, and one connection that is taken out of it meanwhile.
+pub(super) struct Turn<'a> {
+    pub(super) server: &'a mut Server,
+    pub(super) connection: &'a mut Connection,
+    pub(super) store: &'a Store,
+    out: &'a mut Outputs,
+    /// The stream offsets at which the current request and all received bytes end.
+    pub(super) request_end: u64,
+    input_end: u64,
+}
+
+impl Turn<'_> {
+    /// Calls `work` for a connection, if it still exists.
+    pub(super) fn with(
+        server: &mut Server,
+        id: ConnectionId,
+        store: &Store,
+        out: &mut Outputs,
+        work: impl FnOnce(&mut Turn<'_>),
+    ) {
+        let Some(mut taken) = server.connections.remove(&id) else { return };
+        let mut turn =
+            Turn { server, connection: &mut taken, store, out, request_end: 0, input_end: 0 };
+        work(&mut turn);
+        if turn.connection.is_closing {
+            turn.send_replies();
+            turn.reset();
+            turn.respond(Response::Close(id));
+        } else {
+            server.connections.insert(id, taken);
+        }
+    }
+
+    pub(super) fn run(server: &mut Server, id: ConnectionId, store: &Store, out: &mut Outputs) {
+        Self::with(server, id, store, out, |turn| {
+            turn.connection.is_runnable = false;
+            let mut requests = std::mem::take(&mut turn.connection.requests);
+            turn.run_commands(&mut requests);
+            turn.connection.requests = requests;
+            turn.send_replies();
+            turn.control_flow();
+        });
+    }
+
+    fn run_commands(&mut self, requests: &mut Requests) {
+        self.input_end = requests.end();
+        while self.may_continue() && requests.len() > 0 {
+            self.connection.active_at = self.server.now;
+            match self.run_next(requests) {
+                Ok(true) => requests.pop(),
+                Ok(false) => return,
+                Err(Stop::Wait(wait)) => self.connection.wait = wait,
+                Err(Stop::Error(_)) if self.connection.in_flight > 0 => {
+                    self.connection.wait = Wait::Results;
+                }
+                Err(Stop::Error(error)) => self.connection.fail(&error),
+            }
+        }
+    }
+
+    fn may_continue(&self) -> bool {
+        self.connection.wait == Wait::Nothing
+            && !self.connection.is_closing
+            && !self.server.is_draining
+            && !self.is_output_full()
+    }
+
+    fn is_output_full(&self) -> bool {
+        self.connection.sent_bytes + self.connection.reply.bytes.len() > OUTPUT_BYTES_MAX
+    }
+
+    /// Returns whether a request was complete. An error here is fatal to the connection.
+    fn run_next(&mut self, requests: &mut Requests) -> Result<bool, Stop> {
+        if self.connection.access == Access::Unknown {
+            self.admit()?;
+        }
+        let is_anonymous = self.connection.access == Access::Anonymous;
+        let limits = Limits { bulk_bytes: self.server.settings.bulk_bytes_max, is_anonymous };
+        if !requests.parse(limits).map_err(|error| format!("ERR Protocol error: {error}"))? {
+            return Ok(false);
+        }
+        self.request_end = requests.end_of_first();
+        requests.with_args(|args| self.dispatch(args)).map_err(Stop::Wait)?;
+        Ok(true)
+    }
+
+    /// Decides whether a new connection needs a password. The barrier covers only the stream's first byte.
+    fn admit(&mut self) -> Result<(), Stop> {
+        self.request_end = 1;
+        self.pass_barrier(1, ReadOptions { object: Some(USERS), ..ReadOptions::default() })?;
+        self.connection.access = self.default_access();
+        let is_local = self.connection.peer.remote.ip().to_canonical().is_loopback();
+        let is_open = self.connection.access == Access::Authenticated;
+        if is_open && !is_local && !self.server.config.allows_anonymous {
+            return Err(PROTECTED.into());
+        }
+        Ok(())
+    }
+
+    /// Succeeds once the local state is up to date for the current request. A lone request waits only for the object
+    /// that it reads; a pipeline shares one barrier for everything.
+    pub(super) fn require_fresh(
+        &mut self,
+        object: impl FnOnce() -> Option<Object>,
+    ) -> Result<(), Stop> {
+        if self.request_end <= self.connection.fresh_until {
+            return Ok(());
+        }
+        let object = if self.request_end == self.input_end { object() } else { None };
+        let staleness_max = self.connection.staleness_max;
+        self.pass_barrier(self.input_end, ReadOptions { object, staleness_max })
+    }
+
+    fn pass_barrier(&mut self, until: u64, options: ReadOptions) -> Result<(), Stop> {
+        if self.request_end <= self.connection.fresh_until {
+            return Ok(());
+        }
+        if self.request_end <= self.connection.reads_refused_until {
+            return Err(NOT_SERVING.into());
+        }
+        self.server.start_barrier(Reader::Connection(self.connection.id, until), options, self.out);
+        Err(Stop::Wait(Wait::Barrier))
+    }
+
+    /// Succeeds if the pipeline takes a write.
+    pub(super) fn require_writable(&mut self) -> Result<(), Stop> {
+        if self.request_end <= self.connection.writes_refused_until {
+            return Err("NOREPLICAS Not enough good replicas to write.".into());
+        }
+        if self.server.accepts_writes() {
+            return Ok(());
+        }
+        self.server.held_writers.insert(self.connection.id);
+        Err(Stop::Wait(Wait::Pipeline))
+    }
+
+    /// Succeeds if all earlier commands are answered.
+    pub(super) fn require_answered(&self) -> Result<(), Stop> {
+        if self.connection.in_flight == 0 { Ok(()) } else { Err(Stop::Wait(Wait::Results)) }
+    }
+
+    fn send_replies(&mut self) {
+        if self.connection.unconfirmed == 0 && !self.connection.reply.bytes.is_empty() {
+            let bytes = std::mem::take(&mut self.connection.reply.bytes);
+            self.connection.sent_bytes += bytes.len();
+            self.server.statistics.counters.output_bytes += bytes.len() as u64;
+            self.respond(Response::Send(self.connection.id, bytes));
+        }
+    }
+
+    /// Applies backpressure in both directions, and closes a half-closed connection that has all its replies.
+    fn control_flow(&mut self) {
+        let id = self.connection.id;
+        if self.connection.wait == Wait::Nothing && self.is_output_full() {
+            if self.connection.unconfirmed > 0 {
+                self.connection.wait = Wait::Results;
+            } else {
+                (self.connection.wait, self.connection.sent_bytes) = (Wait::Writable, 0);
+                self.respond(Response::AwaitWritable(id));
+            }
+        }
+        let Connection { wait, in_flight, has_ended, .. } = *self.connection;
+        let throttles = wait != Wait::Nothing && self.connection.requests.len() > INPUT_BYTES_MAX;
+        if std::mem::replace(&mut self.connection.is_throttled, throttles) != throttles {
+            self.respond(Response::Throttle(id, throttles));
+        }
+        if has_ended && in_flight == 0 && matches!(wait, Wait::Nothing | Wait::Blocked) {
+            self.connection.close();
+        }
+    }
+
+    fn respond(&mut self, response: Response) {
+        self.out.push(ServiceOutput::Reply(response));
+    }
+}

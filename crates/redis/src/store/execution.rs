@@ -1,0 +1,191 @@
+//! Runs the operations of one batch. Every replica does this; only the batch's node uses the replies.
+
+use quorate_contracts::{Malformed, NodeId, WireReader};
+use quorate_keyspace::{
+    Args, Block, Caller, ClientId, Command, Event, Outcome, Reply, Route, lookup,
+};
+
+use super::Store;
+use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
+use crate::request::integer;
+
+/// Once the replies of a batch take this much, further large replies are replaced by an error.
+const REPLY_BYTES_MAX: usize = 512 << 20;
+const SMALL_REPLY_BYTES: usize = 1 << 10;
+
+/// The results of a batch: one for each transaction, and one for each other operation except `Origin`.
+pub struct Results {
+    /// All replies, concatenated.
+    pub(crate) replies: Vec<u8>,
+    /// The length of each reply, and how its operation ended.
+    pub(crate) endings: Vec<(usize, Ending)>,
+}
+
+pub(crate) enum Ending {
+    Done,
+    /// A blocking command found nothing.
+    Blocked(Box<Block>),
+    /// A transaction ran and left database `db` selected. Its commands that concern the connection have not run:
+    /// `gaps` has the position of each in the transaction, and the offset in the reply where its result belongs.
+    Transaction {
+        db: usize,
+        gaps: Vec<(usize, usize)>,
+    },
+}
+
+pub(super) struct Execution<'a> {
+    store: &'a mut Store,
+    events: &'a mut Vec<Event>,
+    input: WireReader<'a>,
+    node: NodeId,
+    stamp: Stamp,
+    origin: Origin<'a>,
+    reply: Reply,
+}
+
+impl<'a> Execution<'a> {
+    pub(super) fn run(
+        store: &'a mut Store,
+        stamp: Stamp,
+        batch: &Batch<'a>,
+        events: &'a mut Vec<Event>,
+    ) -> Result<Results, Malformed> {
+        let stamp = Stamp { evicts: stamp.evicts || batch.touches_any, ..stamp };
+        let (input, node) = (WireReader::from_slice(batch.operations), batch.node);
+        let (origin, reply) = Default::default();
+        Self { store, events, input, node, stamp, origin, reply }.run_all()
+    }
+
+    fn run_all(mut self) -> Result<Results, Malformed> {
+        let (mut strings, mut endings) = (Vec::new(), Vec::new());
+        while !self.input.is_empty() {
+            let operation = Operation::decode(&mut self.input, &mut strings)?;
+            if let (Operation::Origin, [numbers, user]) = (operation, &strings[..]) {
+                self.origin = Origin::decode(numbers, user)?;
+                self.reply.protocol = self.origin.protocol;
+                continue;
+            }
+            self.evict();
+            let start = self.reply.bytes.len();
+            let ending = self.run_operation(operation, &strings)?;
+            endings.push((self.reply.bytes.len() - start, ending));
+        }
+        self.evict();
+        Ok(Results { replies: self.reply.bytes, endings })
+    }
+
+    fn evict(&mut self) {
+        if self.stamp.evicts {
+            self.store.keyspace.evict(self.stamp.now_ms, self.events);
+        }
+    }
+
+    fn client(&self) -> ClientId {
+        ClientId { node: self.node.0, client: self.origin.client }
+    }
+
+    fn run_operation(
+        &mut self,
+        operation: Operation,
+        strings: Args<'_>,
+    ) -> Result<Ending, Malformed> {
+        let (client, db, now_ms) = (self.client(), self.origin.db, self.stamp.now_ms);
+        let keyspace = &mut self.store.keyspace;
+        match (operation, strings) {
+            (Operation::Command, args) => return Ok(self.run_command(find(args)?, args, true)),
+            (Operation::Multi, []) => return self.run_transaction(),
+            (Operation::Tagged, [name, sequence, args @ ..]) => {
+                self.run_tagged(name, sequence, args)?
+            }
+            (Operation::Touch, args) => _ = self.execute(find(args)?, args, false),
+            (Operation::Watch, keys) => {
+                keys.iter().for_each(|key| keyspace.watch(client, db, key, now_ms));
+            }
+            (Operation::Unwatch, []) => _ = keyspace.unwatch(client, now_ms),
+            (Operation::Subscribe | Operation::Unsubscribe, [[kind @ 0..3], name]) => {
+                let delta = if operation == Operation::Subscribe { 1 } else { -1 };
+                keyspace.subscribe(client.node, SUBSCRIPTIONS[usize::from(*kind)], name, delta);
+            }
+            _ => return Err(Malformed("an operation has the wrong arguments")),
+        }
+        Ok(Ending::Done)
+    }
+
+    /// Checks permissions again, because they may have changed since the node accepted the command.
+    fn run_command(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        may_block: bool,
+    ) -> Ending {
+        if let Err(denied) = self.store.keyspace.users().check(self.origin.user, command, args) {
+            self.reply.error(&denied);
+            return Ending::Done;
+        }
+        self.execute(command, args, may_block)
+    }
+
+    fn execute(&mut self, command: &'static Command, args: Args<'_>, may_block: bool) -> Ending {
+        let Self { store, origin, reply, events, stamp, .. } = self;
+        let mut caller =
+            Caller { db: origin.db, user: origin.user, now_ms: stamp.now_ms, may_block };
+        let start = reply.bytes.len();
+        let outcome = store.keyspace.execute(&mut caller, command, args, reply, events);
+        origin.db = caller.db;
+        if start > REPLY_BYTES_MAX && reply.bytes.len() - start > SMALL_REPLY_BYTES {
+            reply.bytes.truncate(start);
+            reply.error("ERR the command has run, but the replies of this pipeline are too large");
+        }
+        match outcome {
+            Outcome::Blocked(block) => Ending::Blocked(Box::new(block)),
+            Outcome::Done | Outcome::NeedsLog => Ending::Done,
+        }
+    }
+
+    fn run_transaction(&mut self) -> Result<Ending, Malformed> {
+        let (mut commands, mut args) = (Vec::new(), Vec::new());
+        while Operation::decode(&mut self.input, &mut args)? != Operation::Exec {
+            commands.push((find(&args)?, std::mem::take(&mut args)));
+        }
+        let client = self.client();
+        if self.store.keyspace.unwatch(client, self.stamp.now_ms) {
+            self.reply.null_array();
+            return Ok(Ending::Done);
+        }
+        let (start, mut gaps) = (self.reply.bytes.len(), Vec::new());
+        self.reply.array(commands.len());
+        for (position, (command, args)) in commands.iter().enumerate() {
+            if matches!(command.route, Route::Connection) && command.name != "select" {
+                gaps.push((position, self.reply.bytes.len() - start));
+            } else {
+                self.run_command(command, args, false);
+            }
+        }
+        Ok(Ending::Transaction { db: self.origin.db, gaps })
+    }
+
+    fn run_tagged(
+        &mut self,
+        name: &[u8],
+        sequence: &[u8],
+        args: Args<'_>,
+    ) -> Result<(), Malformed> {
+        let sequence = integer(sequence).ok_or(Malformed("a sequence number is not a number"))?;
+        // Names are per user, so that no user can read another's reply.
+        let client = [self.origin.user.as_bytes(), name].join(&b' ');
+        self.store.tags.expire(self.stamp.now_ms);
+        if let Some(reply) = self.store.tags.answer(&client, sequence) {
+            self.reply.bytes.extend_from_slice(reply);
+            return Ok(());
+        }
+        let start = self.reply.bytes.len();
+        self.run_command(find(args)?, args, false);
+        self.store.tags.remember(&client, sequence, self.stamp.now_ms, &self.reply.bytes[start..]);
+        Ok(())
+    }
+}
+
+/// The proposing node knew the command. A replica that does not know it must stop, or it would diverge.
+fn find(args: Args<'_>) -> Result<&'static Command, Malformed> {
+    lookup(args).map_err(|_| Malformed("a newer build logged a command that this one lacks"))
+}

@@ -1,0 +1,194 @@
+//! The replicated state: the keyspace, each node's session, and the table of tagged commands.
+//!
+//! Invariant: the batches of a session are applied in the order of their numbers, each at most once. So a node can
+//! propose its unanswered batches again whenever it suspects a loss.
+//!
+//! ```text
+//! snapshot   version 4 | length 4 | sessions and tags | the keyspace's snapshot
+//! ```
+
+mod execution;
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use bytes::Bytes;
+use quorate_contracts::{
+    BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, WireReader, WireWriter,
+};
+use quorate_keyspace::{Event, Keyspace};
+
+use crate::entry::{Addresses, Entry, SessionId};
+use crate::tags::Tags;
+use execution::Execution;
+pub(crate) use execution::{Ending, Results};
+
+const SNAPSHOT_VERSION: u32 = 1;
+/// Keys that one entry expires, so that other work runs in between.
+const EXPIRED_KEYS_MAX: usize = 2_000;
+
+/// The state machine.
+#[derive(Default)]
+pub struct Store {
+    keyspace: Keyspace,
+    sessions: BTreeMap<NodeId, Session>,
+    tags: Tags,
+    /// The sessions and tags of a snapshot that has begun, until its first slice.
+    unwritten_tables: Option<Bytes>,
+    has_restored_tables: bool,
+}
+
+/// A node's newest session. A closed one stays, for the compare-and-set of the next.
+pub(crate) struct Session {
+    pub(crate) id: SessionId,
+    pub(crate) is_open: bool,
+    pub(crate) addresses: Addresses,
+    next_batch: u64,
+}
+
+/// The outcome of an entry.
+pub enum Applied {
+    /// A batch ran.
+    Batch(Results),
+    /// A batch was a duplicate, followed a lost one, or belonged to an ended session.
+    Skipped,
+    /// A session may have opened or closed.
+    Session,
+    /// Keys may have expired.
+    Expiry,
+}
+
+impl Store {
+    /// The data.
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    /// The data, for an import into a store that no cluster replicates yet.
+    pub fn keyspace_mut(&mut self) -> &mut Keyspace {
+        &mut self.keyspace
+    }
+
+    pub(crate) fn sessions(&self) -> &BTreeMap<NodeId, Session> {
+        &self.sessions
+    }
+
+    pub(crate) fn newest_session(&self, node: NodeId) -> SessionId {
+        self.sessions.get(&node).map(|session| session.id).unwrap_or_default()
+    }
+
+    fn open_session_mut(&mut self, node: NodeId, id: SessionId) -> Option<&mut Session> {
+        self.sessions.get_mut(&node).filter(|session| session.id == id && session.is_open)
+    }
+
+    fn try_apply(&mut self, entry: &[u8], events: &mut Vec<Event>) -> Result<Applied, Malformed> {
+        let (stamp, entry) = Entry::decode(entry)?;
+        self.keyspace.reseed(stamp.seed);
+        Ok(match entry {
+            Entry::Open { node, session: id, replaces, addresses } => {
+                if self.newest_session(node) == replaces {
+                    self.keyspace.forget_node(node.0);
+                    self.sessions
+                        .insert(node, Session { id, is_open: true, addresses, next_batch: 0 });
+                }
+                Applied::Session
+            }
+            Entry::Close { node, session } => {
+                if let Some(session) = self.open_session_mut(node, session) {
+                    session.is_open = false;
+                    self.keyspace.forget_node(node.0);
+                }
+                Applied::Session
+            }
+            Entry::Expire => {
+                self.keyspace.expire(stamp.now_ms, EXPIRED_KEYS_MAX, events);
+                Applied::Expiry
+            }
+            Entry::Batch(batch) => match self.open_session_mut(batch.node, batch.session) {
+                Some(session) if session.next_batch == batch.number => {
+                    session.next_batch += 1;
+                    Applied::Batch(Execution::run(self, stamp, &batch, events)?)
+                }
+                _ => Applied::Skipped,
+            },
+        })
+    }
+
+    fn encode_tables(&self) -> Bytes {
+        let mut out = WireWriter::default();
+        out.u32(self.sessions.len() as u32);
+        for (node, session) in &self.sessions {
+            [node.0, session.id.0, session.next_batch].into_iter().for_each(|word| out.u64(word));
+            out.bool(session.is_open);
+            session.addresses.encode(&mut out);
+        }
+        self.tags.encode(&mut out);
+        out.finish()
+    }
+
+    fn decode_tables(&mut self, input: &mut WireReader<'_>) -> Result<(), Malformed> {
+        for _ in 0..input.u32()? {
+            let (node, id) = (NodeId(input.u64()?), SessionId(input.u64()?));
+            let (next_batch, is_open) = (input.u64()?, input.bool()?);
+            let addresses = Addresses::decode(input)?;
+            self.sessions.insert(node, Session { id, is_open, addresses, next_batch });
+        }
+        self.tags = Tags::decode(input)?;
+        Ok(())
+    }
+
+    fn restore_tables(&mut self, from: &mut dyn Read) -> Result<(), BadSnapshot> {
+        let mut header = [[0; 4]; 2];
+        from.read_exact(header.as_flattened_mut())?;
+        let [found, length] = header.map(u32::from_be_bytes);
+        if found != SNAPSHOT_VERSION {
+            return Err(BadSnapshot::Version { found, known: SNAPSHOT_VERSION });
+        }
+        let mut tables = Vec::new();
+        from.take(length.into()).read_to_end(&mut tables)?;
+        self.decode_tables(&mut WireReader::from_slice(&tables))
+            .map_err(|Malformed(what)| BadSnapshot::Malformed(what))
+    }
+}
+
+impl StateMachine for Store {
+    type Outcome = Applied;
+    type Event = Event;
+
+    fn apply(&mut self, at: LogIndex, entry: &[u8], events: &mut Vec<Event>) -> Applied {
+        self.try_apply(entry, events).unwrap_or_else(|error| panic!("entry {at}: {error}"))
+    }
+
+    fn digest(&self) -> u64 {
+        self.keyspace.digest() ^ u64::from(crc32c::crc32c(&self.encode_tables()))
+    }
+
+    fn begin_snapshot(&mut self) {
+        self.unwritten_tables = Some(self.encode_tables());
+        self.keyspace.begin_snapshot();
+    }
+
+    fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
+        if let Some(tables) = self.unwritten_tables.take() {
+            out.extend_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
+            out.extend_from_slice(&(tables.len() as u32).to_be_bytes());
+            out.extend_from_slice(&tables);
+        }
+        self.keyspace.snapshot_slice(bytes, out)
+    }
+
+    fn restore_slice(
+        &mut self,
+        from: &mut dyn Read,
+        bytes: usize,
+    ) -> Result<Progress, BadSnapshot> {
+        if !std::mem::replace(&mut self.has_restored_tables, true) {
+            self.restore_tables(from)?;
+        }
+        self.keyspace.restore_slice(from, bytes)
+    }
+
+    fn snapshot_bytes_estimate(&self) -> u64 {
+        self.keyspace.snapshot_bytes_estimate()
+    }
+}
