@@ -36,6 +36,10 @@ pub(crate) struct NodeEntry {
     pub(crate) zookeeper_tls: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) etcd: Option<SocketAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) redis: Option<SocketAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sentinel: Option<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) member: SocketAddr,
     /// The node's real member port, if a relay of `quorate up --playground` listens at `member`.
@@ -53,6 +57,8 @@ impl NodeEntry {
             zookeeper: unset,
             zookeeper_tls: None,
             etcd: None,
+            redis: None,
+            sentinel: None,
             admin: unset,
             member: unset,
             member_listen: None,
@@ -136,11 +142,14 @@ pub(crate) fn local_config(
         admin: entry.admin,
         observer: false,
     };
+    let mut base = base.clone();
+    base.services.redis.listen = entry.redis;
+    base.services.redis.sentinel_listen = entry.sentinel;
     ServeConfig {
         node: entry.id,
         data_dir: node_directory(directory, entry.id),
         members: all.iter().map(member).collect(),
-        ..base.clone()
+        ..base
     }
 }
 

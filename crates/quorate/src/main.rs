@@ -31,6 +31,7 @@ mod top;
 mod turns;
 mod up;
 mod verify;
+mod view;
 mod zk;
 
 use std::process::ExitCode;
@@ -39,7 +40,7 @@ use clap::{Parser, Subcommand};
 
 use failure::{Done, Failure, Kind};
 
-/// A replicated coordination service and key/value store for the clients of ZooKeeper and etcd.
+/// A replicated coordination service and key/value store for the clients of ZooKeeper, etcd and Redis.
 #[derive(Parser)]
 #[command(name = "quorate", version, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
 struct Arguments {
@@ -67,7 +68,7 @@ const EXAMPLES: &str = "Examples:
 
 const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
   --servers   client ports of the nodes (zk, kv, member, bench, verify)
-  --admin     admin ports of the nodes (status, top, backup)
+  --admin     admin ports of the nodes (status, top, view, backup)
   --via       admin port of one node, which asks the others (status)";
 
 #[derive(Subcommand)]
@@ -88,6 +89,9 @@ enum Verb {
     Member(member::Member),
     /// Show the state of each node
     Status(status::Status),
+    /// Show which nodes serve each chain
+    #[command(subcommand)]
+    View(view::View),
     /// Show requests, latencies and the busiest clients of each node, every second
     Top(top::Top),
     /// Check a node's configuration and machine, not its data, and say how to fix problems
@@ -147,6 +151,7 @@ fn main() -> ExitCode {
     let done: Result<Done, Failure> = match arguments.verb {
         Verb::Up(up) => up.run(),
         Verb::Serve(serve) => serve.run(),
+        Verb::View(view) => view.run(),
         Verb::Format(format) => format.run(),
         Verb::Log(log) => log.run(),
         Verb::Node(node) => node.run(),

@@ -24,7 +24,24 @@ pub(crate) struct Channel {
     tls: Option<RefCell<Connection>>,
 }
 
+/// A connection on its way to another thread.
+pub(crate) struct Detached {
+    stream: std::net::TcpStream,
+    tls: Option<RefCell<Connection>>,
+}
+
+impl Detached {
+    /// Registers the connection with the current thread's runtime.
+    pub(crate) fn attach(self) -> io::Result<Channel> {
+        Ok(Channel { stream: TcpStream::from_std(self.stream)?, tls: self.tls })
+    }
+}
+
 impl Channel {
+    pub(crate) fn detach(self) -> io::Result<Detached> {
+        Ok(Detached { stream: self.stream.into_std()?, tls: self.tls })
+    }
+
     /// Without TLS.
     pub(crate) fn plain(stream: TcpStream) -> Self {
         Self { stream, tls: None }

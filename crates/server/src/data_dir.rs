@@ -23,7 +23,7 @@ use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::members::Introduction;
+use crate::members::{Introduction, Lane};
 
 const FORMAT: u32 = 1;
 /// The number of attempts, and the pause between them, for a lock that another process holds.
@@ -288,7 +288,11 @@ impl DataDir {
 
     /// How this node introduces itself to others.
     pub(crate) fn introduction(&self) -> Introduction {
-        Introduction { identity: self.identity, joined: self.joined }
+        Introduction { identity: self.identity, joined: self.joined, lane: Lane::CONTROL }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Where the log is.

@@ -10,6 +10,8 @@
 //! | `services` | the list of services, and a folder for each with everything about it |
 //! | `restored` | creates groups from their recovered state |
 //! | `registry`, `neighbours` | changes to the member list, and the node's reaction to them |
+//! | `views` | the Raft group that keeps views and grants leases |
+//! | `chains` | a chain replica on a thread of its own |
 //! | `calls` | calls between members, hosted beside the groups |
 //! | `idle` | groups that hold nothing, to measure what a group costs |
 //! | `inbox` | the event loop's input queue |
@@ -35,6 +37,7 @@
 mod admin;
 mod calls;
 mod catching_up;
+mod chains;
 mod channel;
 mod clock;
 mod complaints;
@@ -62,6 +65,7 @@ mod service;
 mod services;
 mod tls;
 mod traces;
+mod views;
 
 pub use dashboard::DashboardEdits;
 pub use tls::dialler;
@@ -70,6 +74,7 @@ pub use admin::{
     AdminAccess, ClientsStatus, ClusterStatus, GroupStatus, MemberListed, NodeStatus, Role,
     RoomName, stranger, token_line,
 };
+pub use chains::{ChainName, Durability};
 pub use clock::unix_ms;
 pub use config::{ConfigError, MemberAddress, ServeConfig, TracingConfig, check_address};
 pub use dashboard::{dashboard_file, player_page};
@@ -86,6 +91,7 @@ pub use recover::{GroupStanding, RecoverError, Recovery, Survivor};
 pub use services::etcd::{
     Config as EtcdConfig, EtcdJwt, JwtError, Status as EtcdStatus, hash_password,
 };
+pub use services::redis::{CHAIN as REDIS_CHAIN, Config as RedisConfig};
 pub use services::zookeeper::zoo_cfg::ZooCfg;
 pub use services::zookeeper::{Config as ZooKeeperConfig, Status as ZooKeeperStatus};
 pub use services::{ServicesConfig, ServicesStatus};
@@ -93,3 +99,4 @@ pub use tls::inspect::{CertificateUse, Validity};
 pub use tls::renewal::CertificateStatus;
 pub use tls::{ClientCertificate, ClientTls, MemberTls, TlsError};
 pub use traces::SpanCounts;
+pub use views::ViewStatus;

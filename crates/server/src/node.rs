@@ -24,7 +24,7 @@ use crate::group::{Said, Shared};
 use crate::host::Host;
 use crate::idle::{self, Closed, Idle};
 use crate::inbox::{Completions, Door, Inbox};
-use crate::members::{Acceptor, Known, Members, Traffic, Trust};
+use crate::members::{Acceptor, Known, Lanes, Members, Traffic, Trust};
 use crate::neighbours::{Neighbours, configured};
 use crate::own_address::OwnAddress;
 use crate::ports::{Credentials, Ports};
@@ -33,6 +33,7 @@ use crate::restored::{AllRecovered, Restored, first_request};
 use crate::service::tell_service_manager;
 use crate::services::{self, Opening, Services, Start, Starting};
 use crate::tls::renewal::{Certificates, Renewal};
+use crate::views::ViewService;
 
 /// Why a node failed to start, or stopped.
 #[derive(Debug, Error)]
@@ -135,15 +136,19 @@ fn host_groups(
         inbox: &inbox,
         enrolment: &enrolment,
         disk: storage.disk().gauge(),
+        views: ViewService::new(&inbox),
+        lanes: Lanes::default(),
+        trust: &trust,
     };
     let services = Services::start(opened, &mut starting)?;
-    let mut groups = starting.groups;
+    let Starting { mut groups, views, lanes, .. } = starting;
     groups.add(Calls::new(calls, teller.clone(), life));
     host_own_groups(config, &enrolment, &mut groups)?;
+    views.host(node, &mut groups)?;
 
     let (introduction, traffic) = (data_dir.introduction(), Traffic::default());
     let members =
-        Members::new(introduction, trust, silence(config), random_u64()?, traffic.clone());
+        Members::new(introduction, trust.clone(), silence(config), random_u64()?, traffic.clone());
     let (news, said, is_catching_up) = (Vec::new(), Said::default(), false);
     let shared = Shared { storage, members, news, said, is_catching_up };
     let registry = enrolment.door();
@@ -151,7 +156,7 @@ fn host_groups(
     neighbours.begin(&roster, &shared.members);
     let hosted = Node::new(groups.into_hosted(), Following::new(node, roster));
     let host = Host::new(node, hosted, shared, neighbours, inbox.clone(), completions, bell);
-    Ok((host, Doors { inbox, known, traffic, teller, services, certificates }))
+    Ok((host, Doors { inbox, lanes, known, traffic, teller, services, certificates }))
 }
 
 /// Starts the system group, which holds the member list, and any idle groups for benchmarks.
@@ -179,6 +184,7 @@ fn silence(config: &ServeConfig) -> Duration {
 /// The handles through which the member and admin ports reach the groups and services.
 struct Doors {
     inbox: Inbox,
+    lanes: Lanes,
     known: Known,
     traffic: Traffic,
     teller: Teller,
@@ -197,7 +203,8 @@ impl Doors {
     ) {
         let (log, trust) = (data_dir.log(), credentials.members);
         let (known, traffic, silence) = (self.known, self.traffic, silence(config));
-        let acceptor = Acceptor::new(data_dir, known, trust, self.inbox, silence, traffic);
+        let acceptor =
+            Acceptor::new(data_dir, known, trust, self.inbox, self.lanes, silence, traffic);
         tokio::task::spawn_local(acceptor.accept(ports.members));
 
         let administrators =
@@ -267,13 +274,7 @@ fn open_log(
     let delay = config.disk_delay_file.as_deref();
     let completed = move |completion| completions.push(completion);
     let disk = RealDisk::delayed(&data_dir.log(), delay, completed)?;
-    let options = StorageOptions {
-        segment_bytes: config.segment_bytes,
-        reserve_bytes: config.log_reserve_bytes,
-        free_bytes_min: config.disk_free_bytes_min,
-        alone: roster.members.len() == 1,
-        ..StorageOptions::default()
-    };
+    let options = StorageOptions { alone: roster.members.len() == 1, ..config.storage() };
     let (storage, recovered) =
         Storage::open(disk, data_dir.identity(), options).map_err(|error| {
             let directory = data_dir.log().display().to_string();

@@ -29,7 +29,7 @@ use crate::config::ServeConfig;
 use crate::data_dir::{DataDir, DataDirError, Life, random_u64};
 use crate::neighbours::configured;
 use crate::offline::{Offline, OfflineError};
-use crate::services;
+use crate::{services, views};
 
 /// Pieces in which logs and snapshots are copied, in bytes.
 const PIECE_BYTES: usize = 1 << 20;
@@ -94,17 +94,12 @@ impl Survivor {
     /// Opens a stopped node's data directory. Refuses damaged data, since no member is left to repair it.
     pub fn open(config: &ServeConfig) -> Result<Self, RecoverError> {
         let data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
-        let options = StorageOptions {
-            segment_bytes: config.segment_bytes,
-            reserve_bytes: config.log_reserve_bytes,
-            free_bytes_min: config.disk_free_bytes_min,
-            alone: true,
-            ..StorageOptions::default()
-        };
+        let options = StorageOptions { alone: true, ..config.storage() };
         let (old, mut groups) = Offline::open(&data_dir.log(), data_dir.identity(), options)?;
         for group in services::groups().map(|group| group.id).chain([GroupId::SYSTEM]) {
             groups.entry(group).or_default();
         }
+        groups.remove(&views::GROUP);
         let roster = data_dir.roster()?.unwrap_or_else(|| configured(&config.members));
         let listed = roster.members.get(&NodeId(config.node)).cloned();
         let own = listed.or_else(|| config.own_address().map(Member::from)).unwrap_or_default();
@@ -146,6 +141,8 @@ impl Survivor {
         let life = self.data_dir.another_life(cluster).map_err(io)?;
         let (mut new, _) = Offline::open(&life.log(), life.identity, StorageOptions::default())?;
         let mut version = RosterVersion(0);
+        // The old views may name only lost members. Without them, this member founds each chain with what it has.
+        self.groups.insert(views::GROUP, Recovered::default());
         for (group, found) in std::mem::take(&mut self.groups) {
             let end = self.copy(group, &found, &mut new, &life)?;
             if group == GroupId::SYSTEM {

@@ -5,7 +5,7 @@ use std::io;
 
 use quorate_contracts::{EntryId, GroupId, NodeId, Recovered, RequestId, Service, Term};
 use quorate_node::Group;
-use quorate_raft::Replica;
+use quorate_raft::{Replica, Timing};
 
 use crate::config::{ConfigError, ServeConfig};
 use crate::data_dir::{DataDir, random_u64};
@@ -51,11 +51,22 @@ impl<'c> Restored<'c> {
     }
 
     /// Hosts a group. Its writes are traced under this name, if it has one and traces are wanted.
-    pub(crate) fn host<S, F>(
+    pub(crate) fn host<S: Service + 'static>(
+        &mut self,
+        group: (GroupId, Option<&'static str>),
+        parts: (S::Machine, S),
+        front: impl Inspect<S> + 'static,
+    ) -> io::Result<()> {
+        self.host_timed(group, parts, front, |_| {})
+    }
+
+    /// Like [`Self::host`], with other timeouts than the configured ones.
+    pub(crate) fn host_timed<S, F>(
         &mut self,
         (id, name): (GroupId, Option<&'static str>),
         (machine, service): (S::Machine, S),
         front: F,
+        adjust: fn(&mut Timing),
     ) -> io::Result<()>
     where
         S: Service + 'static,
@@ -63,7 +74,8 @@ impl<'c> Restored<'c> {
     {
         let recovered = self.recovered.remove(&id).unwrap_or_default();
         let durable = recovered.mark;
-        let raft = self.raft.clone().of_group(id);
+        let mut raft = self.raft.clone().of_group(id);
+        adjust(&mut raft.timing);
         let replica = Replica::new(raft, recovered, machine, service, random_u64()?);
         let tracer = name.and_then(|name| self.tracer(name));
         let overseer = Overseer::new(id, tracer);

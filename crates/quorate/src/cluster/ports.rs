@@ -34,6 +34,8 @@ impl Port {
 
 /// The default admin port of node 1.
 pub(crate) const ADMIN_PORT: u16 = 8080;
+/// This port is far above the others, so a large offset leaves it out.
+const SENTINEL_PORT: u16 = 26379;
 const MEMBER: &str = "member";
 const PLAYGROUND: &str = "playground";
 /// Ports move in steps of this size, which exceeds the number of nodes.
@@ -46,6 +48,10 @@ const PORTS: &[Port] = &[
         .only_if(|shape| shape.zookeeper_tls),
     Port::new("etcd", 2379, |node, at| node.etcd = Some(at))
         .for_clients(|all| format!("quorate kv --servers {} put greeting hello", joined(all))),
+    Port::new("Redis", 6379, |node, at| node.redis = Some(at))
+        .for_clients(|all| format!("redis-cli -p {} set greeting hello", all[0].port())),
+    Port::new("Sentinel", SENTINEL_PORT, |node, at| node.sentinel = Some(at))
+        .only_if(|shape| shape.offset < u16::MAX - SENTINEL_PORT - STEP as u16),
     Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
     Port::new(MEMBER, 7400, |node, at| node.member = at),
     // In the playground, a relay listens on the member port and forwards to this one.

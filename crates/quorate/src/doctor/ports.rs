@@ -40,6 +40,8 @@ fn own_ports(config: &ServeConfig, own: &MemberAddress) -> Vec<(&'static str, St
         ("ZooKeeper clients", own.zookeeper),
         ("ZooKeeper clients with TLS", own.zookeeper_tls),
         ("etcd clients", own.etcd),
+        ("Redis clients", config.services.redis.listen),
+        ("Sentinel clients", config.services.redis.sentinel_listen),
         ("scrapers of metrics", config.metrics),
     ];
     ports.extend(

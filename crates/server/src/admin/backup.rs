@@ -59,13 +59,20 @@ pub(super) async fn give(State(administrators): State<Administrators>) -> Result
     if let Err(behind) = administrators.catch_up().await? {
         return Ok(behind.into_response());
     }
-    let running = administrators.status().await?.groups;
+    let status = Box::new(administrators.status().await?);
     let groups = services::groups().map(|group| group.id).rev();
-    let groups = groups.filter(|group| running.iter().any(|running| running.id == group.0));
+    let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == group.0));
     // Start them together, so that they are as close in time as possible.
     let taken: Vec<_> =
         groups.map(|group| tokio::spawn(administrators.clone().snapshot(group))).collect();
-    let mut files = Vec::new();
+    let others = administrators.ask_patiently(PATIENCE, |answer| Question::BackUp(status, answer));
+    let mut files = match others.await? {
+        Ok(files) => files,
+        Err(error) => {
+            let text = serde_json::json!({"error": error.to_string()}).to_string();
+            return Ok((StatusCode::SERVICE_UNAVAILABLE, json_type(), text).into_response());
+        }
+    };
     for snapshot in taken {
         files.push(snapshot.await.map_err(|_| Silent)??);
     }

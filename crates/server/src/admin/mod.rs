@@ -71,6 +71,7 @@ enum Question {
     Metrics(Box<NodeStatus>, oneshot::Sender<String>),
     UpToDate(oneshot::Sender<Result<(), Behind>>),
     Snapshot(GroupId, oneshot::Sender<EntryId>),
+    BackUp(Box<NodeStatus>, oneshot::Sender<std::io::Result<Vec<std::fs::File>>>),
     Look(GroupId, Looking),
     Gather(Wanted, oneshot::Sender<Gathered>),
     Edit(serde_json::Value, Author, oneshot::Sender<Made>),
@@ -197,6 +198,12 @@ async fn pass_on(mut questions: mpsc::Receiver<Question>, teller: Teller, servic
                 tokio::task::spawn_local(async move {
                     answer.send(up_to_date::catch_up(&services).await)
                 });
+            }
+            Question::BackUp(status, answer) => {
+                let services = services.clone();
+                tokio::task::spawn_local(
+                    async move { answer.send(services.back_up(&status).await) },
+                );
             }
             Question::Snapshot(group, taken) => {
                 others.inbox.push(Incoming::TakeSnapshot(group, taken));

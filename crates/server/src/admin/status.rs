@@ -8,6 +8,7 @@ use crate::members::MemberTraffic;
 use crate::services::{self, ServicesStatus};
 use crate::tls::renewal::CertificateStatus;
 use crate::traces::SpanCounts;
+use crate::views::ViewStatus;
 
 /// The status of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -80,6 +81,8 @@ pub struct NodeStatus {
     pub services: ServicesStatus,
     /// Its Raft groups.
     pub groups: Vec<GroupStatus>,
+    /// The views, as far as this node has applied them.
+    pub views: Vec<ViewStatus>,
 }
 
 /// The state of the log's disk space, as `/status` names it.

@@ -286,6 +286,16 @@ impl ServeConfig {
         Ok(Some(secret.to_vec()))
     }
 
+    /// The layout of this node's logs.
+    pub(crate) fn storage(&self) -> quorate_storage::StorageOptions {
+        quorate_storage::StorageOptions {
+            segment_bytes: self.segment_bytes,
+            reserve_bytes: self.log_reserve_bytes,
+            free_bytes_min: self.disk_free_bytes_min,
+            ..Default::default()
+        }
+    }
+
     /// The Raft configuration for this node in the incarnation `life`.
     pub(crate) fn raft(&self, life: Incarnation) -> quorate_raft::Config {
         // A joining node learns the membership from the others.

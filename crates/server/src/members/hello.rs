@@ -24,8 +24,8 @@ use quorate_storage::Identity;
 use ring::hmac;
 use thiserror::Error;
 
-use super::Known;
 use super::rejection::Rejection;
+use super::{Known, Lane};
 use crate::channel::Channel;
 use crate::data_dir::DataDir;
 
@@ -35,6 +35,8 @@ const PLAIN: u32 = 1;
 const WITH_SECRET: u32 = 2;
 /// A flag in the version word: the dialler joined a running cluster.
 const JOINED: u32 = 1 << 16;
+/// The highest byte of the version names the connection's lane.
+const LANE_AT: usize = 4;
 const HELLO_BYTES: usize = 40;
 const NONCE_BYTES: usize = 32;
 const PROOF_BYTES: usize = 32;
@@ -48,6 +50,7 @@ pub(crate) struct Introduction {
     pub(crate) identity: Identity,
     /// Whether it joined a running cluster.
     pub(crate) joined: bool,
+    pub(crate) lane: Lane,
 }
 
 /// The members' shared secret.
@@ -155,7 +158,7 @@ pub(super) async fn hear(
     data_dir: &DataDir,
     members: &Known,
     secret: Option<&Secret>,
-) -> Result<NodeId, Refused> {
+) -> Result<(NodeId, Lane), Refused> {
     let mut hello = [0; HELLO_BYTES];
     channel.read_exact(&mut hello).await.map_err(Refused::Silent)?;
     let (version, joined) = version(&hello)?;
@@ -166,7 +169,8 @@ pub(super) async fn hear(
         (WITH_SECRET, Some(secret)) => exchange_proofs(channel, &hello, secret).await?,
         (other, _) => return Err(Refused::Version(other)),
     }
-    let checked = check_identity(&hello, joined, data_dir, members);
+    let checked = check_identity(&hello, joined, data_dir, members)
+        .map(|member| (member, Lane(hello[LANE_AT])));
     let rejection = match checked {
         Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
         Err(Refused::Reborn(..)) => Rejection::OtherDirectory,
@@ -199,7 +203,7 @@ fn nonce() -> io::Result<Nonce> {
 }
 
 fn hello(own: Introduction, to: NodeId, with_secret: bool) -> Hello {
-    let Introduction { identity, joined } = own;
+    let Introduction { identity, joined, lane } = own;
     let version = if with_secret { WITH_SECRET } else { PLAIN };
     let version = if joined { version | JOINED } else { version };
     let mut out = BytesMut::with_capacity(HELLO_BYTES);
@@ -210,6 +214,7 @@ fn hello(own: Introduction, to: NodeId, with_secret: bool) -> Hello {
     }
     let mut hello = [0; HELLO_BYTES];
     hello.copy_from_slice(&out);
+    hello[LANE_AT] = lane.0;
     hello
 }
 
@@ -218,7 +223,7 @@ fn version(hello: &Hello) -> Result<(u32, bool), Refused> {
     if &hello[..4] != MAGIC {
         return Err(Refused::Stranger);
     }
-    let word = u32::from_be_bytes([hello[4], hello[5], hello[6], hello[7]]);
+    let word = u32::from_be_bytes([0, hello[5], hello[6], hello[7]]);
     Ok((word & !JOINED, word & JOINED != 0))
 }
 
@@ -281,7 +286,11 @@ mod tests {
             theirs: Option<&str>,
             own: Option<&str>,
         ) -> (Result<NodeId, String>, bool) {
-            self.meets_one(Introduction { identity, joined: false }, theirs, own)
+            self.meets_one(
+                Introduction { identity, joined: false, lane: Lane::CONTROL },
+                theirs,
+                own,
+            )
         }
 
         fn meets_one(
@@ -297,7 +306,9 @@ mod tests {
                     let channel = Channel::plain(stream);
                     let known = Known::default();
                     known.let_in([NodeId(1), NodeId(2)]);
-                    hear(&channel, &self.data_dir, &known, own.as_ref()).await
+                    hear(&channel, &self.data_dir, &known, own.as_ref())
+                        .await
+                        .map(|(member, _)| member)
                 },
                 async |stream| {
                     say(&Channel::plain(stream), other, NodeId(1), theirs.as_ref()).await
@@ -357,7 +368,7 @@ mod tests {
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)));
         let identity = Identity { incarnation: Incarnation(21), ..member() };
         assert!(own.meets(identity, None, None).0.is_err());
-        let joined = Introduction { identity, joined: true };
+        let joined = Introduction { identity, joined: true, lane: Lane::CONTROL };
         assert_eq!(own.meets_one(joined, None, None).0, Ok(NodeId(2)));
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)), "nor is the first forgotten");
     }

@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
 use super::hello::{self, Refused};
-use super::{HELLO_PATIENCE, Known, SIGN_OF_LIFE, SIGNS_OF_LIFE, Traffic, Trust};
+use super::{HELLO_PATIENCE, Known, Lane, Lanes, SIGN_OF_LIFE, SIGNS_OF_LIFE, Traffic, Trust};
 use crate::channel::Channel;
 use crate::complaints::Complaints;
 use crate::data_dir::DataDir;
@@ -59,6 +59,7 @@ pub(crate) struct Acceptor {
     members: Known,
     trust: Trust,
     inbox: Inbox,
+    lanes: Lanes,
     /// A member that is silent for this long counts as lost.
     silence: Duration,
     traffic: Traffic,
@@ -71,11 +72,12 @@ impl Acceptor {
         members: Known,
         trust: Trust,
         inbox: Inbox,
+        lanes: Lanes,
         silence: Duration,
         traffic: Traffic,
     ) -> Self {
         let complaints = RefCell::default();
-        Self { data_dir, members, trust, inbox, silence, traffic, complaints }
+        Self { data_dir, members, trust, inbox, lanes, silence, traffic, complaints }
     }
 
     pub(crate) async fn accept(self, listener: TcpListener) {
@@ -88,9 +90,13 @@ impl Acceptor {
                     let acceptor = acceptor.clone();
                     tokio::task::spawn_local(async move {
                         let told = match acceptor.welcome(stream).await {
-                            Ok((channel, member)) => {
+                            Ok((channel, (member, Lane::CONTROL))) => {
                                 drop(place);
-                                acceptor.listen_to(&channel, member).await
+                                let Self { inbox, traffic, silence, .. } = &*acceptor;
+                                listen(&channel, member, inbox, traffic, *silence).await
+                            }
+                            Ok((channel, (member, lane))) => {
+                                return acceptor.lanes.hand_over(lane, member, channel);
                             }
                             Err(reason) => Err(reason),
                         };
@@ -120,7 +126,7 @@ impl Acceptor {
     }
 
     /// Runs the handshakes and identifies the member.
-    async fn welcome(&self, stream: TcpStream) -> Result<(Channel, NodeId), Refused> {
+    async fn welcome(&self, stream: TcpStream) -> Result<(Channel, (NodeId, Lane)), Refused> {
         let hello = async {
             let channel = match &self.trust.tls {
                 None => Channel::plain(stream),
@@ -135,19 +141,26 @@ impl Acceptor {
         let heard = tokio::time::timeout(HELLO_PATIENCE, hello).await;
         heard.unwrap_or_else(|_| Err(Refused::Silent(std::io::ErrorKind::TimedOut.into())))
     }
+}
 
-    async fn listen_to(&self, channel: &Channel, member: NodeId) -> Result<(), Refused> {
-        let line = Rc::new(Line::new(member));
-        let result = tokio::select! {
-            result = read_frames(channel, &line, &self.inbox, &self.traffic) => result,
-            () = line.over.notified() => Ok(()),
-            () = falls_silent(&line, self.silence) => Err(Refused::Mute(self.silence)),
-        };
-        self.inbox.push(Incoming::MemberLost(member));
-        match line.refused.get() {
-            Some(Malformed(reason)) => Err(Refused::Malformed(reason)),
-            None => result,
-        }
+/// Puts a member's messages into the inbox until its connection ends.
+pub(super) async fn listen(
+    channel: &Channel,
+    member: NodeId,
+    inbox: &Inbox,
+    traffic: &Traffic,
+    silence: Duration,
+) -> Result<(), Refused> {
+    let line = Rc::new(Line::new(member));
+    let result = tokio::select! {
+        result = read_frames(channel, &line, inbox, traffic) => result,
+        () = line.over.notified() => Ok(()),
+        () = falls_silent(&line, silence) => Err(Refused::Mute(silence)),
+    };
+    inbox.push(Incoming::MemberLost(member));
+    match line.refused.get() {
+        Some(Malformed(reason)) => Err(Refused::Malformed(reason)),
+        None => result,
     }
 }
 
@@ -169,7 +182,7 @@ async fn read_frames(
     traffic: &Traffic,
 ) -> Result<(), Refused> {
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
-    let mut more = false;
+    let mut more = channel.may_hold_more();
     loop {
         if more {
             tokio::task::coop::consume_budget().await;

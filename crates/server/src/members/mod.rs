@@ -17,9 +17,11 @@
 //! | `hello` | the handshake: identity and shared secret |
 //! | `line` | incoming connections |
 //! | `rejection` | tells a node why its connection is rejected |
+//! | `lanes` | further connections, for bulk data |
 //! | `traffic` | byte counters |
 
 mod hello;
+mod lanes;
 mod line;
 mod rejection;
 mod traffic;
@@ -42,6 +44,7 @@ use crate::channel::Channel;
 use crate::outbox::Outbox;
 use crate::tls::renewal::Renewed;
 pub(crate) use hello::{Introduction, Secret};
+pub(crate) use lanes::{Lane, Lanes, listen_on_lane};
 pub(crate) use line::{Acceptor, Line};
 use rejection::{LastRejection, Rejection};
 pub(crate) use traffic::{MemberTraffic, Traffic};

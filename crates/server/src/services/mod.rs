@@ -3,10 +3,13 @@
 
 pub(crate) mod etcd;
 mod published;
+pub(crate) mod redis;
 mod service;
 mod start;
 pub(crate) mod zookeeper;
 
+use std::fs::File;
+use std::io;
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
@@ -46,6 +49,7 @@ services! {
     zookeeper: zookeeper::ZooKeeper,
     #[serde(rename = "kv")]
     etcd: etcd::Etcd,
+    redis: redis::Redis,
 }
 
 /// The Raft groups of all services.
@@ -88,6 +92,20 @@ impl Services {
             }
         }
         true
+    }
+
+    /// Snapshots of the state that services keep outside Raft groups, the newest service first.
+    pub(crate) async fn back_up(&self, status: &NodeStatus) -> io::Result<Vec<File>> {
+        let mut files = Vec::new();
+        for service in self.0.iter().rev() {
+            files.extend(service.back_up(status).await?);
+        }
+        if files.len() < status.views.len() {
+            return Err(io::Error::other(
+                "a service of the cluster is off on this node; ask another node",
+            ));
+        }
+        Ok(files)
     }
 
     /// Adds the services' metrics.

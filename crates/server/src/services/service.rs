@@ -1,6 +1,8 @@
 //! The interface between a node and a service. [`Service`] describes it, even if disabled; [`Running`] is a started
 //! one.
 
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::pin::Pin;
 
@@ -115,6 +117,11 @@ pub(crate) trait Running {
     /// could not.
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         Box::pin(async { true })
+    }
+
+    /// An up-to-date snapshot of the state that the service keeps outside Raft groups, if it has any.
+    fn back_up<'a>(&'a self, _: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
+        Box::pin(async { Ok(None) })
     }
 
     /// Adds its metrics to those of the node.

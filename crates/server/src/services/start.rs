@@ -8,10 +8,12 @@ use crate::config::{MemberAddress, ServeConfig};
 use crate::data_dir::DataDir;
 use crate::disk::DiskGauge;
 use crate::inbox::Inbox;
+use crate::members::{Lanes, Trust};
 use crate::node::ServeError;
 use crate::registry::Enrolment;
 use crate::restored::Restored;
 use crate::tls::renewal::Renewal;
+use crate::views::ViewService;
 
 /// Starts a service whose ports are open: adds its groups to the node, and accepts clients once it is ready.
 pub(crate) type Start = Box<dyn FnOnce(&mut Starting<'_>) -> Result<Box<dyn Running>, ServeError>>;
@@ -37,6 +39,11 @@ pub(crate) struct Starting<'a> {
     pub(crate) enrolment: &'a Enrolment,
     /// Statistics of the log's disk.
     pub(crate) disk: DiskGauge,
+    /// Views and leases, for a service that replicates without Raft.
+    pub(crate) views: ViewService,
+    /// Such a service's own connections to the members, and how they are secured.
+    pub(crate) lanes: Lanes,
+    pub(crate) trust: &'a Trust,
 }
 
 impl Starting<'_> {

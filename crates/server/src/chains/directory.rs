@@ -1,0 +1,77 @@
+//! A replica's directory inside the node's: `identity.json`, and `log/` with segments and snapshots.
+//!
+//! The directory has an incarnation of its own. A replica that loses it comes back as a stranger to the view, so it
+//! can never restart the chain with an empty state.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use quorate_contracts::{ClusterId, Incarnation};
+use quorate_storage::Identity;
+use serde::{Deserialize, Serialize};
+
+use super::ChainName;
+use crate::data_dir::{random_u64, write_aside};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Directory(PathBuf);
+
+/// The cluster's id is stored because `quorate recover` changes the node's, and the log's checksums depend on it.
+#[derive(Serialize, Deserialize)]
+struct IdentityFile {
+    cluster: u64,
+    incarnation: u64,
+}
+
+impl Directory {
+    pub(crate) fn new(data_dir: &Path, chain: ChainName) -> Self {
+        Self(data_dir.join(chain.name))
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.0.exists()
+    }
+
+    pub(crate) fn log(&self) -> PathBuf {
+        self.0.join("log")
+    }
+
+    /// The identity of the replica's log. Makes the directory if it is missing.
+    pub(crate) fn open(&self, node: Identity) -> io::Result<Identity> {
+        let path = self.0.join("identity.json");
+        let file = match fs::read(&path) {
+            Ok(text) if self.log().exists() => {
+                serde_json::from_slice(&text).map_err(io::Error::from)
+            }
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => self.create(&path, node.cluster),
+        };
+        let file =
+            file.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+        Ok(Identity {
+            cluster: ClusterId(file.cluster),
+            incarnation: Incarnation(file.incarnation),
+            ..node
+        })
+    }
+
+    fn create(&self, path: &Path, cluster: ClusterId) -> io::Result<IdentityFile> {
+        let file = IdentityFile { cluster: cluster.0, incarnation: random_u64()? };
+        fs::create_dir_all(&self.0)?;
+        write_aside(path, &serde_json::to_vec(&file)?)?;
+        fs::create_dir_all(self.log())?;
+        self.0.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())?;
+        Ok(file)
+    }
+
+    /// Keeps the files for inspection, in place of those that were set aside before.
+    pub(super) fn set_aside(&self, reason: &str) -> io::Result<()> {
+        let aside = self.0.with_extension("discarded");
+        tracing::warn!(reason, kept_in = %aside.display(), "discarding this replica's data; it will copy the state from the chain");
+        if aside.exists() {
+            fs::remove_dir_all(&aside)?;
+        }
+        fs::rename(&self.0, aside)
+    }
+}

@@ -1,0 +1,392 @@
+//! The loop of a replica's thread. It keeps the rules of `contracts::Process`.
+//!
+//! The clock is read after the clients' requests have arrived, and runs on while the machine is suspended. So a lease
+//! that is valid in a round was valid at some moment during each read of that round.
+
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_chain::{Config, Leased, LeasedReply, LeasedRequest, Message, Replica};
+use quorate_contracts::{
+    Incarnation, Input, LogIndex, NodeId, Process, Record, Service, SnapshotInput, SnapshotOutput,
+    Time, When, Wire, WriteMark,
+};
+use quorate_node::{Gated, Outlet};
+use quorate_storage::StorageEvent;
+use quorate_views::{Epoch, KeeperRequest, LeaseTerms, Message as ViewsMessage, Nonce};
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::log::{Durability, Log};
+use super::{ChainName, Directory, Front, Order};
+use crate::clock::{since_boot, unix_ms};
+use crate::config::ServeConfig;
+use crate::data_dir::random_u64;
+use crate::inbox::{Inbox, Incoming};
+use crate::members::{Introduction, Members, Traffic, Trust, listen_on_lane};
+use crate::views::ViewStatus;
+
+/// How often the replica is told the time of day, and its status is published.
+const REPORT_EVERY: Duration = Duration::from_millis(250);
+/// How long a graceful shutdown may take.
+const STOP_PATIENCE: Duration = Duration::from_secs(1);
+/// Wake-ups in one round, after which the sockets get their turn.
+const WAKES_MAX: usize = 4;
+/// A connection that is silent for this long is closed. Leases detect failures; this only frees the socket.
+const SILENCE: Duration = Duration::from_secs(4);
+
+/// What the thread is given when it starts.
+pub(super) struct Setup {
+    pub(super) name: ChainName,
+    pub(super) directory: Directory,
+    pub(super) durability: Durability,
+    pub(super) replicas_min: usize,
+    pub(super) config: ServeConfig,
+    pub(super) introduction: Introduction,
+    pub(super) trust: Trust,
+    pub(super) views: mpsc::Sender<KeeperRequest>,
+    pub(super) bell: Arc<Notify>,
+}
+
+type Orders = mpsc::UnboundedReceiver<Order>;
+
+/// Why a replica ends.
+#[derive(PartialEq, Eq)]
+enum End {
+    Stopped,
+    /// See `quorate_chain::Status::ahead`.
+    Ahead,
+}
+
+/// Waits until the chain is used, then runs its replica until the node stops.
+pub(super) async fn run<F: Front>(
+    setup: &Setup,
+    mut orders: Orders,
+    mut front: F,
+) -> io::Result<()> {
+    let mut early = Vec::new();
+    let is_use = |order: &Order| !matches!(order, Order::Members(_));
+    while !setup.directory.exists() && !front.has_clients() && !early.iter().any(is_use) {
+        match orders.try_recv() {
+            Ok(Order::Stop) => return Ok(()),
+            Ok(order) => early.push(order),
+            Err(_) => setup.bell.notified().await,
+        }
+    }
+    let members = Members::new(
+        setup.introduction,
+        setup.trust.clone(),
+        SILENCE,
+        random_u64()?,
+        Traffic::default(),
+    );
+    let inbox = Inbox::new(setup.bell.clone());
+    loop {
+        let mut driver = Driver::start(setup, &members, &inbox, &mut front)?;
+        early.drain(..).for_each(|order| driver.obey(order));
+        if driver.run(&mut orders).await? == End::Stopped {
+            return Ok(());
+        }
+        setup
+            .directory
+            .set_aside("it has writes that the chain lost when all its replicas stopped")?;
+    }
+}
+
+struct Driver<'a, F: Front> {
+    process: Gated<Leased<F::Service>>,
+    outlets: Outlets<'a, F>,
+    inbox: &'a Inbox,
+    started: Duration,
+    now: Time,
+    report_at: Time,
+    logged_epoch: Epoch,
+    /// Backups, and the entry that the snapshot of each must cover.
+    backups: Vec<(LogIndex, oneshot::Sender<io::Result<File>>)>,
+    /// During a graceful shutdown: when it ends at the latest, and when to propose leaving again.
+    stopping: Option<(Time, Time)>,
+}
+
+/// Where the replica's outputs go.
+struct Outlets<'a, F> {
+    setup: &'a Setup,
+    log: Log,
+    members: &'a Members,
+    front: &'a mut F,
+}
+
+impl<'a, F: Front> Driver<'a, F> {
+    fn start(
+        setup: &'a Setup,
+        members: &'a Members,
+        inbox: &'a Inbox,
+        front: &'a mut F,
+    ) -> io::Result<Self> {
+        let (log, recovered) = Log::open(setup)?;
+        let (durable, service) = (recovered.mark, front.start_service(random_u64()?));
+        let replica = Replica::new(
+            replica_config(setup, log.incarnation),
+            recovered,
+            Default::default(),
+            service,
+        );
+        let leased = Leased::new(
+            setup.name.name,
+            replica,
+            LeaseTerms::default(),
+            Nonce(random_u64()? << 32),
+        );
+        Ok(Self {
+            process: Gated::new(leased, durable),
+            outlets: Outlets { setup, log, members, front },
+            inbox,
+            started: since_boot(),
+            now: Time::ZERO,
+            report_at: Time::ZERO,
+            logged_epoch: Epoch(0),
+            backups: Vec::new(),
+            stopping: None,
+        })
+    }
+
+    async fn run(mut self, orders: &mut Orders) -> io::Result<End> {
+        let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+        loop {
+            // The sockets are read before any timer fires.
+            tokio::task::yield_now().await;
+            self.round(orders)?;
+            if self.replica().status().ahead {
+                return Ok(End::Ahead);
+            }
+            if self.has_stopped() {
+                return Ok(End::Stopped);
+            }
+            let delay = self.deadline().since(self.now);
+            if delay.is_zero() {
+                continue;
+            }
+            // Setting the alarm is costly, so one that rings too early is left alone.
+            let due = Instant::now() + delay;
+            if alarm.is_elapsed() || due + Duration::from_millis(1) < alarm.deadline() {
+                alarm.as_mut().reset(due);
+            }
+            tokio::select! {
+                biased;
+                () = self.outlets.setup.bell.notified() => {}
+                () = alarm.as_mut() => {}
+            }
+        }
+    }
+
+    fn replica(&self) -> &Replica<F::Service> {
+        self.process.process().replica()
+    }
+
+    fn deadline(&self) -> Time {
+        let own = self.process.process().deadline().map(|(at, _)| at);
+        own.into_iter().chain(self.outlets.log.deadline()).fold(self.report_at, Time::min)
+    }
+
+    fn step(&mut self, input: Input<Leased<F::Service>>) {
+        self.process.step(self.now, input, &mut self.outlets);
+    }
+
+    fn round(&mut self, orders: &mut Orders) -> io::Result<()> {
+        while let Ok(order) = orders.try_recv() {
+            self.obey(order);
+        }
+        self.read_clock();
+        if self.report_at <= self.now {
+            self.report();
+        }
+        self.poll_log()?;
+        self.inbox.take().into_iter().for_each(|incoming| self.receive(incoming));
+        if let Some(request) = self.outlets.front.take_request() {
+            self.step(Input::Requested(LeasedRequest::Client(request)));
+        }
+        self.leave();
+        for _ in 0..WAKES_MAX {
+            if self.process.process().deadline().is_none_or(|(at, _)| at > self.now) {
+                break;
+            }
+            self.step(Input::Wake);
+        }
+        self.poll_log()?;
+        self.outlets.members.flush();
+        self.outlets.front.flush();
+        Ok(())
+    }
+
+    fn read_clock(&mut self) {
+        self.now = Time::ZERO + (since_boot() - self.started);
+    }
+
+    fn report(&mut self) {
+        self.report_at = self.now + REPORT_EVERY;
+        self.step(Input::WallClock { unix_ms: unix_ms().cast_signed() });
+        self.outlets.front.report(self.now, self.replica());
+    }
+
+    fn obey(&mut self, order: Order) {
+        self.read_clock();
+        match order {
+            Order::News(news) => {
+                self.step(Input::Requested(LeasedRequest::News(news)));
+                self.log_view();
+            }
+            Order::Members(addresses) => self.outlets.members.dial(addresses),
+            Order::Connection(member, channel) => {
+                tokio::task::spawn_local(listen_on_lane(
+                    *channel,
+                    member,
+                    self.inbox.clone(),
+                    SILENCE,
+                ));
+            }
+            Order::CatchUp(answer) => self.outlets.front.catch_up(answer),
+            Order::Snapshot(answer) => {
+                let through = self.replica().status().applied.index;
+                self.backups.push((through, answer));
+                self.serve_backups();
+                if !self.backups.is_empty() {
+                    self.step(Input::LetGo { through });
+                }
+            }
+            Order::Stop => {
+                self.outlets.front.drain();
+                self.stopping = Some((self.now + STOP_PATIENCE, self.now));
+            }
+        }
+    }
+
+    fn log_view(&mut self) {
+        let epoch = self.replica().view().epoch;
+        if std::mem::replace(&mut self.logged_epoch, epoch) != epoch {
+            let ViewStatus { name, serving, joining, .. } =
+                ViewStatus::new(self.outlets.setup.name.name, self.replica().view());
+            tracing::info!(chain = name, %epoch, ?serving, ?joining, "the chain has changed");
+            self.report_at = Time::ZERO;
+        }
+    }
+
+    fn receive(&mut self, incoming: Incoming) {
+        let Incoming::Message { line, body, .. } = incoming else { return };
+        match Message::from_bytes(&body) {
+            Ok(message) => self.step(Input::Received { from: line.member(), message }),
+            Err(reason) => line.refuse(reason),
+        }
+    }
+
+    fn poll_log(&mut self) -> io::Result<()> {
+        loop {
+            let events = self.outlets.log.poll(self.now);
+            if events.is_empty() {
+                return Ok(());
+            }
+            events.into_iter().try_for_each(|event| self.hear(event))?;
+        }
+    }
+
+    fn hear(&mut self, event: StorageEvent) -> io::Result<()> {
+        let chain = self.outlets.setup.name.name;
+        match event {
+            StorageEvent::Persisted { mark, .. } => {
+                self.process.persisted(self.now, mark, &mut self.outlets)
+            }
+            StorageEvent::Snapshot { news, .. } => {
+                if let SnapshotInput::Cancelled { reason } = &news {
+                    tracing::warn!(chain, %reason, "snapshot abandoned");
+                    self.backups.clear();
+                }
+                self.step(Input::Snapshot(news));
+                self.serve_backups();
+            }
+            StorageEvent::Room { room, lack } => {
+                lack.inspect(
+                    |lack| tracing::warn!(chain, %lack, "the disk is full: free some space"),
+                );
+                self.step(Input::Room(room));
+            }
+            StorageEvent::Failed { reason } => return Err(io::Error::other(reason)),
+            // The replica is alone on its log, and never reads it back.
+            StorageEvent::LetGo { .. } | StorageEvent::Read { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn serve_backups(&mut self) {
+        let Some(newest) = self.replica().status().snapshot else { return };
+        for (_, answer) in self.backups.extract_if(.., |(through, _)| *through <= newest.index) {
+            _ = answer.send(self.outlets.log.open_snapshot(newest));
+        }
+    }
+
+    /// Leaving spares the others the wait for this node's lease. Two must remain, so that the next start of the chain
+    /// does not depend on one disk.
+    fn can_leave(&self) -> bool {
+        self.replica().status().serving && self.replica().view().serving().count() > 2
+    }
+
+    fn leave(&mut self) {
+        let Some((end, propose_at)) = self.stopping else { return };
+        self.outlets.log.hurry();
+        if propose_at <= self.now && self.can_leave() && !F::is_busy(self.replica().service()) {
+            self.stopping = Some((end, self.now + Duration::from_millis(50)));
+            self.step(Input::Requested(LeasedRequest::Remove(NodeId(
+                self.outlets.setup.config.node,
+            ))));
+        }
+    }
+
+    fn has_stopped(&self) -> bool {
+        let Some((end, _)) = self.stopping else { return false };
+        let has_left = !self.can_leave() && self.replica().view().is_settled();
+        let is_done = has_left && !F::is_busy(self.replica().service());
+        (is_done || end <= self.now) && self.outlets.log.is_written()
+    }
+}
+
+fn replica_config(setup: &Setup, life: Incarnation) -> Config {
+    Config {
+        writes_min: setup.replicas_min,
+        replicas_min: setup.replicas_min.max(2),
+        // A newcomer gets one message at a time, and must be faster than the writers.
+        append_bytes: 4 << 20,
+        piece_bytes: 1 << 20,
+        snapshot_log_bytes: match setup.durability {
+            Durability::Memory => usize::MAX,
+            _ => setup.config.snapshot_log_bytes as usize,
+        },
+        ..Config::new(NodeId(setup.config.node), life)
+    }
+}
+
+impl<S: Service, F: Front<Service = S>> Outlet<Leased<S>> for Outlets<'_, F> {
+    fn persist(&mut self, _: &Leased<S>, mark: WriteMark, record: Record) {
+        self.log.persist(mark, record);
+    }
+
+    fn send(&mut self, _: When, to: NodeId, message: Message<S::Message>) {
+        self.members.push(to, self.setup.name.group, &message);
+    }
+
+    fn reply(&mut self, _: When, reply: LeasedReply<S::Reply>) {
+        let request = match reply {
+            LeasedReply::Client(reply) => return self.front.reply(reply),
+            LeasedReply::Views(ViewsMessage::Ask(ask)) => KeeperRequest::Ask(ask),
+            LeasedReply::Views(ViewsMessage::Change(change)) => KeeperRequest::Change(change),
+            LeasedReply::Views(ViewsMessage::News(_)) => return,
+        };
+        _ = self.setup.views.try_send(request);
+    }
+
+    fn read_log(&mut self, _: LogIndex, _: LogIndex, _: usize) {
+        unreachable!("a chain never reads its log back");
+    }
+
+    fn snapshot(&mut self, work: SnapshotOutput) {
+        self.log.snapshot(work);
+    }
+}

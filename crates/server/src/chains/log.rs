@@ -1,0 +1,166 @@
+//! A replica's log and snapshots, and when it is told that a write is durable.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate_contracts::{
+    EntryId, GroupId, Incarnation, Record, Recovered, SnapshotOutput, Time, WriteMark,
+};
+use quorate_storage::{OpenError, Storage, StorageEvent, StorageOptions, finished_name};
+use serde::{Deserialize, Serialize};
+
+use super::driver::Setup;
+use crate::disk::RealDisk;
+use crate::inbox::Completions;
+
+/// With `everysec`, records are written after this long, or once they take this much.
+const WRITE_EVERY: Duration = Duration::from_secs(1);
+const HELD_BYTES_MAX: usize = 8 << 20;
+
+/// What an acknowledged write survives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Durability {
+    /// Anything: it is synced on every replica first.
+    #[default]
+    Always,
+    /// The death of all replicas but one. If all die, the last two seconds may be lost.
+    Everysec,
+    /// The death of all replicas but one. If all die, everything may be lost.
+    Memory,
+}
+
+pub(super) struct Log {
+    storage: Storage<RealDisk>,
+    completions: Completions,
+    path: PathBuf,
+    group: GroupId,
+    pub(super) incarnation: Incarnation,
+    durability: Durability,
+    events: Vec<StorageEvent>,
+    /// The rest is for `everysec`: records that are not yet written, their size, and when they are due.
+    held: Vec<(WriteMark, Record)>,
+    held_bytes: usize,
+    write_at: Option<Time>,
+    /// The last record of the write in progress.
+    writing: Option<WriteMark>,
+    /// The newest record that the replica has not been told is durable.
+    unreported: Option<WriteMark>,
+}
+
+impl Log {
+    /// Opens the log. A damaged one is set aside if other nodes can replace it.
+    pub(super) fn open(setup: &Setup) -> io::Result<(Self, Recovered)> {
+        let (path, completions) = (setup.directory.log(), Completions::new(setup.bell.clone()));
+        let identity = setup.directory.open(setup.introduction.identity)?;
+        let completed = completions.clone();
+        let disk = RealDisk::delayed(&path, setup.config.disk_delay_file.as_deref(), move |it| {
+            completed.push(it)
+        })?;
+        let options =
+            StorageOptions { tail_bytes: usize::MAX, alone: true, ..setup.config.storage() };
+        let (storage, mut groups) = match Storage::open(disk, identity, options) {
+            Ok(opened) => opened,
+            Err(error) if is_damage(&error) && setup.replicas_min > 1 => {
+                setup.directory.set_aside(&error.to_string())?;
+                return Self::open(setup);
+            }
+            Err(error) => return Err(io::Error::other(format!("{}: {error}", path.display()))),
+        };
+        let log = Self {
+            storage,
+            completions,
+            path,
+            group: setup.name.group,
+            incarnation: identity.incarnation,
+            durability: setup.durability,
+            events: Vec::new(),
+            held: Vec::new(),
+            held_bytes: 0,
+            write_at: None,
+            writing: None,
+            unreported: None,
+        };
+        Ok((log, groups.remove(&setup.name.group).unwrap_or_default()))
+    }
+
+    pub(super) fn persist(&mut self, mark: WriteMark, record: Record) {
+        match self.durability {
+            Durability::Always => return self.storage.persist(self.group, mark, record),
+            Durability::Everysec => {
+                self.held_bytes +=
+                    record.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+                self.held.push((mark, record));
+            }
+            Durability::Memory => {}
+        }
+        self.unreported = Some(mark);
+    }
+
+    pub(super) fn snapshot(&mut self, work: SnapshotOutput) {
+        self.storage.snapshot(self.group, work, &mut self.events);
+    }
+
+    pub(super) fn open_snapshot(&self, last: EntryId) -> io::Result<File> {
+        File::open(self.path.join(finished_name(self.group, last)))
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let write_at = self.write_at.filter(|_| self.writing.is_none());
+        self.storage.deadline().into_iter().chain(write_at).min()
+    }
+
+    /// Whether no acknowledged record still waits for the disk.
+    pub(super) fn is_written(&self) -> bool {
+        self.held.is_empty() && self.writing.is_none()
+    }
+
+    /// Makes the held records due.
+    pub(super) fn hurry(&mut self) {
+        self.write_at = self.write_at.and(Some(Time::ZERO));
+    }
+
+    /// Starts the writes that are due, and returns what the replica must be told.
+    pub(super) fn poll(&mut self, now: Time) -> Vec<StorageEvent> {
+        for completion in self.completions.take() {
+            self.storage.complete(completion, &mut self.events);
+        }
+        if self.durability != Durability::Always {
+            self.report_early(now);
+        }
+        self.storage.flush(now, &mut self.events);
+        std::mem::take(&mut self.events)
+    }
+
+    /// Reports records as durable before they are, unless the disk has fallen a whole write behind.
+    fn report_early(&mut self, now: Time) {
+        self.events.retain(|event| {
+            let StorageEvent::Persisted { mark, .. } = event else { return true };
+            self.writing.take_if(|last| *last <= *mark);
+            false
+        });
+        let is_due = !self.held.is_empty()
+            && (*self.write_at.get_or_insert(now + WRITE_EVERY) <= now
+                || self.held_bytes > HELD_BYTES_MAX);
+        if is_due && self.writing.is_some() {
+            return;
+        }
+        if is_due {
+            (self.write_at, self.held_bytes) = (None, 0);
+            for (mark, record) in self.held.drain(..) {
+                self.writing = Some(mark);
+                self.storage.persist(self.group, mark, record);
+            }
+        }
+        let group = self.group;
+        self.events
+            .extend(self.unreported.take().map(|mark| StorageEvent::Persisted { group, mark }));
+    }
+}
+
+fn is_damage(error: &OpenError) -> bool {
+    use OpenError::{Damaged, DamagedSnapshot, Gap, MissingSnapshot};
+    matches!(error, Damaged { .. } | DamagedSnapshot { .. } | MissingSnapshot { .. } | Gap { .. })
+}

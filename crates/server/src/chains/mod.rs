@@ -1,0 +1,226 @@
+//! Runs a chain replica (`quorate_chain`) for a service, apart from the Raft groups: it has its own thread, directory,
+//! disk threads and connections to members. So a vote never waits behind a large value, and a failure of the replica
+//! does not stop the node.
+//!
+//! A chain costs nothing until it is used. The first client of any node starts that node's replica, and its connections
+//! start the others.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `mod` | the control thread's side |
+//! | `driver` | the loop of the replica's thread |
+//! | `log` | the replica's log and snapshots, and when a write counts as durable |
+//! | `directory` | where those are, and what happens if they are damaged |
+
+mod directory;
+mod driver;
+mod log;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_chain::Replica;
+use quorate_contracts::{GroupId, Malformed, NodeId, Service, Time};
+use quorate_views::News;
+use tokio::runtime::LocalOptions;
+use tokio::sync::{Notify, mpsc, oneshot};
+
+use crate::admin::NodeStatus;
+use crate::channel::Detached;
+use crate::group::{Event, Hosted, Shared};
+use crate::members::{Introduction, Lane};
+use crate::services::Starting;
+pub(crate) use directory::Directory;
+use driver::Setup;
+pub use log::Durability;
+
+/// What identifies a chain, in every build.
+#[derive(Clone, Copy, Debug)]
+pub struct ChainName {
+    /// The name of its view and of its directory.
+    pub(crate) name: &'static str,
+    /// Its number in logs, backups and messages. No Raft group has the same.
+    pub group: GroupId,
+    pub(crate) lane: Lane,
+}
+
+/// Stands between a chain's service and its clients, on the replica's thread.
+pub(crate) trait Front {
+    type Service: Service;
+
+    /// The service for a replica that starts. Clients of an earlier replica are disconnected.
+    fn start_service(&mut self, seed: u64) -> Self::Service;
+
+    fn has_clients(&self) -> bool;
+
+    /// What clients have sent since the last call.
+    fn take_request(&mut self) -> Option<<Self::Service as Service>::Request>;
+
+    fn reply(&mut self, reply: <Self::Service as Service>::Reply);
+
+    /// Sends the replies of a round.
+    fn flush(&mut self);
+
+    /// Answers whether the replica has caught up with everything acknowledged so far.
+    fn catch_up(&mut self, answer: oneshot::Sender<bool>);
+
+    /// Starts no more requests.
+    fn drain(&mut self);
+
+    /// Whether requests are unanswered.
+    fn is_busy(service: &Self::Service) -> bool;
+
+    /// Publishes the replica's status to the control thread, a few times a second.
+    fn report(&self, now: Time, replica: &Replica<Self::Service>);
+}
+
+/// What the control thread tells the replica's thread.
+enum Order {
+    News(News),
+    Members(BTreeMap<NodeId, String>),
+    Connection(NodeId, Box<Detached>),
+    CatchUp(oneshot::Sender<bool>),
+    Snapshot(oneshot::Sender<io::Result<File>>),
+    /// Answer the clients, leave the chain if it can spare this replica, and end.
+    Stop,
+}
+
+/// The way to a replica's thread.
+#[derive(Clone)]
+pub(crate) struct Chain {
+    name: ChainName,
+    directory: Directory,
+    orders: mpsc::UnboundedSender<Order>,
+    bell: Arc<Notify>,
+}
+
+impl Chain {
+    /// Starts the thread. `front` runs on it, and gets the bell that wakes its loop. `report` runs on the control
+    /// thread, and learns whether the replica's thread has ended.
+    pub(crate) fn start<F: Front>(
+        node: &mut Starting<'_>,
+        name: ChainName,
+        (durability, replicas_min): (Durability, usize),
+        front: impl FnOnce(Arc<Notify>) -> io::Result<F> + Send + 'static,
+        report: impl Fn(bool, &mut NodeStatus) + 'static,
+    ) -> io::Result<Self> {
+        let (sender, orders) = mpsc::unbounded_channel();
+        let directory = Directory::new(node.data_dir.path(), name);
+        let chain = Self { name, directory, orders: sender, bell: Arc::default() };
+        let (for_news, for_connections) = (chain.clone(), chain.clone());
+        node.lanes.open(name.lane, move |member, channel| {
+            for_connections.order(Order::Connection(member, Box::new(channel)));
+        });
+        let setup = Setup {
+            name,
+            directory: chain.directory.clone(),
+            durability,
+            replicas_min,
+            config: node.config.clone(),
+            introduction: Introduction { lane: name.lane, ..node.data_dir.introduction() },
+            trust: node.trust.clone(),
+            views: node.views.connect(move |news| for_news.order(Order::News(news))),
+            bell: chain.bell.clone(),
+        };
+        let thread = std::thread::Builder::new().name(name.name.into()).spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+            let run = async { driver::run(&setup, orders, front(setup.bell.clone())?).await };
+            if let Err(error) = runtime.and_then(|runtime| runtime.block_on(run)) {
+                tracing::error!(service = name.name, %error, "the service has stopped on this node; fix the cause and restart the node");
+            }
+        })?;
+        let (members, report) = (BTreeMap::new(), Box::new(report));
+        node.groups.add(Supervisor {
+            chain: chain.clone(),
+            thread,
+            members,
+            report,
+            poll_at: None,
+        });
+        Ok(chain)
+    }
+
+    fn order(&self, order: Order) {
+        // If the thread has ended, the dropped order tells its sender so.
+        _ = self.orders.send(order);
+        self.bell.notify_one();
+    }
+
+    /// A snapshot with every acknowledged write; `None` if the chain was never used.
+    pub(crate) async fn back_up(&self, status: &NodeStatus) -> io::Result<Option<File>> {
+        let name = self.name.name;
+        if !self.directory.exists() && status.views.iter().all(|view| view.name != name) {
+            return Ok(None);
+        }
+        let (answer, has_caught_up) = oneshot::channel();
+        self.order(Order::CatchUp(answer));
+        if has_caught_up.await != Ok(true) {
+            return Err(io::Error::other(format!(
+                "this node is not serving {name}, so it may lack acknowledged writes"
+            )));
+        }
+        let (answer, file) = oneshot::channel();
+        self.order(Order::Snapshot(answer));
+        file.await
+            .map_err(|_| io::Error::other(format!("the snapshot of {name} was abandoned")))?
+            .map(Some)
+    }
+}
+
+/// Adds a service's status, given whether its thread has ended.
+type Report = Box<dyn Fn(bool, &mut NodeStatus)>;
+
+/// Represents the replica among the node's groups: passes on the list of members, and holds up a graceful shutdown.
+struct Supervisor {
+    chain: Chain,
+    thread: JoinHandle<()>,
+    members: BTreeMap<NodeId, String>,
+    report: Report,
+    /// During a shutdown, when to check whether the thread has ended.
+    poll_at: Option<Time>,
+}
+
+impl quorate_node::Hosted<Shared> for Supervisor {
+    fn id(&self) -> GroupId {
+        self.chain.name.group
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        self.poll_at
+    }
+
+    fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
+        const POLL: Duration = Duration::from_millis(5);
+        match event {
+            Event::Second { .. } if self.members != shared.members.addresses() => {
+                self.members = shared.members.addresses();
+                self.chain.order(Order::Members(self.members.clone()));
+            }
+            Event::HandOver => {
+                self.chain.order(Order::Stop);
+                self.poll_at = Some(now + POLL);
+            }
+            Event::Wake => self.poll_at = (!self.thread.is_finished()).then_some(now + POLL),
+            _ => {}
+        }
+    }
+
+    fn received(&mut self, _: Time, _: NodeId, _: &Bytes, _: &mut Shared) -> Result<(), Malformed> {
+        Err(Malformed("a chain's message arrived on the control connection"))
+    }
+
+    fn is_busy(&self) -> bool {
+        self.poll_at.is_some()
+    }
+}
+
+impl Hosted for Supervisor {
+    fn report(&self, status: &mut NodeStatus) {
+        (self.report)(self.thread.is_finished(), status);
+    }
+}

@@ -1,0 +1,51 @@
+//! Connections for bulk data. They arrive at the members' port and pass the same checks as the control connection.
+//! Then they move to the thread of their service.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+
+use super::Traffic;
+use super::line::listen;
+use crate::channel::{Channel, Detached};
+use crate::inbox::Inbox;
+
+/// Which of its connections to a member a node opens.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Lane(pub(crate) u8);
+
+impl Lane {
+    /// The connection of the Raft groups.
+    pub(crate) const CONTROL: Self = Self(0);
+}
+
+/// The receiver of each lane's connections.
+#[derive(Default)]
+pub(crate) struct Lanes(BTreeMap<Lane, Box<dyn Fn(NodeId, Detached)>>);
+
+impl Lanes {
+    pub(crate) fn open(&mut self, lane: Lane, receive: impl Fn(NodeId, Detached) + 'static) {
+        self.0.insert(lane, Box::new(receive));
+    }
+
+    /// Closes the connection if the lane's service is off on this node.
+    pub(super) fn hand_over(&self, lane: Lane, member: NodeId, channel: Channel) {
+        if let (Some(receive), Ok(channel)) = (self.0.get(&lane), channel.detach()) {
+            receive(member, channel);
+        }
+    }
+}
+
+/// Reads a connection that was handed over, on the thread that it moved to.
+pub(crate) async fn listen_on_lane(
+    channel: Detached,
+    member: NodeId,
+    inbox: Inbox,
+    silence: Duration,
+) {
+    let Ok(channel) = channel.attach() else { return };
+    if let Err(reason) = listen(&channel, member, &inbox, &Traffic::default(), silence).await {
+        tracing::warn!(%member, %reason, "closed a member's data connection");
+    }
+}

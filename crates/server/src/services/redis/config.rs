@@ -1,0 +1,61 @@
+//! `[redis]` in the configuration. Settings that `CONFIG SET` changes are replicated data, and are not here.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::chains::Durability;
+use crate::config::ConfigError;
+use crate::tls::ClientTls;
+
+/// How this node serves Redis clients.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// Where clients connect. Without it the service is off, and the node holds no replica.
+    pub listen: Option<SocketAddr>,
+    /// Where clients of Sentinel's protocol connect.
+    pub sentinel_listen: Option<SocketAddr>,
+    /// The host that Sentinel's protocol gives for this node, if clients cannot use its own address.
+    pub advertise_host: Option<String>,
+    /// What an acknowledged write survives.
+    pub durability: Durability,
+    /// With fewer serving replicas, writes are refused. The default is 2, or 1 if the node starts as the only member.
+    pub min_replicas: Option<usize>,
+    /// A file with the default user's password.
+    pub password_file: Option<PathBuf>,
+    /// Whether clients on other hosts may connect without a password or a certificate.
+    pub allow_anonymous: bool,
+    /// TLS on both ports.
+    pub tls: Option<ClientTls>,
+}
+
+impl Config {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let mistake = match self {
+            Self { min_replicas: Some(0), .. } => "`min_replicas` of `[redis]` must be at least 1",
+            Self { listen: None, sentinel_listen: Some(_), .. } => {
+                "`sentinel_listen` of `[redis]` needs `listen`"
+            }
+            _ => return Ok(()),
+        };
+        Err(ConfigError::Invalid(mistake.into()))
+    }
+
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
+        self.password_file.iter_mut().for_each(|file| *file = directory.join(&file));
+    }
+
+    /// The password, without the byte order mark and line end that editors add.
+    pub(super) fn read_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
+        let Some(path) = &self.password_file else { return Ok(None) };
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| ConfigError::Unreadable { path: path.clone(), error })?;
+        match text.trim_start_matches('\u{feff}').trim() {
+            "" => Err(ConfigError::Invalid(format!("{}: the password is empty", path.display()))),
+            password => Ok(Some(password.into())),
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Redis' protocol, served from a chain on a thread of its own.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `config` | `[redis]` in the configuration |
+//! | `service` | opens the ports and starts the chain |
+//! | `sockets` | accepts clients and reads their bytes |
+//! | `front` | carries bytes between the sockets and `quorate_redis::Server` |
+//! | `status` | status and metrics |
+
+mod config;
+mod front;
+mod service;
+mod sockets;
+mod status;
+
+pub use config::Config;
+pub use service::CHAIN;
+pub(crate) use service::Redis;
+pub use status::Status;

@@ -1,0 +1,128 @@
+//! Redis as a service of the node: opens its ports and starts its chain.
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use quorate_contracts::{GroupId, NodeId};
+use quorate_redis::{Addresses, Config as ServerConfig, Port};
+
+use super::front::RedisFront;
+use super::sockets::Listener;
+use super::status::Published;
+use crate::admin::{Metrics, NodeStatus, reachable};
+use crate::chains::{Chain, ChainName, Durability};
+use crate::config::{ConfigError, ServeConfig};
+use crate::members::Lane;
+use crate::node::ServeError;
+use crate::ports::{listen, listen_in_plain};
+use crate::services::{LocalFuture, Opening, Running, Service, ServicesConfig, Start, Starting};
+use crate::tls::{ClientCertificate, ClientTls};
+
+/// The chain that holds the keyspace.
+pub const CHAIN: ChainName = ChainName { name: "redis", group: GroupId(4), lane: Lane(1) };
+
+pub(crate) struct Redis;
+
+impl Service for Redis {
+    fn name(&self) -> &'static str {
+        "redis"
+    }
+
+    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
+        let config = &node.config.services.redis;
+        if config.listen.is_none() {
+            return Ok(None);
+        }
+        let tls = config.tls.as_ref().map(|tls| node.renewal.acceptor("redis_tls", tls, |_| {}));
+        let tls = tls.transpose().map_err(ConfigError::from)?;
+        let mut listeners = Vec::new();
+        for (address, port, who) in [
+            (config.listen, Port::Data, "Redis clients"),
+            (config.sentinel_listen, Port::Sentinel, "Sentinel clients"),
+        ] {
+            let Some(address) = address else { continue };
+            let socket =
+                if tls.is_some() { listen(address, who) } else { listen_in_plain(address, who) }?;
+            listeners.push(Listener { socket: socket.into_std()?, port, tls: tls.clone() });
+        }
+        let server = server_config(node)?;
+        Ok(Some(Box::new(move |node| start(node, listeners, server))))
+    }
+
+    fn check(&self, config: &ServeConfig) -> Result<(), ConfigError> {
+        config.services.redis.check()
+    }
+
+    fn resolve(&self, config: &mut ServicesConfig, directory: &Path) {
+        config.redis.resolve(directory);
+    }
+
+    fn tls<'c>(&self, config: &'c ServicesConfig) -> Option<(&'static str, &'c ClientTls)> {
+        Some(("redis_tls", config.redis.tls.as_ref()?))
+    }
+}
+
+fn server_config(node: &Opening<'_>) -> Result<ServerConfig, ConfigError> {
+    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let config = &node.config.services.redis;
+    let advertise = |address: SocketAddr| match &config.advertise_host {
+        Some(host) => format!("{host}:{}", address.port()),
+        None => reachable(&address.to_string(), &node.own.member),
+    };
+    let [client, sentinel] =
+        [config.listen, config.sentinel_listen].map(|it| it.map(advertise).unwrap_or_default());
+    let needs_certificate = |tls: &ClientTls| tls.client_certificate == ClientCertificate::Need;
+    Ok(ServerConfig {
+        addresses: Addresses { client, sentinel },
+        password: config.read_password()?,
+        allows_anonymous: config.allow_anonymous
+            || config.tls.as_ref().is_some_and(needs_certificate),
+        is_durable: config.durability == Durability::Always,
+        process_id: std::process::id(),
+        stopwatch_us: || STARTED.elapsed().as_micros() as u64,
+        ..ServerConfig::new(NodeId(node.config.node))
+    })
+}
+
+fn start(
+    node: &mut Starting<'_>,
+    listeners: Vec<Listener>,
+    server: ServerConfig,
+) -> Result<Box<dyn Running>, ServeError> {
+    let config = &node.config.services.redis;
+    let members = node.data_dir.roster()?.map_or(node.config.members.len(), |it| it.members.len());
+    let replicas_min = config.min_replicas.unwrap_or(members.min(2));
+    let published = Published::new(&server.addresses.client, config.durability, replicas_min);
+    let for_front = published.clone();
+    let chain = Chain::start(
+        node,
+        CHAIN,
+        (config.durability, replicas_min),
+        move |bell| {
+            RedisFront::start(ServerConfig { replicas_min, ..server }, listeners, for_front, bell)
+        },
+        move |has_failed, status| status.services.redis = published.read(has_failed),
+    )?;
+    Ok(Box::new(Open(chain)))
+}
+
+struct Open(Chain);
+
+impl Running for Open {
+    fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
+        Box::pin(self.0.back_up(status))
+    }
+
+    fn add_metrics<'a>(
+        &'a self,
+        status: &'a NodeStatus,
+        metrics: &'a mut Metrics,
+    ) -> LocalFuture<'a, ()> {
+        status.services.redis.add_metrics(metrics);
+        Box::pin(async {})
+    }
+}

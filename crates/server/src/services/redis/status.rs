@@ -1,0 +1,205 @@
+//! `redis` in `/status`, and metrics under the names of the usual Redis exporter.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_chain::Replica;
+use quorate_contracts::Time;
+use quorate_redis::{Counters, Server};
+use serde::{Deserialize, Serialize};
+
+use crate::admin::Metrics;
+use crate::chains::Durability;
+
+/// What a node does for the chain.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// The configuration has no `listen`.
+    #[default]
+    Off,
+    /// No client has connected to any node yet.
+    Unused,
+    /// It waits for its place, or copies the state.
+    Joining,
+    /// It is a member, but cannot renew its lease.
+    NoLease,
+    /// It answers reads and takes writes.
+    Serving,
+    /// Its thread has ended; the log says why.
+    Failed,
+}
+
+/// The state of this node's replica, at most a quarter of a second old.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// What the node does for the chain.
+    pub state: State,
+    /// Where clients connect.
+    pub address: String,
+    /// As configured.
+    pub durability: Durability,
+    /// Replicas that a write needs.
+    pub min_replicas: usize,
+    /// The view in which the replica acts.
+    pub epoch: u64,
+    /// The last entry that it has applied.
+    pub applied: u64,
+    /// Entries that it has and does not know to be committed.
+    pub in_flight: u64,
+    /// How often it has asked the tail what is committed.
+    pub version_queries: u64,
+    /// Keys in all databases.
+    pub keys: usize,
+    /// The memory that counts against `maxmemory`.
+    pub memory_bytes: u64,
+    /// Clients of this node.
+    pub connections: usize,
+    /// Their commands.
+    pub commands: u64,
+    #[serde(skip)]
+    details: Details,
+}
+
+/// What only the metrics show.
+#[derive(Clone, Debug, Default)]
+struct Details {
+    counters: Counters,
+    uptime_s: u64,
+    memory_max_bytes: u64,
+    hits: u64,
+    misses: u64,
+    expired: u64,
+    evicted: u64,
+    /// Number, keys, and keys with a deadline.
+    databases: Vec<(usize, usize, usize)>,
+    /// Command, calls, and microseconds.
+    calls: Vec<(&'static str, u64, u64)>,
+}
+
+/// The status, shared by the replica's thread and the control thread.
+#[derive(Clone)]
+pub(super) struct Published(Arc<Mutex<Status>>);
+
+impl Published {
+    pub(super) fn new(address: &str, durability: Durability, min_replicas: usize) -> Self {
+        let status = Status {
+            state: State::Unused,
+            address: address.into(),
+            durability,
+            min_replicas,
+            ..Status::default()
+        };
+        Self(Arc::new(Mutex::new(status)))
+    }
+
+    pub(super) fn read(&self, has_failed: bool) -> Status {
+        let status = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if has_failed { Status { state: State::Failed, ..status } } else { status }
+    }
+
+    pub(super) fn update(&self, now: Time, replica: &Replica<Server>) {
+        let (chain, keyspace) = (replica.status(), replica.machine().keyspace());
+        let (stats, counters) = (keyspace.stats(), replica.service().counters());
+        let status = Status {
+            state: match chain.serving {
+                true if now < chain.lease_until => State::Serving,
+                true => State::NoLease,
+                false => State::Joining,
+            },
+            epoch: chain.epoch.0,
+            applied: chain.applied.index.0,
+            in_flight: chain.last.index.distance_from(chain.applied.index),
+            version_queries: chain.version_queries,
+            keys: stats.databases.iter().map(|(_, keys, _)| keys).sum(),
+            memory_bytes: stats.used_memory,
+            connections: counters.connected_clients,
+            commands: counters.commands,
+            details: Details {
+                counters,
+                uptime_s: now.since(Time::ZERO).as_secs(),
+                memory_max_bytes: keyspace
+                    .setting("maxmemory")
+                    .and_then(|it| it.parse().ok())
+                    .unwrap_or(0),
+                hits: stats.hits,
+                misses: stats.misses,
+                expired: stats.expired_keys,
+                evicted: stats.evicted_keys,
+                databases: stats.databases,
+                calls: replica.service().calls().collect(),
+            },
+            ..self.read(false)
+        };
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = status;
+    }
+}
+
+impl Status {
+    pub(super) fn add_metrics(&self, metrics: &mut Metrics) {
+        let (details, counters) = (&self.details, self.details.counters);
+        let is_up = matches!(self.state, State::Serving | State::Unused);
+        for (name, help, value) in [
+            ("redis_up", "Whether this node serves Redis clients.", is_up.into()),
+            ("redis_uptime_in_seconds", "Age of the replica.", details.uptime_s),
+            ("redis_connected_clients", "Open connections.", self.connections as u64),
+            ("redis_blocked_clients", "Clients in BLPOP etc.", counters.blocked_clients as u64),
+            ("redis_memory_used_bytes", "Memory of keys and values.", self.memory_bytes),
+            ("redis_memory_max_bytes", "The setting maxmemory.", details.memory_max_bytes),
+            ("redis_slowlog_length", "Entries in the slow log.", counters.slow_log_len as u64),
+            ("quorate_chain_epoch", "The epoch of the chain's view.", self.epoch),
+            ("quorate_chain_entries_in_flight", "Uncommitted entries.", self.in_flight),
+        ] {
+            metrics.gauge(name, help, value);
+        }
+        for (name, help, value) in [
+            ("redis_commands_processed_total", "Commands of this node's clients.", self.commands),
+            ("redis_connections_received_total", "Connections.", counters.connections_received),
+            ("redis_rejected_connections_total", "Over maxclients.", counters.connections_rejected),
+            ("redis_net_input_bytes_total", "Bytes from clients.", counters.input_bytes),
+            ("redis_net_output_bytes_total", "Bytes to clients.", counters.output_bytes),
+            ("redis_keyspace_hits_total", "Reads that found their key.", details.hits),
+            ("redis_keyspace_misses_total", "Reads that found no key.", details.misses),
+            ("redis_expired_keys_total", "Keys deleted at their deadline.", details.expired),
+            ("redis_evicted_keys_total", "Keys evicted for maxmemory.", details.evicted),
+            ("quorate_chain_version_queries_total", "Queries to the tail.", self.version_queries),
+        ] {
+            metrics.counter(name, help, value);
+        }
+        details.add_labelled_metrics(metrics);
+    }
+}
+
+impl Details {
+    fn add_labelled_metrics(&self, metrics: &mut Metrics) {
+        let mut family = |name, help, (kind, label), rows: Vec<(String, f64)>| {
+            if !rows.is_empty() {
+                metrics.head(name, help, kind);
+            }
+            rows.iter().for_each(|(of, value)| metrics.labelled(name, (label, of), value));
+        };
+        let (keys, expiring) = self
+            .databases
+            .iter()
+            .map(|(db, keys, expiring)| {
+                ((format!("db{db}"), *keys as f64), (format!("db{db}"), *expiring as f64))
+            })
+            .unzip();
+        family("redis_db_keys", "Keys by database.", ("gauge", "db"), keys);
+        family("redis_db_keys_expiring", "Keys with a deadline.", ("gauge", "db"), expiring);
+        let (calls, seconds) = self
+            .calls
+            .iter()
+            .map(|(name, calls, us)| {
+                ((name.to_string(), *calls as f64), (name.to_string(), *us as f64 / 1e6))
+            })
+            .unzip();
+        family("redis_commands_total", "Calls by command.", ("counter", "cmd"), calls);
+        family(
+            "redis_commands_duration_seconds_total",
+            "Time by command.",
+            ("counter", "cmd"),
+            seconds,
+        );
+    }
+}

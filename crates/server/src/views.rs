@@ -1,0 +1,117 @@
+//! The configuration service (`quorate_views`) as a Raft group of every node. It sleeps, and stays out of the node's
+//! status, until a service makes the first view.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+
+use quorate_contracts::{GroupId, NodeId};
+use quorate_raft::{Replica, Timing};
+use quorate_views::{Keeper, KeeperRequest, LeaseTerms, News, Role, View, Views};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use crate::admin::{GroupStatus, NodeStatus};
+use crate::group::{Front, Inspect};
+use crate::inbox::{Door, Inbox};
+use crate::restored::{Restored, first_request};
+
+pub(crate) const GROUP: GroupId = GroupId(3);
+
+/// Requests that may wait for the control thread. Their senders repeat what is dropped.
+const REQUESTS_MAX: usize = 64;
+
+/// A view, as one node has applied it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ViewStatus {
+    /// The view's name.
+    pub name: String,
+    /// Rises with each change of members.
+    pub epoch: u64,
+    /// The serving nodes in order; in a chain, from head to tail.
+    pub serving: Vec<u64>,
+    /// Nodes that are copying the state.
+    pub joining: Vec<u64>,
+    /// Removed nodes that may still hold a lease. Nothing commits until there are none.
+    pub leaving: Vec<u64>,
+}
+
+impl ViewStatus {
+    pub(crate) fn new(name: &str, view: &View) -> Self {
+        let with_role =
+            |role| view.members.iter().filter(|it| it.role == role).map(|it| it.node.0).collect();
+        Self {
+            name: name.into(),
+            epoch: view.epoch.0,
+            serving: with_role(Role::Serving),
+            joining: with_role(Role::Joining),
+            leaving: view.leaving.keys().map(|node| node.0).collect(),
+        }
+    }
+}
+
+type Listener = Box<dyn Fn(News)>;
+
+/// The group's front, which is also the way to it.
+#[derive(Clone)]
+pub(crate) struct ViewService {
+    door: Door<KeeperRequest>,
+    holder: Rc<RefCell<Option<Listener>>>,
+}
+
+impl ViewService {
+    pub(crate) fn new(inbox: &Inbox) -> Self {
+        Self { door: Door::new(GROUP, inbox.clone()), holder: Rc::default() }
+    }
+
+    pub(crate) fn host(self, node: NodeId, groups: &mut Restored<'_>) -> io::Result<()> {
+        let keeper = Keeper::new(node, LeaseTerms::default(), first_request()?);
+        groups.host_timed((GROUP, None), (Views::default(), keeper), self, hasten)
+    }
+
+    /// Connects the holder of this node's lease, which may run on another thread. There can be only one, because a
+    /// renewal says which views the whole node has seen.
+    pub(crate) fn connect(&self, hear: impl Fn(News) + 'static) -> mpsc::Sender<KeeperRequest> {
+        let earlier = self.holder.replace(Some(Box::new(hear)));
+        assert!(earlier.is_none(), "a node has one lease holder");
+        let (sender, mut requests) = mpsc::channel(REQUESTS_MAX);
+        let door = self.door.clone();
+        tokio::task::spawn_local(async move {
+            while let Some(request) = requests.recv().await {
+                door.push(request);
+            }
+        });
+        sender
+    }
+}
+
+/// A silent leader must be replaced before its leases run out, or reads stop at every node. A needless election costs
+/// little here, because leases outlast it.
+fn hasten(timing: &mut Timing) {
+    timing.election_min =
+        (timing.election_min * 3 / 10).max(3 * timing.heartbeat).min(timing.election_min);
+    timing.election_max = timing.election_min * 3 / 2;
+}
+
+impl Front<Keeper> for ViewService {
+    fn requests(&mut self, requests: &mut Vec<KeeperRequest>) {
+        requests.extend(self.door.take());
+    }
+
+    fn reply(&mut self, news: News) {
+        if let Some(hear) = &*self.holder.borrow() {
+            hear(news);
+        }
+    }
+}
+
+impl Inspect<Keeper> for ViewService {
+    fn report(&self, replica: &Replica<Keeper>, status: &mut NodeStatus) {
+        let views = replica.machine().all();
+        status.views = views.iter().map(|(name, view)| ViewStatus::new(name, view)).collect();
+        if !views.is_empty() {
+            status.groups.push(GroupStatus::new("views", &replica.status()));
+        }
+    }
+}
