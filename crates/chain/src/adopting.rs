@@ -62,6 +62,8 @@ impl Standing {
             (None, Self::Restarted { .. }) => Self::Outside { join_at: now },
             (Some(Role::Joining), _) => Self::Copying(Copying::default()),
             (_, Self::Outside { join_at }) => Self::Outside { join_at },
+            // Writes wait for a second replica, so there is nothing to protect from one that comes and goes.
+            _ if view.members.len() < config.writes_min => Self::Outside { join_at: now },
             _ => Self::Outside { join_at: now + config.rejoin },
         }
     }

@@ -91,7 +91,9 @@ pub use recover::{GroupStanding, RecoverError, Recovery, Survivor};
 pub use services::etcd::{
     Config as EtcdConfig, EtcdJwt, JwtError, Status as EtcdStatus, hash_password,
 };
-pub use services::redis::{CHAIN as REDIS_CHAIN, Config as RedisConfig};
+pub use services::redis::{
+    CHAIN as REDIS_CHAIN, Config as RedisConfig, State as RedisState, Status as RedisStatus,
+};
 pub use services::zookeeper::zoo_cfg::ZooCfg;
 pub use services::zookeeper::{Config as ZooKeeperConfig, Status as ZooKeeperStatus};
 pub use services::{ServicesConfig, ServicesStatus};

@@ -17,4 +17,4 @@ mod status;
 pub use config::Config;
 pub use service::CHAIN;
 pub(crate) use service::Redis;
-pub use status::Status;
+pub use status::{State, Status};
