@@ -22,6 +22,7 @@ pub(super) fn keys(call: &Call, table: &Table) -> Result<Table> {
         }
         call.run.spend(2 * STEPS_PER_VALUE)
     })?;
+    call.run.spend_bytes(strings.iter().map(Vec::len).sum())?;
     if unordered {
         return Err(Error::runtime(
             "cannot iterate over a table with keys other than strings, numbers and booleans",

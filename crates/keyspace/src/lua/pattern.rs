@@ -141,6 +141,7 @@ impl<'a> Pattern<'a> {
                 }
                 return Ok((end >= end_min).then_some(end));
             }
+            Item::BackReference(index) if self.captures[index].is_position => return Ok(None),
             Item::BackReference(index) => {
                 let earlier = &text[self.captures[index].range.clone()];
                 self.run.spend_bytes(earlier.len())?;

@@ -87,6 +87,8 @@ function globals.unpack(t, first, last)
   first, last = first and integer(first, 2, "unpack") or 1, last and integer(last, 3, "unpack") or #t
   if last - first >= native.RESULTS_MAX then error("too many results to unpack") end
   if last - first > FREE_SIZE then spend(last - first) end
+  -- Arguments count towards the limit of results.
+  if first == 1 and last == #t then return unpack(t) end
   return unpack(t, first, last)
 end
 

@@ -9,8 +9,8 @@ use mlua::{IntoLuaMulti, Result, Value};
 
 use super::native::{Call, Library};
 
-/// Bounds the recursion, whatever the settings say.
-const DEPTH_MAX: usize = 1000;
+/// Bounds the recursion, whatever the settings say. CJSON's default of 1000 could overflow a thread's stack.
+const DEPTH_MAX: usize = 256;
 
 const INTEGER_MAX: usize = i32::MAX as usize;
 
