@@ -3,7 +3,7 @@
 use super::lists::push;
 use crate::args::{Keyword, at_least, multi_pop, timeout};
 use crate::command::Access::{Insert, Take};
-use crate::command::flag::{BLOCKING, DENY_OOM, FAST};
+use crate::command::flag::{BLOCKING, DENY_OOM, FAST, NO_SCRIPT};
 use crate::command::{Command, Keys, write};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -14,14 +14,17 @@ use crate::{Args, Reply};
 pub(super) const COMMANDS: &[Command] = &[
     write("lpop", -2, lpop).key(1, Take).flags(FAST),
     write("rpop", -2, rpop).key(1, Take).flags(FAST),
-    write("blpop", -3, blpop).keys(1, -2, Take).flags(BLOCKING),
-    write("brpop", -3, brpop).keys(1, -2, Take).flags(BLOCKING),
+    write("blpop", -3, blpop).keys(1, -2, Take).flags(BLOCKING | NO_SCRIPT),
+    write("brpop", -3, brpop).keys(1, -2, Take).flags(BLOCKING | NO_SCRIPT),
     write("lmpop", -4, lmpop).keys_at(Keys::Counted(1), Take),
     write("blmpop", -5, blmpop).keys_at(Keys::Counted(2), Take).flags(BLOCKING),
     write("lmove", 5, lmove).key(1, Take).key(2, Insert).flags(DENY_OOM),
-    write("blmove", 6, blmove).key(1, Take).key(2, Insert).flags(DENY_OOM | BLOCKING),
+    write("blmove", 6, blmove).key(1, Take).key(2, Insert).flags(DENY_OOM | BLOCKING | NO_SCRIPT),
     write("rpoplpush", 3, rpoplpush).key(1, Take).key(2, Insert).flags(DENY_OOM),
-    write("brpoplpush", 4, brpoplpush).key(1, Take).key(2, Insert).flags(DENY_OOM | BLOCKING),
+    write("brpoplpush", 4, brpoplpush)
+        .key(1, Take)
+        .key(2, Insert)
+        .flags(DENY_OOM | BLOCKING | NO_SCRIPT),
 ];
 
 fn parse_end(arg: &[u8]) -> Result<End> {

@@ -12,7 +12,7 @@ use super::sampling::Sample;
 use super::scan::{self, Scan};
 use crate::args::is;
 use crate::command::Access::{Delete, Inspect, Overwrite, Read, ReadUpdate, Take, Update};
-use crate::command::flag::{BLOCKING, DENY_OOM, FAST};
+use crate::command::flag::{BLOCKING, DENY_OOM, FAST, NO_SCRIPT};
 use crate::command::{Command, Keys, WriteHandler, read, write};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -48,8 +48,12 @@ pub(super) const COMMANDS: &[Command] = &[
     write("zremrangebylex", 4, |c, a, r| removals::zremrange(By::Lex, c, a, r)).key(1, Delete),
     write("zpopmin", -2, removals::zpop::<false>).key(1, Take).flags(FAST),
     write("zpopmax", -2, removals::zpop::<true>).key(1, Take).flags(FAST),
-    write("bzpopmin", -3, removals::bzpop::<false>).keys(1, -2, Take).flags(BLOCKING | FAST),
-    write("bzpopmax", -3, removals::bzpop::<true>).keys(1, -2, Take).flags(BLOCKING | FAST),
+    write("bzpopmin", -3, removals::bzpop::<false>)
+        .keys(1, -2, Take)
+        .flags(BLOCKING | FAST | NO_SCRIPT),
+    write("bzpopmax", -3, removals::bzpop::<true>)
+        .keys(1, -2, Take)
+        .flags(BLOCKING | FAST | NO_SCRIPT),
     write("zmpop", -4, removals::zmpop).keys_at(Keys::Counted(1), Take),
     write("bzmpop", -5, removals::bzmpop).keys_at(Keys::Counted(2), Take).flags(BLOCKING),
     read("zunion", -3, |v, a, r| Union.reply(v, a, r)).keys_at(Keys::Counted(1), Read),
