@@ -2,7 +2,8 @@
 
     with_cluster.py --quorate target/release/quorate [--nodes 3] [--config FILE] -- COMMAND ... {hosts} ... {dir} ...
 
-`{hosts}` becomes the client addresses, comma-separated; `{tls_hosts}` those for TLS; `{dir}` the data directory of the
+`{hosts}` becomes the client addresses, comma-separated; `{tls_hosts}` those for TLS; `{redis_hosts}` those for Redis;
+`{dir}` the data directory of the
 cluster; `{stop}` and `{start}` shell commands that kill and start server {i}. The command finds all of them in its
 environment too, as CLUSTER_HOSTS and so on. The exit code is the command's.
 """
@@ -30,6 +31,7 @@ def main():
         words = {
             "hosts": ",".join(cluster.hosts),
             "tls_hosts": ",".join(host for host in tls if host),
+            "redis_hosts": ",".join(node["redis"] for node in cluster.members().values() if node.get("redis")),
             "dir": cluster.data,
             "stop": "%s {i} stop %s" % (ONE, cluster.data),
             "start": "%s {i} start %s %s" % (ONE, cluster.data, cluster.binary),

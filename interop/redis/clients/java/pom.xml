@@ -1,0 +1,14 @@
+<!-- The jars that Basics.java needs. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>quorate.interop</groupId>
+  <artifactId>jedis</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>redis.clients</groupId>
+      <artifactId>jedis</artifactId>
+      <version>6.2.0</version>
+    </dependency>
+  </dependencies>
+</project>
