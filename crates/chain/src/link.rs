@@ -21,6 +21,8 @@ pub(crate) struct Link {
     /// It has not answered since then.
     unanswered_since: Option<Time>,
     heard_at: Time,
+    /// Only an acknowledgement shows that entries arrive. Other messages must not put off a probe.
+    pub(crate) acknowledged_at: Time,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +42,7 @@ impl Link {
             is_close: false,
             unanswered_since: None,
             heard_at: now,
+            acknowledged_at: now,
         }
     }
 
@@ -47,9 +50,9 @@ impl Link {
         (self.unanswered_since, self.heard_at) = (None, now);
     }
 
-    /// Whether nothing was heard of it for a while.
+    /// Whether it has sent no acknowledgement for this long.
     pub(crate) fn is_quiet(&self, now: Time, duration: Duration) -> bool {
-        now.since(self.heard_at) >= duration
+        now.since(self.acknowledged_at) >= duration
     }
 
     pub(crate) fn probed(&mut self, now: Time) {

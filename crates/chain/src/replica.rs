@@ -244,7 +244,7 @@ impl<S: Service> Replica<S> {
             }
             Body::Probe if self.place.above == Some(from) => self.acknowledge(true, out),
             Body::Ack { last, synced, commit, resend } => {
-                self.acknowledged(from, (last, synced, commit), resend, out);
+                self.acknowledged(now, from, (last, synced, commit), resend, out);
             }
             Body::AskVersion { number } => self.tell_version(now, from, number, out),
             Body::Version { number, commit } => self.reads.version(number, commit),

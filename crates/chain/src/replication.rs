@@ -105,6 +105,7 @@ impl<S: Service> Replica<S> {
     /// The replica below tells how far it is.
     pub(crate) fn acknowledged(
         &mut self,
+        now: Time,
         from: NodeId,
         (last, synced, commit): (LogIndex, LogIndex, LogIndex),
         resend: bool,
@@ -112,6 +113,7 @@ impl<S: Service> Replica<S> {
     ) {
         let (own, base) = (self.log.last().index, self.log.base().index);
         let Some(link) = self.below.as_mut().filter(|link| link.to == from) else { return };
+        link.acknowledged_at = now;
         if link.joins && last < base {
             // It lacks entries that are gone, unless this is late.
             if link.have.is_none_or(|have| have.last < base) {

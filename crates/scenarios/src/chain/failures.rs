@@ -127,6 +127,22 @@ impl Scene {
     }
 }
 
+/// The tail keeps answering version queries, but has missed an entry.
+#[test]
+fn lost_entries_are_sent_again_while_reads_keep_the_link_busy() {
+    let mut scene = Scene::new(1);
+    let [head, middle, tail] = scene.line()[..] else { panic!("three replicas serve") };
+    scene.run.peers.network().cut_one_way(middle, tail);
+    let write = scene.write(head);
+    scene.pass(20 * TICK);
+    scene.run.peers.network().heal();
+    for _ in 0..50 {
+        scene.read(middle, 1);
+        scene.pass(5 * TICK);
+    }
+    assert!(scene.is_answered(write));
+}
+
 /// CR-3: after any replica dies, writes resume within a lease plus half a second, and nothing is lost. CR-6: meanwhile,
 /// the survivors serve clean reads immediately.
 #[test]
