@@ -45,8 +45,21 @@ impl Service for Redis {
             (config.sentinel_listen, Port::Sentinel, "Sentinel clients"),
         ] {
             let Some(address) = address else { continue };
-            let socket =
-                if tls.is_some() { listen(address, who) } else { listen_in_plain(address, who) }?;
+            let is_guarded = tls.is_some() || !config.allow_anonymous;
+            let socket = match if is_guarded {
+                listen(address, who)
+            } else {
+                listen_in_plain(address, who)
+            } {
+                // With an offset, this port lies among those that the kernel lends to outgoing connections.
+                Err(ServeError::Listen { error, .. })
+                    if port == Port::Sentinel && error.kind() == io::ErrorKind::AddrInUse =>
+                {
+                    tracing::error!(%address, "the Sentinel port is in use; this node starts without it");
+                    continue;
+                }
+                opened => opened?,
+            };
             listeners.push(Listener { socket: socket.into_std()?, port, tls: tls.clone() });
         }
         let server = server_config(node)?;
