@@ -104,7 +104,6 @@ def one_good_disk_restores_a_damaged_and_an_empty_one(hosts: Hosts) -> None:
     hosts.start(*IDS)
     hosts.chain()
     assert [hosts.client(i).get("greeting") for i in IDS] == [b"hello"] * 3
-    assert (hosts.folder / f"n{middle}/redis.discarded").exists()
 
 
 def everysec_keeps_everything_at_a_graceful_stop(hosts: Hosts) -> None:

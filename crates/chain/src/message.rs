@@ -69,6 +69,8 @@ pub enum Body<M> {
     Present {
         /// Whether the sender serves. If not, it has restarted too.
         serving: bool,
+        /// The end of the log with which it could restart the chain.
+        last: LogIndex,
     },
     /// From a newcomer to the tail: a piece of the state.
     WantCopy {
@@ -151,9 +153,10 @@ impl<M: Wire> Wire for Body<M> {
                 ids.iter().for_each(|id| out.u64(id.0));
             }
             Self::RollCall => out.u8(8),
-            Self::Present { serving } => {
+            Self::Present { serving, last } => {
                 out.u8(9);
                 out.bool(*serving);
+                out.u64(last.0);
             }
             Self::WantCopy { at_least, copy, offset } => {
                 out.u8(10);
@@ -209,7 +212,7 @@ impl<M: Wire> Wire for Body<M> {
                 Self::NotTaken { ids: ids.collect::<Result<_, _>>()?, reason }
             }
             8 => Self::RollCall,
-            9 => Self::Present { serving: input.bool()? },
+            9 => Self::Present { serving: input.bool()?, last: LogIndex(input.u64()?) },
             10 => {
                 let (at_least, offset) = (LogIndex(input.u64()?), input.u64()?);
                 let copy = if input.bool()? { Some(input.entry_id()?) } else { None };
@@ -273,7 +276,7 @@ mod tests {
             Body::Forward(vec![bytes.clone(), Bytes::new()]),
             Body::NotTaken { ids: vec![RequestId(1)], reason: Refusal::NoRoom },
             Body::RollCall,
-            Body::Present { serving: true },
+            Body::Present { serving: true, last: LogIndex(7) },
             Body::WantCopy { at_least: last, copy: Some(id(3)), offset: 6 },
             Body::WantCopy { at_least: last, copy: None, offset: 0 },
             Body::Piece { copy: id(3), offset: 6, bytes, last: true },

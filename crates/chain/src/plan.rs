@@ -1,13 +1,26 @@
 //! Which members a replica proposes next. Proposals are compare-and-set: of several, one wins, and the others see the new view.
 
-use quorate_contracts::{NodeId, Output, Room, Service, Time};
+use quorate_contracts::{LogIndex, NodeId, Output, Room, Service, Time};
 use quorate_views::{Epoch, Member, Role, View};
 
 use crate::adopting::Standing;
 use crate::replica::now_reply;
 use crate::{Body, ChainReply, Replica};
 
+/// Another replica's answer to a roll call.
+pub(crate) struct Answer {
+    pub(crate) serving: bool,
+    pub(crate) last: LogIndex,
+    pub(crate) at: Time,
+}
+
 impl<S: Service> Replica<S> {
+    pub(crate) fn presence(&self) -> Body<S::Message> {
+        let may_found = matches!(self.standing, Standing::Restarted { .. });
+        let last = if may_found { self.log.last().index } else { LogIndex::ZERO };
+        Body::Present { serving: self.is_serving(), last }
+    }
+
     /// Proposes another view, if there is a reason for one.
     pub(crate) fn propose_view(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if now < self.propose_at || self.epoch() == Epoch(0) {
@@ -27,13 +40,15 @@ impl<S: Service> Replica<S> {
             }
             Standing::Restarted { .. } => {
                 let others = || view.serving().filter(|member| member.node != node);
-                let answer =
-                    |member: &Member| self.roll.get(&member.node).map(|(serving, _)| *serving);
-                if others().any(|member| answer(member) == Some(true)) {
+                let answer = |member: &Member| self.roll.get(&member.node);
+                if others().any(|member| answer(member).is_some_and(|it| it.serving)) {
                     return Some(without(view, |member| member == node));
                 }
+                // The longest log restarts the chain: damage to a log's last write looks like a torn write.
+                let is_shorter = |it: &Answer| it.last <= self.log.last().index;
                 let is_out = |member: &Member| {
-                    self.outlook.silent.contains(&member.node) || answer(member) == Some(false)
+                    self.outlook.silent.contains(&member.node)
+                        || answer(member).is_some_and(is_shorter)
                 };
                 let founds = self.files.is_usable() && others().all(is_out);
                 founds.then(|| vec![self.as_member(Role::Serving)])
@@ -100,7 +115,7 @@ impl<S: Service> Replica<S> {
     /// Other replicas that have just said that they serve.
     fn present(&self, now: Time) -> usize {
         let recent = 4 * self.config.again;
-        let serves = |(serving, at): &&(bool, Time)| *serving && now.since(*at) <= recent;
+        let serves = |it: &&Answer| it.serving && now.since(it.at) <= recent;
         self.roll.values().filter(serves).count()
     }
 

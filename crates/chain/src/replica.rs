@@ -15,6 +15,7 @@ use crate::adopting::{Place, Standing};
 use crate::dirty::Dirty;
 use crate::link::Link;
 use crate::log::Log;
+use crate::plan::Answer;
 use crate::proposing::{changes, proposal};
 use crate::reading::Reads;
 use crate::replication::Above;
@@ -43,7 +44,7 @@ pub struct Replica<S: Service> {
     /// All of that has committed at this tail: its commit position is the chain's.
     pub(crate) knows_commits: bool,
     /// Whether the others serve, as they said in this epoch, and when.
-    pub(crate) roll: BTreeMap<NodeId, (bool, Time)>,
+    pub(crate) roll: BTreeMap<NodeId, Answer>,
     pub(crate) reads: Reads,
     pub(crate) files: Files<S::Machine>,
     pub(crate) room: Room,
@@ -240,7 +241,7 @@ impl<S: Service> Replica<S> {
             }
             // Loading a large copy takes longer than the tail waits for a silent newcomer.
             Body::Probe if matches!(self.standing, Standing::Copying(_)) => {
-                self.send(from, Body::Present { serving: false }, out);
+                self.send(from, self.presence(), out);
             }
             Body::Probe if self.place.above == Some(from) => self.acknowledge(true, out),
             Body::Ack { last, synced, commit, resend } => {
@@ -254,9 +255,11 @@ impl<S: Service> Replica<S> {
                     .for_each(|id| self.serve(now, ServiceInput::Refused { id, reason }));
             }
             Body::RollCall => {
-                self.send(from, Body::Present { serving: self.is_serving() }, out);
+                self.send(from, self.presence(), out);
             }
-            Body::Present { serving } => _ = self.roll.insert(from, (serving, now)),
+            Body::Present { serving, last } => {
+                _ = self.roll.insert(from, Answer { serving, last, at: now })
+            }
             Body::WantCopy { at_least, copy, offset } => {
                 self.give_copy(from, at_least, (copy, offset), out);
             }
