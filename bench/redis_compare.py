@@ -1,0 +1,180 @@
+"""`bench/compare redis`: three Quorate nodes against Redis with two replicas, under the same load, in turn."""
+
+import argparse
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import redis_report
+import systems
+
+KEYS = 10_000
+PIPELINES = (1, 32)
+WRITE_RATES = (0, 1_000, 5_000, 20_000)
+Results = dict[str, float]
+
+
+@dataclass
+class Servers:
+    """Three running servers, from the head or master on."""
+
+    options: argparse.Namespace
+    addresses: list[str]
+    pids: list[int]
+    write_flags: str = ""
+    zookeeper: str = ""
+    folder: str = ""
+
+    def start_load(self, servers: list[str], flags: str, api: str = "redis") -> subprocess.Popen[bytes]:
+        timing = f"--seconds {self.options.seconds} --warmup 0 --json"
+        command = [self.options.quorate, "bench", api, "--servers", ",".join(servers), *f"{timing} {flags}".split()]
+        return subprocess.Popen(command, stdout=subprocess.PIPE)
+
+    def rate(self, flags: str) -> float:
+        load = self.start_load(self.addresses[:1], f"--clients 50 --keys {KEYS} {flags}")
+        return float(finish(load)["operations_per_second"])
+
+    def fill(self, keys: int) -> None:
+        finish(self.start_load(self.addresses[:1], f"--clients 50 --in-flight 32 --keys {keys} --fill {self.write_flags}"))
+
+    def cpu_seconds(self) -> list[float]:
+        fields = (Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in self.pids)
+        return [(int(it[11]) + int(it[12])) / os.sysconf("SC_CLK_TCK") for it in fields]
+
+    def resident_mib(self) -> float:
+        pages = max(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids)
+        return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+
+
+def finish(load: subprocess.Popen[bytes]) -> Any:
+    result = json.loads(load.communicate()[0].splitlines()[-1])
+    if load.returncode or result["errors"]:
+        sys.exit(f"compare: the load failed: {result}")
+    return result
+
+
+def output(*command: str) -> str:
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+
+def wait_for(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        if time.monotonic() > deadline:
+            sys.exit(f"compare: timed out waiting for {what}")
+        time.sleep(0.1)
+
+
+@contextlib.contextmanager
+def running(command: list[str], log: Path) -> Iterator[int]:
+    with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
+        try:
+            yield process.pid
+        finally:
+            process.send_signal(signal.SIGINT)
+
+
+@contextlib.contextmanager
+def quorate(options: argparse.Namespace, folder: Path, durability: str) -> Iterator[Servers]:
+    offset = systems.free([range(base, base + 3) for base in systems.PORT_BASES], 20_000)
+    (folder / "up.toml").write_text(f'[redis]\ndurability = "{durability}"\n')
+    command = [options.quorate, "up", "--dir", str(folder), "--port-offset", str(offset), "--config", f"{folder}/up.toml"]
+
+    def chain() -> Any:
+        view = json.loads(output(options.quorate, "view", "show", "redis", "--dir", str(folder), "--json"))
+        return view["serving"] if view else []
+
+    with running(command, folder / "up.log"):
+        wait_for("Quorate", lambda: "nodes serve" in (folder / "up.log").read_text())
+        nodes = json.loads((folder / "cluster.json").read_text())["nodes"]
+        output("redis-cli", "-u", "redis://" + nodes[0]["redis"], "ping")
+        wait_for("a chain of three", lambda: len(chain()) == len(nodes))
+        order = chain()
+        nodes = [nodes[i - 1] for i in order]
+        yield Servers(options, [it["redis"] for it in nodes], [it["pid"] for it in nodes], "", nodes[0]["zookeeper"], str(folder))
+        if chain() != order:
+            sys.exit("compare: the chain changed during the measurement")
+
+
+@contextlib.contextmanager
+def redis(options: argparse.Namespace, folder: Path, durability: str) -> Iterator[Servers]:
+    first = systems.free([range(3)], 20_000)
+    ports, pids = range(first, first + 3), []
+    with contextlib.ExitStack() as stack:
+        for port in ports:
+            home = folder / str(port)
+            home.mkdir()
+            flags = f"--bind 127.0.0.1 --port {port} --repl-diskless-sync-delay 0 --shutdown-on-sigint now force"
+            flags += " --appendonly yes --appendfsync always" if durability == "always" else ""
+            flags += f" --replicaof 127.0.0.1 {first}" if port != first else ""
+            pids.append(stack.enter_context(running(["redis-server", "--save", "", "--dir", str(home), *flags.split()], home / "log")))
+        wait_for("Redis' replicas", lambda: output("redis-cli", "-p", str(first), "info").count("state=online") == len(ports) - 1)
+        yield Servers(options, [f"127.0.0.1:{port}" for port in ports], pids, "--wait 2")
+
+
+def read_capacity(servers: Servers, readers: list[str], write_rate: int) -> tuple[float, float]:
+    """Reads per second, and per CPU second of the busiest node, beside steady writes of the same 100 keys."""
+    before = servers.cpu_seconds()
+    writers = [servers.start_load(servers.addresses[:1], f"--clients 4 --keys 100 --rate {write_rate}")] if write_rate else []
+    reads = finish(servers.start_load(readers, "--clients 51 --keys 100 --reads 100"))
+    for writer in writers:
+        finish(writer)
+    busiest = max(now - then for now, then in zip(servers.cpu_seconds(), before, strict=True))
+    return reads["operations_per_second"], reads["operations"] / busiest
+
+
+def measure_chain(servers: Servers, seen: Results) -> None:
+    for rate in WRITE_RATES:
+        for where, readers in (("all", servers.addresses), ("tail", servers.addresses[-1:])):
+            seen[f"{where} reads {rate}"], seen[f"{where} capacity {rate}"] = read_capacity(servers, readers, rate)
+
+    def p99_ms() -> float:
+        return float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])
+
+    def elections() -> int:
+        return sum(log.read_text().count("became leader") for log in Path(servers.folder).glob("n*/node.log"))
+
+    seen["zookeeper alone"], before = p99_ms(), elections()
+    benchmark = ["redis-benchmark", "-u", "redis://" + servers.addresses[0], "-t", "set,get", "-d", "100", "-n", "20000", "-l", "-q"]
+    with running(["timeout", str(servers.options.seconds + 5), *benchmark], Path(os.devnull)):
+        seen["zookeeper beside"] = p99_ms()
+    seen["elections"] = elections() - before
+
+
+def measure_round(options: argparse.Namespace) -> Results:
+    seen: Results = {}
+    for durability in ("always", "memory"):
+        for name, start in (("quorate", quorate), ("redis", redis)):
+            with tempfile.TemporaryDirectory(dir=options.dir) as folder, start(options, Path(folder), durability) as servers:
+                servers.fill(KEYS)
+                for depth in PIPELINES:
+                    seen[f"{name} {durability} {depth}"] = servers.rate(f"--in-flight {depth} {servers.write_flags}")
+                if durability == "memory":
+                    continue
+                for depth in PIPELINES:
+                    seen[f"{name} get {depth}"] = servers.rate(f"--in-flight {depth} --reads 100")
+                if name == "quorate":
+                    measure_chain(servers, seen)
+                servers.fill(options.entries)
+                seen[f"{name} resident"] = servers.resident_mib()
+    print({name: round(value, 1) for name, value in seen.items()}, file=sys.stderr)
+    return seen
+
+
+def compare(options: argparse.Namespace) -> None:
+    rounds = [measure_round(options) for _ in range(options.rounds)]
+    version = output("redis-server", "--version").split("v=")[1].split()[0]
+    page = redis_report.page(rounds, version, options)
+    Path(options.out).mkdir(parents=True, exist_ok=True)
+    Path(options.out, "redis.md").write_text(page)
+    Path(options.out, "redis.svg").write_text(redis_report.plot(rounds, WRITE_RATES))
+    print(page)

@@ -1,0 +1,77 @@
+"""The page and the plot of `bench/compare redis`."""
+
+import argparse
+import os
+import statistics
+from collections.abc import Sequence
+from pathlib import Path
+
+import report
+
+Rounds = list[dict[str, float]]
+
+
+def median(rounds: Rounds, name: str) -> float:
+    return statistics.median(seen[name] for seen in rounds)
+
+
+def row(rounds: Rounds, title: str, first: str, second: str) -> str:
+    ratios = sorted(seen[first] / seen[second] for seen in rounds)
+    figures = " | ".join(report.figure(median(rounds, name)) for name in (first, second))
+    return f"| {title} | {figures} | **{statistics.median(ratios):.2f}** ({ratios[0]:.2f} to {ratios[-1]:.2f}) |"
+
+
+def page(rounds: Rounds, version: str, options: argparse.Namespace) -> str:
+    loads = (("SET/s, `always`", "always"), ("SET/s, `memory`", "memory"), ("GET/s at one node", "get"))
+    titles = [(f"{title}, pipeline {depth}", f"{name} {depth}") for title, name in loads for depth in (1, 32)]
+    titles.append((f"MiB of the largest process, {options.entries:,} keys", "resident"))
+    rows = "\n".join(row(rounds, title, f"quorate {name}", f"redis {name}") for title, name in titles)
+    return f"""# Compared with Redis
+
+`bench/compare redis --seconds {options.seconds}`, profile `{Path(options.quorate).parent.name}`, against Redis {version} with two replicas. \
+All servers and the load share {os.cpu_count()} cores ({report.cpu()}).
+The load has 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs, with the range of the ratios.
+
+Redis gets `WAIT 2` after each pipeline of writes, and `appendfsync always` in the `always` rows. `WAIT` confirms that the replicas have received a write.
+It does not make Redis' failover safe or its replicas' reads fresh; see [Quorate's guarantees](../redis.md#guarantees).
+
+| load | Quorate | Redis | ratio |
+| --- | --: | --: | --: |
+{rows}
+
+| Quorate alone | first | second | ratio |
+| --- | --: | --: | --: |
+{row(rounds, "reads per CPU second of the busiest node: at all nodes, at the tail only", "all capacity 0", "tail capacity 0")}
+{row(rounds, "ZooKeeper `setData` p99 in ms at 1,000/s: beside `redis-benchmark`, alone", "zookeeper beside", "zookeeper alone")}
+
+Elections during `redis-benchmark`: {sum(seen["elections"] for seen in rounds):.0f}.
+
+The plot repeats CRAQ's experiment on 100 keys. Nodes that share cores cannot add throughput, so its right half estimates the rate with one core for each node.
+
+![Reads against writes](redis.svg)
+"""
+
+
+def panel(rounds: Rounds, rates: Sequence[int], figure: str, title: str) -> str:
+    width, height = 300, 180
+    lines = {where: [median(rounds, f"{where} {figure} {rate}") for rate in rates] for where in ("all", "tail")}
+    top = max(max(values) for values in lines.values())
+    xs = [width * rate / rates[-1] for rate in rates]
+    parts = [f'<text y="-20" font-weight="bold">{title}</text><path d="M0 0V{height}H{width}" fill="none" stroke="gray"/>']
+    for share in (0, 0.5, 1):
+        parts.append(f'<text x="-6" y="{height * (1 - share) + 4}" text-anchor="end">{top * share / 1000:,.0f}k</text>')
+        parts.append(f'<text x="{width * share}" y="{height + 18}" text-anchor="middle">{rates[-1] * share:,.0f} writes/s</text>')
+    for at, (where, label, colour) in enumerate((("all", "at all nodes", "#1565c0"), ("tail", "at the tail only", "#c75b00"))):
+        points = " ".join(f"{x:.0f},{height * (1 - value / top):.0f}" for x, value in zip(xs, lines[where], strict=True))
+        parts.append(f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="2"/>')
+        parts.append(f'<text x="{40 + 120 * at}" y="{height + 44}" fill="{colour}">{label}</text>')
+    return "\n".join(parts)
+
+
+def plot(rounds: Rounds, rates: Sequence[int]) -> str:
+    return f"""<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 840 280" font-family="sans-serif" font-size="12">
+<rect width="840" height="280" fill="white"/>
+<g transform="translate(60 40)">{panel(rounds, rates, "reads", "Reads per second")}</g>
+<g transform="translate(470 40)">{panel(rounds, rates, "capacity", "Reads per CPU second of the busiest node")}</g>
+</svg>
+"""
