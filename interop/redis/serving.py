@@ -147,7 +147,7 @@ def tls_and_the_password_are_enforced(hosts: Hosts) -> None:
     hosts.chain()
     expect_error("AuthenticationError", wrong.ping)
     expect_error("AuthenticationError", none.ping)
-    expect_error("Connection", lambda: redis.Connection(host=hosts.address(1), password="open sesame").connect())
+    expect_error("Error", hosts.client(1, password="open sesame").ping)
 
 
 def main() -> int:
