@@ -44,7 +44,7 @@ class Servers:
         return float(finish(load)["operations_per_second"])
 
     def fill(self, keys: int) -> None:
-        finish(self.start_load(self.addresses[:1], f"--clients 50 --in-flight 32 --keys {keys} --fill {self.write_flags}"))
+        finish(self.start_load(self.addresses[:1], f"--clients 50 --pipeline 32 --keys {keys} --fill {self.write_flags}"))
 
     def cpu_seconds(self) -> list[float]:
         fields = (Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in self.pids)
@@ -157,11 +157,11 @@ def measure_round(options: argparse.Namespace) -> Results:
             with tempfile.TemporaryDirectory(dir=options.dir) as folder, start(options, Path(folder), durability) as servers:
                 servers.fill(KEYS)
                 for depth in PIPELINES:
-                    seen[f"{name} {durability} {depth}"] = servers.rate(f"--in-flight {depth} {servers.write_flags}")
+                    seen[f"{name} {durability} {depth}"] = servers.rate(f"--pipeline {depth} {servers.write_flags}")
                 if durability == "memory":
                     continue
                 for depth in PIPELINES:
-                    seen[f"{name} get {depth}"] = servers.rate(f"--in-flight {depth} --reads 100")
+                    seen[f"{name} get {depth}"] = servers.rate(f"--pipeline {depth} --reads 100")
                 if name == "quorate":
                     measure_chain(servers, seen)
                 servers.fill(options.entries)
