@@ -14,6 +14,8 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
+use crate::tls::handshakes;
+
 /// How much TLS may buffer while the socket is full.
 const TLS_BUFFER_BYTES: usize = 64 << 10;
 
@@ -60,6 +62,15 @@ impl Channel {
         name: ServerName<'static>,
     ) -> io::Result<Self> {
         let tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
+        Self::shake_hands(stream, tls.into()).await
+    }
+
+    /// Like [`Self::accept`], with the handshake on a worker thread and a time limit.
+    pub(crate) async fn accept_client(
+        stream: TcpStream,
+        config: Arc<ServerConfig>,
+    ) -> io::Result<Self> {
+        let (stream, tls) = handshakes::accept(stream, config).await?.into_inner();
         Self::shake_hands(stream, tls.into()).await
     }
 

@@ -1,6 +1,7 @@
 //! Builds rustls configurations from PEM files, and maps client certificates to user names.
 
 mod authority;
+pub(crate) mod handshakes;
 pub(crate) mod inspect;
 pub(crate) mod renewal;
 mod subject;

@@ -10,7 +10,7 @@ use quorate_http2::PREFACE;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_user_timeout};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::TlsAcceptor;
+use tokio::time::timeout;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
@@ -21,7 +21,7 @@ use super::wire::READ_TIMEOUT;
 use super::{http1, http2};
 use crate::tls::renewal::{Renewal, Renewed};
 use crate::tls::unsecured::Unsecured;
-use crate::tls::{ClientCertificate, TlsError, common_name};
+use crate::tls::{ClientCertificate, TlsError, common_name, handshakes};
 
 /// Enough bytes to distinguish the HTTP/2 preface from any HTTP/1.1 method.
 const METHOD_BYTES: usize = 3;
@@ -29,8 +29,6 @@ const METHOD_BYTES: usize = 3;
 const FIRST_BYTES: usize = 4096;
 /// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
-/// The time limit for a TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 /// The delay after `accept` fails, usually because file descriptors ran out.
@@ -96,7 +94,7 @@ async fn welcome(
         serve(api, socket, peer, None).await;
         return Ok(());
     };
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, secure(socket, &security)).await?? {
+    match secure(socket, &security).await? {
         Channel::Plain(socket) => serve(api, socket, peer, None).await,
         Channel::Tls(stream) => {
             let user = if security.names_users { certified_user(&stream) } else { None };
@@ -123,10 +121,13 @@ enum Channel {
 
 async fn secure(socket: TcpStream, security: &Security) -> io::Result<Channel> {
     let mut first = [0];
-    if security.also_plain && socket.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
+    if security.also_plain
+        && timeout(handshakes::PATIENCE, socket.peek(&mut first)).await?? == 1
+        && first[0] != TLS_HANDSHAKE
+    {
         return Ok(Channel::Plain(socket));
     }
-    Ok(Channel::Tls(Box::new(TlsAcceptor::from(security.server.current()).accept(socket).await?)))
+    Ok(Channel::Tls(Box::new(handshakes::accept(socket, security.server.current()).await?)))
 }
 
 fn certified_user(stream: &TlsStream<TcpStream>) -> Option<CertifiedUser> {

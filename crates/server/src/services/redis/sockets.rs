@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 
 use crate::channel::Channel;
@@ -23,8 +23,6 @@ use crate::tls::renewal::Renewed;
 const READ_BYTES: usize = 16 << 10;
 /// A subscriber or monitor that falls this far behind is disconnected.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
-const HANDSHAKES_MAX: usize = 64;
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(5);
 /// When the kernel starts to probe an idle client, as in Redis.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
@@ -74,16 +72,13 @@ impl Sockets {
 
     pub(super) fn accept(self: Rc<Self>, listener: Listener) -> io::Result<JoinHandle<()>> {
         let Listener { socket, port, tls } = listener;
-        let (socket, handshakes) =
-            (TcpListener::from_std(socket)?, Arc::new(Semaphore::new(HANDSHAKES_MAX)));
+        let socket = TcpListener::from_std(socket)?;
         Ok(spawn_local(async move {
-            while let Ok(permit) = handshakes.clone().acquire_owned().await {
+            loop {
                 let stream = next_client(&socket).await;
                 let (sockets, tls) = (self.clone(), tls.as_ref().map(Renewed::current));
                 spawn_local(async move {
-                    let opened = Box::pin(open(stream, port, tls)).await;
-                    drop(permit);
-                    match opened {
+                    match Box::pin(open(stream, port, tls)).await {
                         Ok((channel, peer)) => sockets.serve(channel, peer).await,
                         Err(error) => tracing::debug!(%error, "a Redis client failed to connect"),
                     }
@@ -168,9 +163,7 @@ async fn open(
     set_socket_keepalive(&stream, true)?;
     set_tcp_keepidle(&stream, KEEPALIVE)?;
     let channel = match tls {
-        Some(tls) => {
-            tokio::time::timeout(HANDSHAKE_PATIENCE, Channel::accept(stream, tls)).await??
-        }
+        Some(tls) => Channel::accept_client(stream, tls).await?,
         None => Channel::plain(stream),
     };
     Ok((Rc::new(channel), peer))

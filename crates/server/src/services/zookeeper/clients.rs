@@ -95,9 +95,6 @@ pub(crate) struct Reception {
     unsecured: Rc<Unsecured>,
 }
 
-/// The time limit for a TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
 impl Reception {
     /// Allows `connections_max` concurrent clients; 0 means no limit.
     pub(crate) fn new(limits: ClientLimits, connections_max: usize, door: Door<Arrival>) -> Self {
@@ -139,11 +136,7 @@ impl Reception {
         let (Ok(peer), Ok(())) = (stream.peer_addr(), stream.set_nodelay(true)) else { return };
         let channel = match tls {
             None => Ok(Channel::plain(stream)),
-            Some(tls) => {
-                let shaken = Channel::accept(stream, tls.current());
-                let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, shaken).await;
-                shaken.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
-            }
+            Some(tls) => Channel::accept_client(stream, tls.current()).await,
         };
         match channel {
             Ok(channel) => self.attend(channel, peer).await,
@@ -207,7 +200,8 @@ impl Reader<'_> {
     async fn read(&self, packet_bytes_max: usize) -> End {
         let mut framer = Framer::new(packet_bytes_max);
         let mut buffer = BytesMut::new();
-        let mut more = false;
+        // The first request may have arrived with the end of the TLS handshake.
+        let mut more = self.channel.may_hold_more();
         loop {
             // Backpressure: the service has paused this client.
             while self.tap.closed.get() {

@@ -1,0 +1,76 @@
+//! Runs clients' TLS handshakes on worker threads. Each costs up to a millisecond of CPU, so thousands of reconnecting
+//! clients would otherwise delay heartbeats until the members elect another leader.
+//!
+//! Members shake hands on their own thread, so that they never queue behind clients.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rustls::ServerConfig;
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// How long a client may take to start its handshake, and again to finish it. Time in the queue does not count.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+/// A handshake gives up its slot after this long, so that slow clients do not hold up others.
+const SLOT_TIME: Duration = Duration::from_millis(100);
+const WORKERS_MAX: usize = 8;
+/// Workers yield the processor to the threads that serve connected clients.
+const NICENESS: i32 = 5;
+
+/// Limits the handshakes in progress, so that the first clients of a storm finish before the last ones start.
+static SLOTS: Semaphore = Semaphore::const_new(64);
+
+/// Completes the server's side of a handshake. The socket stays registered with the caller's runtime.
+pub(crate) async fn accept(
+    socket: TcpStream,
+    config: Arc<ServerConfig>,
+) -> io::Result<TlsStream<TcpStream>> {
+    next_worker()?.spawn(shake_hands(socket, config)).await?
+}
+
+async fn shake_hands(
+    socket: TcpStream,
+    config: Arc<ServerConfig>,
+) -> io::Result<TlsStream<TcpStream>> {
+    timeout(PATIENCE, socket.readable()).await??;
+    let slot = SLOTS.acquire().await;
+    let mut handshake = TlsAcceptor::from(config).accept(socket);
+    if let Ok(finished) = timeout(SLOT_TIME, &mut handshake).await {
+        return finished;
+    }
+    drop(slot);
+    timeout(PATIENCE, handshake).await?
+}
+
+/// Takes turns among half as many workers as there are cores. Each starts with its first handshake.
+fn next_worker() -> io::Result<&'static Handle> {
+    static WORKERS: OnceLock<Vec<OnceLock<Handle>>> = OnceLock::new();
+    static TURN: AtomicUsize = AtomicUsize::new(0);
+    let workers = WORKERS.get_or_init(|| {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        vec![OnceLock::new(); (cores / 2).clamp(1, WORKERS_MAX)]
+    });
+    let worker = &workers[TURN.fetch_add(1, Ordering::Relaxed) % workers.len()];
+    match worker.get() {
+        Some(handle) => Ok(handle),
+        None => start_worker().map(|handle| worker.get_or_init(|| handle)),
+    }
+}
+
+fn start_worker() -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_time().build()?;
+    let handle = runtime.handle().clone();
+    std::thread::Builder::new().name("tls handshakes".into()).spawn(move || {
+        // On Linux this affects only the calling thread.
+        _ = rustix::process::nice(NICENESS);
+        runtime.block_on(std::future::pending::<()>());
+    })?;
+    Ok(handle)
+}

@@ -1,0 +1,81 @@
+"""Connects thousands of TLS clients (RSA-2048) to the leader at once, while other clients write.
+
+    tls_storm.py --quorate target/release/quorate --clients 3000
+
+All must be served, and no election may happen. The script reports the writers' latency before and during the storm.
+It ends with `N passed, M failed`.
+"""
+
+import argparse
+import asyncio
+import json
+import os
+import resource
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import QuorateCluster, Record
+
+
+async def connect_all(address: str, clients: int, context: ssl.SSLContext) -> float:
+    """Opens all connections, then starts all handshakes. Returns the seconds until the last answer."""
+    # Real clients have processors of their own. On Linux this lowers only this thread's priority.
+    os.nice(19)
+    host, port = address.split(":")
+    streams = [await asyncio.open_connection(host, port) for _ in range(clients)]
+
+    async def ask(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await writer.start_tls(context, server_hostname="localhost")
+        writer.write(b"ruok")
+        assert await reader.readexactly(4) == b"imok"
+        writer.transport.abort()
+
+    began = time.monotonic()
+    await asyncio.wait_for(asyncio.gather(*(ask(*stream) for stream in streams)), 120)
+    return time.monotonic() - began
+
+
+def storm(cluster: QuorateCluster, clients: int, context: ssl.SSLContext) -> str:
+    leader = cluster.members()[cluster.leader()]
+
+    def write() -> str:
+        flags = f"bench zk --servers {leader['zookeeper']} --clients 4 --rate 1000 --seconds 5 --warmup 0 --json"
+        result = json.loads(subprocess.check_output([cluster.binary, *flags.split()]).splitlines()[-1])
+        return f"p99 {result['p99_ms']:.1f} ms, at most {result['max_ms']:.0f} ms"
+
+    def terms() -> list[int]:
+        return [group["term"] for node in cluster.status().values() for group in node["groups"]]
+
+    alone, before = write(), terms()
+    with ThreadPoolExecutor() as pool:
+        seconds = pool.submit(asyncio.run, connect_all(leader["zookeeper_tls"], clients, context))
+        during = write()
+    report = f"served in {seconds.result():.1f} s; writes before: {alone}; during: {during}"
+    assert terms() == before, f"there was an election; {report}"
+    return report
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--clients", type=int, default=3000)
+    options, record = parser.parse_args(), Record()
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    with tempfile.TemporaryDirectory() as folder:
+        request = "openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out pem -subj /CN=localhost -addext subjectAltName=DNS:localhost"
+        subprocess.run(request.split(), cwd=folder, check=True, capture_output=True)
+        config = Path(folder, "up.toml")
+        config.write_text(f'[zookeeper.tls]\ncertificate = "{folder}/pem"\nkey = "{folder}/key"\nclient_certificate = "none"\n')
+        with QuorateCluster(options.quorate, config=str(config)) as cluster:
+            context = ssl.create_default_context(cafile=f"{folder}/pem")
+            record.case(f"{options.clients} TLS clients cause no election", storm, cluster, options.clients, context)
+    return int(record.close())
+
+
+sys.exit(main())
