@@ -266,6 +266,11 @@ impl Keyspace {
         self.garbage.free(64)
     }
 
+    /// Whether [`reclaim`](Self::reclaim) has work to do.
+    pub fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
+    }
+
     pub(crate) fn used_memory(&self) -> u64 {
         (EMPTY_BYTES + self.databases.iter().map(Database::memory).sum::<usize>()) as u64
     }

@@ -49,7 +49,7 @@ pub(crate) enum Entry<'a> {
         node: NodeId,
         session: SessionId,
     },
-    /// Deletes keys that are past their deadline.
+    /// Deletes keys that are past their deadline, and frees some memory of flushed databases.
     Expire,
     Batch(Batch<'a>),
 }

@@ -193,6 +193,10 @@ impl Garbage {
         self.0.extend(database.entries.items().clone().into_chunks());
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns whether more is left.
     pub(crate) fn free(&mut self, chunks: usize) -> bool {
         self.0.truncate(self.0.len().saturating_sub(chunks));

@@ -105,7 +105,7 @@ impl Turn<'_> {
             Outcome::NeedsLog | Outcome::Blocked(_) => return self.propose(command, args),
         }
         self.record(timer, command, args);
-        if keyspace.may_evict() && self.server.accepts_writes() {
+        if keyspace.may_evict() && command.touches_keys() && self.server.accepts_writes() {
             self.touch(command, args, now_ms);
         }
         Ok(())
@@ -113,10 +113,6 @@ impl Turn<'_> {
 
     /// Tells all replicas that keys were read, so that they agree on what is least recently used.
     fn touch(&mut self, command: &Command, args: Args<'_>, now_ms: i64) {
-        let family = command.name.split('|').next().unwrap_or_default();
-        if matches!(family, "object" | "memory" | "type" | "ttl" | "pttl" | "exists") {
-            return;
-        }
         command.for_each_key(args, |key| {
             if self.store.keyspace().wants_touch(self.connection.db, key, now_ms) {
                 let batch = self.server.pipeline.add(self.connection, Pending::Nothing);

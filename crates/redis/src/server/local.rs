@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_keyspace::{Args, Command, Protocol};
+use quorate_keyspace::{Args, Command, DATABASES, Protocol};
 use subtle::ConstantTimeEq;
 
 use super::Port;
@@ -13,7 +13,6 @@ use super::pubsub::Kind;
 use super::turn::{Stop, Turn, USERS};
 use crate::request::integer;
 
-const DATABASES: usize = 16;
 pub(super) const SYNTAX: &str = "ERR syntax error";
 
 /// A handler has written its reply, or returns the error to send.

@@ -2,7 +2,7 @@
 
 use quorate_contracts::{Malformed, NodeId, WireReader};
 use quorate_keyspace::{
-    Args, Block, Caller, ClientId, Command, Event, Outcome, Reply, Route, lookup,
+    Args, Block, Caller, ClientId, Command, Event, Keyspace, Outcome, Reply, Route, lookup,
 };
 
 use super::Store;
@@ -12,6 +12,9 @@ use crate::request::integer;
 /// Once the replies of a batch take this much, further large replies are replaced by an error.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 const SMALL_REPLY_BYTES: usize = 1 << 10;
+
+const OUT_OF_MEMORY: &str = "EXECABORT Transaction discarded because of: \
+    OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The results of a batch: one for each transaction, and one for each other operation except `Origin`.
 pub struct Results {
@@ -31,6 +34,15 @@ pub(crate) enum Ending {
         db: usize,
         gaps: Vec<(usize, usize)>,
     },
+}
+
+/// Where a command runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    MayBlock,
+    Immediate,
+    /// It neither blocks nor fails for `maxmemory`, because a transaction must not stop halfway.
+    InTransaction,
 }
 
 pub(super) struct Execution<'a> {
@@ -92,12 +104,14 @@ impl<'a> Execution<'a> {
         let (client, db, now_ms) = (self.client(), self.origin.db, self.stamp.now_ms);
         let keyspace = &mut self.store.keyspace;
         match (operation, strings) {
-            (Operation::Command, args) => return Ok(self.run_command(find(args)?, args, true)),
+            (Operation::Command, args) => {
+                return Ok(self.run_command(find(args)?, args, Mode::MayBlock));
+            }
             (Operation::Multi, []) => return self.run_transaction(),
             (Operation::Tagged, [name, sequence, args @ ..]) => {
                 self.run_tagged(name, sequence, args)?
             }
-            (Operation::Touch, args) => _ = self.execute(find(args)?, args, false),
+            (Operation::Touch, args) => _ = self.execute(find(args)?, args, Mode::Immediate),
             (Operation::Watch, keys) => {
                 keys.iter().for_each(|key| keyspace.watch(client, db, key, now_ms));
             }
@@ -112,25 +126,25 @@ impl<'a> Execution<'a> {
     }
 
     /// Checks permissions again, because they may have changed since the node accepted the command.
-    fn run_command(
-        &mut self,
-        command: &'static Command,
-        args: Args<'_>,
-        may_block: bool,
-    ) -> Ending {
+    fn run_command(&mut self, command: &'static Command, args: Args<'_>, mode: Mode) -> Ending {
         if let Err(denied) = self.store.keyspace.users().check(self.origin.user, command, args) {
             self.reply.error(&denied);
             return Ending::Done;
         }
-        self.execute(command, args, may_block)
+        self.execute(command, args, mode)
     }
 
-    fn execute(&mut self, command: &'static Command, args: Args<'_>, may_block: bool) -> Ending {
+    fn execute(&mut self, command: &'static Command, args: Args<'_>, mode: Mode) -> Ending {
         let Self { store, origin, reply, events, stamp, .. } = self;
-        let mut caller =
-            Caller { db: origin.db, user: origin.user, now_ms: stamp.now_ms, may_block };
+        let mut caller = Caller {
+            db: origin.db,
+            user: origin.user,
+            now_ms: stamp.now_ms,
+            may_block: mode == Mode::MayBlock,
+        };
         let start = reply.bytes.len();
-        let outcome = store.keyspace.execute(&mut caller, command, args, reply, events);
+        let run = if mode == Mode::InTransaction { Keyspace::run } else { Keyspace::execute };
+        let outcome = run(&mut store.keyspace, &mut caller, command, args, reply, events);
         origin.db = caller.db;
         if start > REPLY_BYTES_MAX && reply.bytes.len() - start > SMALL_REPLY_BYTES {
             reply.bytes.truncate(start);
@@ -152,13 +166,18 @@ impl<'a> Execution<'a> {
             self.reply.null_array();
             return Ok(Ending::Done);
         }
+        if self.store.keyspace.is_out_of_memory() && commands.iter().any(|(it, _)| it.denies_oom())
+        {
+            self.reply.error(OUT_OF_MEMORY);
+            return Ok(Ending::Done);
+        }
         let (start, mut gaps) = (self.reply.bytes.len(), Vec::new());
         self.reply.array(commands.len());
         for (position, (command, args)) in commands.iter().enumerate() {
             if matches!(command.route, Route::Connection) && command.name != "select" {
                 gaps.push((position, self.reply.bytes.len() - start));
             } else {
-                self.run_command(command, args, false);
+                self.run_command(command, args, Mode::InTransaction);
             }
         }
         Ok(Ending::Transaction { db: self.origin.db, gaps })
@@ -179,7 +198,7 @@ impl<'a> Execution<'a> {
             return Ok(());
         }
         let start = self.reply.bytes.len();
-        self.run_command(find(args)?, args, false);
+        self.run_command(find(args)?, args, Mode::Immediate);
         self.store.tags.remember(&client, sequence, self.stamp.now_ms, &self.reply.bytes[start..]);
         Ok(())
     }

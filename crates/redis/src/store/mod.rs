@@ -102,6 +102,7 @@ impl Store {
             }
             Entry::Expire => {
                 self.keyspace.expire(stamp.now_ms, EXPIRED_KEYS_MAX, events);
+                self.keyspace.reclaim();
                 Applied::Expiry
             }
             Entry::Batch(batch) => match self.open_session_mut(batch.node, batch.session) {
