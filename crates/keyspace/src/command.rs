@@ -267,12 +267,18 @@ impl Command {
         mut visit: impl FnMut(&'a [u8], Access),
     ) {
         for (keys, access) in self.key_specs.iter().flatten() {
-            // SET with the option GET reveals the old value.
-            let reveals = args.len() > 3
-                && self.name == "set"
-                && args[3..].iter().any(|arg| crate::args::is(arg, "get"));
-            let access = if reveals { Access::ReadUpdate } else { *access };
+            let access = self.access_by_options(args).unwrap_or(*access);
             keys.positions(args).for_each(|at| visit(args[at], access));
+        }
+    }
+
+    /// SET with GET reveals the old value. BITFIELD without SET and INCRBY changes nothing.
+    fn access_by_options(&self, args: Args) -> Option<Access> {
+        let has = |first, word| args.iter().skip(first).any(|arg| crate::args::is(arg, word));
+        match self.name {
+            "set" if has(3, "get") => Some(Access::ReadUpdate),
+            "bitfield" if !has(2, "set") && !has(2, "incrby") => Some(Access::Read),
+            _ => None,
         }
     }
 

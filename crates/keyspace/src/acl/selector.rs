@@ -137,7 +137,7 @@ impl Selector {
             "subscribe" | "ssubscribe" | "psubscribe" => args.get(1..)?,
             _ => return None,
         };
-        // A pattern must be allowed literally: `a*` matches `a?`, but covers more channels.
+        // A pattern must be allowed literally: `a?` matches the text `a*`, which covers more channels.
         let covers = |glob: &[u8], channel: &[u8]| {
             if command.name == "psubscribe" { glob == channel } else { glob_matches(glob, channel) }
         };

@@ -19,6 +19,7 @@
 //!
 //! - A script that exceeds a limit keeps the writes that it has made, as after any other error.
 //! - The memory limit counts garbage too.
+//! - `next(t)` reads the whole table, so emptying a large table with it exhausts the budget. `pairs` is linear.
 //! - A table that has tables, functions or coroutines as keys can be indexed but not iterated. If such a table also
 //!   has holes in its array part, `#` may choose a different border on each replica.
 //! - The `^` operator and the sign of a NaN come from the platform, and the point at which a script exceeds a limit

@@ -1,6 +1,6 @@
 //! Redis' RDB format, for files and for the payloads of DUMP and RESTORE.
 //!
-//! [`Reader`] reads versions 1 to 12 (Redis 8.0). [`write()`] writes version 10, which Redis 7.0 and later load. Module
+//! [`Reader`] reads versions 1 to 12 (Redis 7.4). [`write()`] writes version 10, which Redis 7.0 and later load. Module
 //! data and hash fields with their own expiry are refused. No length in the input is trusted: memory grows only as
 //! data arrives.
 //!
