@@ -474,7 +474,7 @@ def with_passwords(quorate, browser):
                 assert [kv["key"] for kv in json.load(answer)["keys"]] == ["hidden"]
             page.go(url + "#keys")
             page.wait("why nothing is shown, and the way in", "document.querySelector('#keys-note a')?.getAttribute('href') === '/dashboard/sign-in' "
-                      "&& document.getElementById('keys-note').textContent.startsWith('Authentication is on')")
+                      "&& document.getElementById('keys-note').textContent.startsWith('etcd authentication is on')")
             assert "hidden" not in page.run("document.getElementById('page-keys').textContent")
             assert not page.problems, page.problems
 
