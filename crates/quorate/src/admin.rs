@@ -6,7 +6,7 @@
 //! | `QUORATE_ADMIN_CA` | the authority of the nodes' certificates (PEM); turns on TLS |
 //! | `QUORATE_ADMIN_CERTIFICATE`, `QUORATE_ADMIN_KEY` | a client certificate and its key (PEM) |
 //! | `QUORATE_ADMIN_NAME` | the host name in the nodes' certificates, if it differs from the address |
-//! | `QUORATE_ADMIN_TOKEN_FILE` | a file with a token (`quorate token`) |
+//! | `QUORATE_ADMIN_TOKEN_FILE` | a file containing an access token (see `quorate token`) |
 //!
 //! The token is in a file because other users can see a process's arguments.
 
@@ -35,9 +35,9 @@ const NAME: &str = "QUORATE_ADMIN_NAME";
 const TOKEN_FILE: &str = "QUORATE_ADMIN_TOKEN_FILE";
 
 /// The part of `--help` about these variables.
-pub(crate) const HELP: &str = "TLS and authentication at the admin port are set in the environment:
-  QUORATE_ADMIN_CA            certificate of the authority that signed the nodes' certificates; turns on TLS
-  QUORATE_ADMIN_TOKEN_FILE    file with a token (`quorate token`)
+pub(crate) const HELP: &str = "Environment variables for TLS and authentication on the admin port:
+  QUORATE_ADMIN_CA            CA certificate used to verify the nodes (enables TLS)
+  QUORATE_ADMIN_TOKEN_FILE    file containing an access token (see `quorate token`)
   QUORATE_ADMIN_CERTIFICATE   client certificate, with its key in QUORATE_ADMIN_KEY
   QUORATE_ADMIN_NAME          host name in the nodes' certificates, if they were not issued for the nodes' addresses
 `quorate zk`, `kv`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";

@@ -19,29 +19,29 @@ use serde_json::json;
 
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// Make a certificate authority, and certificates for nodes and clients
+/// Generate CA, node and client certificates
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate certs --dir certs                                  three nodes on this machine, and one client
   quorate certs --dir certs --hosts zk1.example,zk2.example,zk3.example
-  quorate certs --dir certs --clients app,backup             more clients, from the existing authority
+  quorate certs --dir certs --clients app,backup             add clients using the existing CA
 
-Members have an authority of their own, since anyone with a certificate from it is accepted as a member. Existing files are kept: to
-renew a certificate, remove its files and run the command again. Keep the authorities' keys (ca.key, members-ca.key) off the nodes.")]
+Members use a separate CA because any certificate it signs grants membership. Existing files are never overwritten. To
+renew a certificate, remove its files and run the command again. Keep the CA keys (ca.key, members-ca.key) off the nodes.")]
 pub(crate) struct Certs {
-    /// Directory for the files; created if missing
+    /// Output directory (created if missing)
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
 
-    /// Host names or addresses of the nodes, in order of their ids; every certificate is also valid for localhost
+    /// Node host names or addresses, in node ID order. Every certificate is also valid for localhost
     #[arg(long, value_name = "HOST", value_delimiter = ',', default_values = ["localhost", "localhost", "localhost"])]
     hosts: Vec<String>,
 
-    /// Names of clients: the common names (CN) of their certificates
+    /// Common names (CN) of the client certificates to generate
     #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "client", value_parser = client)]
     clients: Vec<String>,
 
-    /// Days for which certificates are valid; the authorities' are valid ten times as long
+    /// Certificate lifetime in days. CA certificates last ten times as long
     #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
 

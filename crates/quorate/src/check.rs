@@ -15,41 +15,41 @@ use serde_json::{Value, json};
 
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// Check a history file for linearizability, offline; `verify` tests a running cluster
+/// Check a recorded history for linearizability (see also `verify`)
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate check history.edn
-  quorate check history.jsonl --model kv --html picture.html
+  quorate check history.jsonl --model kv --html timeline.html
   quorate check reads.jsonl --promise fifo,monotonic-reads
   quorate check - --format jepsen < jepsen.log
 
-Formats and models: docs/histories.md. Exit codes: 0 linearizable, 1 not, 2 undecided, 65 the file cannot be read as a history.")]
+Formats and models: docs/histories.md. Exit codes: 0 linearizable, 1 not linearizable, 2 undecided, 65 invalid history file.")]
 pub(crate) struct Check {
-    /// The history; `-` is standard input
+    /// History file, or `-` for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// Kind of data that the operations work on; by default it is recognized by the operations' names
+    /// Data model to check against [default: detected from the operation names]
     #[arg(long, value_name = "MODEL")]
     model: Option<ModelName>,
 
-    /// Format of the file
+    /// Input format
     #[arg(long, value_name = "FORMAT", default_value = "auto")]
     format: FormatName,
 
-    /// Time limit in seconds; beyond it the answer is undecided
+    /// Stop checking after this many seconds and report "undecided"
     #[arg(long, value_name = "S", default_value_t = 60.0, value_parser = seconds)]
     timeout: f64,
 
-    /// Memory limit in MiB; beyond it the answer is undecided
+    /// Stop checking if memory usage exceeds this many MiB and report "undecided"
     #[arg(long, value_name = "MIB", default_value_t = 2048)]
     memory: usize,
 
-    /// Write a picture of the history, as one HTML page
+    /// Write an HTML timeline of the history to this file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 
-    /// Promises to check, separated by commas; the exit code is that of the strictest
+    /// Comma-separated consistency guarantees to check. The strictest one determines the exit code
     #[arg(
         long,
         value_name = "PROMISE",
@@ -85,27 +85,27 @@ fn required() -> impl TypedValueParser<Value = Required> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum ModelName {
-    /// One variable: read, write, cas, append, delete
+    /// Single register (read, write, cas, append, delete)
     Register,
-    /// A map of such variables
+    /// Key-value map with one register per key
     Kv,
-    /// First in, first out
+    /// FIFO queue
     Queue,
-    /// Add, remove, contains, read
+    /// Set (add, remove, contains, read)
     Set,
-    /// Acquire, release, use; with fencing tokens
+    /// Lock with fencing tokens (acquire, release, use)
     Lock,
-    /// As `lock`, but a holder may lose it without releasing it
+    /// Like `lock`, but the lock can expire while held
     ExpiringLock,
-    /// Transactions on several keys
+    /// Multi-key transactions
     Txn,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum FormatName {
-    /// Recognized by the first line
+    /// Detect the format from the first line
     Auto,
-    /// Lines of a Jepsen log
+    /// Jepsen log output
     Jepsen,
     /// Jepsen's history.edn, or one map per line
     Edn,

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::explain_data_dir;
 
-/// Inspect a node's log files and check them for damage; changes nothing
+/// Inspect and verify a node's log files (read-only)
 #[derive(Subcommand)]
 pub(crate) enum Log {
-    /// Show what a data directory holds: segments, groups, snapshots, damage
+    /// Show the segments, groups and snapshots in a data directory, and any corruption
     Inspect(Inspect),
-    /// Check one node's files on disk for damage, without a cluster; exits with 74 if something is damaged or missing
+    /// Check a node's files for corruption offline. Exits with 74 if data is corrupt or missing
     Verify(Verify),
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct Inspect {
 }
 
 #[derive(Args)]
-#[command(after_help = "Example:\n  quorate log verify /var/lib/quorate && echo whole")]
+#[command(after_help = "Example:\n  quorate log verify /var/lib/quorate && echo ok")]
 pub(crate) struct Verify {
     #[command(flatten)]
     target: Target,
@@ -36,7 +36,7 @@ pub(crate) struct Verify {
 
 #[derive(Args)]
 struct Target {
-    /// The data directory of one node
+    /// Node data directory
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
@@ -178,7 +178,7 @@ fn describe_start(start: &Start) -> String {
                          a single node refuses to start"
             .to_string(),
         Start::Refuses(_) => "the node would refuse to start; the other members still hold what is lost here, and the remedy \
-                              is in docs/storage.md, \"A damaged segment\""
+                              is in docs/disks.md, \"A damaged segment\""
             .to_string(),
     }
 }

@@ -47,7 +47,7 @@ struct Arguments {
     #[command(subcommand)]
     verb: Verb,
 
-    /// Format of the log, which `serve` writes to stdout and all other commands to stderr
+    /// Log format. `serve` logs to stdout, and all other commands log to stderr
     #[arg(long, global = true, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
 }
@@ -73,16 +73,16 @@ const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP addr
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Start a cluster on this machine and keep it running until Ctrl-C
+    /// Run a local cluster until interrupted
     Up(up::Up),
-    /// Run one node (production)
+    /// Run a production node
     Serve(serve::Serve),
-    /// Make a data directory for one node, once
+    /// Initialize a node's data directory
     Format(serve::Format),
-    /// Inspect a node's log files and check them for damage; changes nothing
+    /// Inspect and verify a node's log files (read-only)
     #[command(subcommand)]
     Log(log::Log),
-    /// Start a killed node of a local cluster, or choose the leader
+    /// Restart a node or transfer leadership in a local cluster
     #[command(subcommand)]
     Node(node::Node),
     /// List, add and remove members of a running cluster
@@ -92,23 +92,23 @@ enum Verb {
     /// Show which nodes serve each chain
     #[command(subcommand)]
     View(view::View),
-    /// Show requests, latencies and the busiest clients of each node, every second
+    /// Monitor request rates, latencies and the busiest clients on each node
     Top(top::Top),
-    /// Check a node's configuration and machine, not its data, and say how to fix problems
+    /// Check a node's configuration and host for problems and suggest fixes
     Doctor(doctor::Doctor),
-    /// Read and change znodes, on any server that speaks ZooKeeper's protocol
+    /// Read and write znodes on any ZooKeeper-compatible server
     Zk(zk::Zk),
-    /// Read and change keys; every change takes effect exactly once
+    /// Read and write keys with exactly-once semantics
     Kv(kv::Kv),
-    /// Make a certificate authority, and certificates for nodes and clients
+    /// Generate CA, node and client certificates
     Certs(certs::Certs),
-    /// Make a token for a user of the admin port
+    /// Generate an access token for the admin port
     Token(admin::token::Token),
     /// Save the znodes and keys of a running cluster to a file
     Backup(backup::Backup),
-    /// Make a new cluster from a backup
+    /// Create a cluster from a backup
     Restore(backup::Restore),
-    /// Continue with one member's data after a majority was lost for good
+    /// Recover a cluster from one surviving member after permanent loss of quorum
     Recover(recover::Recover),
     /// Make a new cluster with the data of ZooKeeper or etcd
     #[command(subcommand)]
@@ -119,15 +119,15 @@ enum Verb {
     /// Run a scenario in the simulator
     #[command(subcommand)]
     Sim(sim::Sim),
-    /// Make a page that plays the trace of a simulated run
+    /// Generate an HTML page that replays a simulation trace
     Trace(player::Trace),
-    /// Check a history file for linearizability, offline; `verify` tests a running cluster
+    /// Check a recorded history for linearizability (see also `verify`)
     Check(check::Check),
-    /// Test a running cluster's consistency with a workload; `check` takes a history file instead
+    /// Run a consistency test against a live cluster (see also `check`)
     Verify(verify::Verify),
-    /// Print a completion script for a shell
+    /// Generate a shell completion script
     Completions(shell::Completions),
-    /// Write a manual page for every command
+    /// Generate man pages for all commands
     Man(shell::Man),
 }
 

@@ -15,9 +15,9 @@ use crate::kv::Reach;
 #[command(after_help = "Examples:
   quorate member list
   quorate member add 10.0.0.4:7400              votes once it has caught up
-  quorate member add --learner 10.0.0.4:7400    receives all data, and does not vote until it is promoted
+  quorate member add --learner 10.0.0.4:7400    replicates data but does not vote until promoted
   quorate member promote 4
-  quorate member move 4 10.0.0.9:7400           its address has changed
+  quorate member move 4 10.0.0.9:7400           change a member's address
   quorate member remove 4
   quorate member --servers 10.0.0.1:2379,10.0.0.2:2379 list --json
   quorate member --servers zk1.example:2379 --tls list          see `quorate --help` for certificates")]
@@ -31,36 +31,36 @@ pub(crate) struct Member {
 
 #[derive(Subcommand)]
 enum Act {
-    /// List the members, and whether they have started
+    /// List members and show whether each has started
     List,
-    /// Add a member; prints the next steps
+    /// Add a member and print the next steps
     #[command(after_help = "Example:\n  quorate member add 10.0.0.4:7400")]
     Add {
-        /// Address at which the other members reach it
+        /// Peer address of the new member
         #[arg(value_name = "HOST:PORT", value_parser = crate::servers::address)]
         address: String,
-        /// Add it as a learner, which does not vote until it is promoted
+        /// Add the member as a non-voting learner
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a member; refused if the others would have no majority
+    /// Remove a member, unless the cluster would lose quorum
     #[command(after_help = "Example:\n  quorate member remove 4")]
     Remove {
-        /// Its id, as `list` shows it
+        /// Member ID, as shown by `quorate member list`
         id: u64,
     },
-    /// Make a learner a voter, once it has caught up
+    /// Promote a learner that has caught up to a voting member
     #[command(after_help = "Example:\n  quorate member promote 4")]
     Promote {
-        /// Its id, as `list` shows it
+        /// Member ID, as shown by `quorate member list`
         id: u64,
     },
     /// Change the address of a member
     #[command(after_help = "Example:\n  quorate member move 4 10.0.0.9:7400")]
     Move {
-        /// Its id, as `list` shows it
+        /// Member ID, as shown by `quorate member list`
         id: u64,
-        /// New address at which the other members reach it
+        /// New peer address
         #[arg(value_name = "HOST:PORT", value_parser = crate::servers::address)]
         address: String,
     },

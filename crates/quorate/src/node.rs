@@ -12,34 +12,34 @@ use crate::up::{NotStarted, did_not_start, start};
 /// Work on single nodes of a cluster that `quorate up` made
 #[derive(Subcommand)]
 pub(crate) enum Node {
-    /// Start a node that was killed, in the background, and return once it serves
+    /// Restart a stopped node in the background and wait until it is ready
     Start(Start),
-    /// Make a node the leader of every group, so that another one can be stopped without an election
+    /// Transfer leadership of all groups to a node, for example before stopping the current leader
     Lead(Lead),
 }
 
-/// Make a node the leader of every group, so that another one can be stopped without an election
+/// Transfer leadership of all groups to a node, for example before stopping the current leader
 #[derive(Args)]
 #[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
 pub(crate) struct Lead {
-    /// The cluster's directory
+    /// Cluster directory
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
-    /// The node's id
+    /// Node ID
     #[arg(long, value_name = "ID")]
     id: u64,
 }
 
-/// Start a node that was killed, in the background, and return once it serves
+/// Restart a stopped node in the background and wait until it is ready
 #[derive(Args)]
 #[command(after_help = "Example:\n  quorate node start --dir quorate-data --id 2")]
 pub(crate) struct Start {
-    /// The cluster's directory
+    /// Cluster directory
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
-    /// The node's id
+    /// Node ID
     #[arg(long, value_name = "ID")]
     id: u64,
 }

@@ -16,7 +16,7 @@ pub(crate) struct Trace {
     /// File written by `quorate sim ... --trace FILE`
     file: PathBuf,
 
-    /// The page to write
+    /// Output HTML file
     #[arg(long, value_name = "OUT")]
     html: PathBuf,
 }

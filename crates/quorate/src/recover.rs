@@ -13,17 +13,17 @@ use crate::serve::{explain_data_dir, read_config};
 /// Continue with one member's data after the disks of a majority were lost for good; writes may be lost
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate recover --config /etc/quorate/serve.toml                   show this member's data and the consequences; changes nothing
-  quorate recover --config /etc/quorate/serve.toml --give-up 2,3     does it
+  quorate recover --config /etc/quorate/serve.toml                   preview the recovery (dry run)
+  quorate recover --config /etc/quorate/serve.toml --give-up 2,3     perform the recovery
 
-Stop the node first. If several members survive, run the first command on each, and recover the one whose entries go furthest (the higher
-term, then the higher entry). Add the others again as new members. Check whether a backup is newer.")]
+Stop the node first. If several members survive, run the first command on each, and recover the one with the most recent log (highest
+term, then highest index). Add the others again as new members. Check whether a backup is newer.")]
 pub(crate) struct Recover {
     /// Configuration file of the surviving member
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 
-    /// Ids of all other members: they are given up for good, with all data that only they have
+    /// Permanently remove these members (list all but the survivor). Any data stored only on them is lost
     #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
     give_up: Option<Vec<u64>>,
 

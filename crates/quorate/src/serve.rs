@@ -16,9 +16,9 @@ use crate::failure::{Done, Failure, Kind, tell};
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate serve --config /etc/quorate/serve.toml
-  quorate serve --zoo-cfg /etc/zookeeper/conf/zoo.cfg    ZooKeeper's own configuration
+  quorate serve --zoo-cfg /etc/zookeeper/conf/zoo.cfg    use an existing ZooKeeper configuration
 
-Members on different hosts should authenticate each other. Make a secret, copy it to every node, and name the file in
+Members on different hosts should authenticate each other. Generate a secret, copy it to every node, and set its path in
 `member_secret_file`:
   (umask 077; head -c 32 /dev/urandom | base64 > member.secret)")]
 pub(crate) struct Serve {
@@ -26,42 +26,42 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "FILE", required_unless_present = "zoo_cfg")]
     config: Option<PathBuf>,
 
-    /// ZooKeeper's zoo.cfg instead; settings without effect are reported in the log
+    /// Read the configuration from a ZooKeeper zoo.cfg file. Ignored settings are logged
     #[arg(long, value_name = "FILE", conflicts_with = "config")]
     zoo_cfg: Option<PathBuf>,
 
-    /// The node is new to a running cluster, and waits until it is added (like `join = true` in the file)
+    /// Wait to be added to an existing cluster (same as `join = true` in the configuration)
     #[arg(long)]
     join: bool,
 
-    /// Exit when this process exits (used by `quorate up`)
+    /// Exit when the given process exits (used by `quorate up`)
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
 
-    /// Each sync of the log takes longer by the milliseconds in this file (used by `quorate up --playground`)
+    /// Delay each log sync by the number of milliseconds in this file (used by `quorate up --playground`)
     #[arg(long, value_name = "FILE", hide = true)]
     disk_delay_file: Option<PathBuf>,
 }
 
-/// Make a data directory for one node, once
+/// Initialize a node's data directory
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  quorate format --dir /var/lib/quorate --cluster 5f3a09c1 --node 2\n\nThe first node's command prints the new cluster's id; pass that as --cluster for all others."
+    after_help = "Example:\n  quorate format --dir /var/lib/quorate --cluster 5f3a09c1 --node 2\n\nFormatting the first node prints a new cluster ID. Pass it as --cluster when formatting the other nodes."
 )]
 pub(crate) struct Format {
-    /// The directory
+    /// Data directory to initialize
     #[arg(long, value_name = "DIR", required_unless_present = "zoo_cfg")]
     dir: Option<PathBuf>,
 
-    /// Id of the cluster, in hexadecimal; by default a new one, which is printed
+    /// Cluster ID in hexadecimal [default: generate and print a new ID]
     #[arg(long, value_name = "HEX")]
     cluster: Option<String>,
 
-    /// The node's id
+    /// Node ID
     #[arg(long, value_name = "ID", required_unless_present = "zoo_cfg")]
     node: Option<u64>,
 
-    /// Take the directory and the id from ZooKeeper's zoo.cfg (dataDir, myid)
+    /// Read the data directory and node ID from a ZooKeeper configuration (dataDir, myid)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "node"])]
     zoo_cfg: Option<PathBuf>,
 }
@@ -185,7 +185,7 @@ fn explain(config: &ServeConfig, error: ServeError) -> Failure {
         ServeError::DataDir(error) => explain_data_dir(&what, error),
         ServeError::Open { .. } => {
             let help = "nothing was changed; `quorate log verify` shows all damage; see \
-                        docs/storage.md, \"A damaged segment\"";
+                        docs/disks.md, \"A damaged segment\"";
             Failure::new(Kind::Data, what, error, help)
         }
         ServeError::Listen { .. } => {

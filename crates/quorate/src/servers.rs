@@ -20,13 +20,11 @@ pub(crate) const IF_DISK_FULL: &str = "nothing was changed: `quorate status` sho
 /// `--servers` and `--tls`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Servers {
-    /// Client addresses of the servers, separated by commas; clients fail over between them [default: those of
-    /// `quorate up`]
+    /// Comma-separated servers to connect to, with automatic failover [default: the `quorate up` addresses]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     servers: Vec<String>,
 
-    /// Use TLS, with the certificates named in the environment (see `quorate --help`); etcd servers given as https://... imply
-    /// it
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// etcd addresses
     #[arg(long)]
     tls: bool,
 }

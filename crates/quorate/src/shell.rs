@@ -10,23 +10,23 @@ use clap_complete::Shell;
 use crate::Arguments;
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// Print a completion script for a shell
+/// Generate a shell completion script
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate completions bash > /etc/bash_completion.d/quorate
   quorate completions fish > ~/.config/fish/completions/quorate.fish")]
 pub(crate) struct Completions {
-    /// Shell
+    /// Shell to generate completions for
     #[arg(value_name = "SHELL")]
     shell: Shell,
 }
 
-/// Write a manual page for every command
+/// Generate man pages for all commands
 #[derive(Args)]
 #[command(after_help = "Example:
   quorate man /usr/local/share/man/man1      then: man quorate-up")]
 pub(crate) struct Man {
-    /// Directory to write to; created if missing
+    /// Output directory (created if missing)
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }

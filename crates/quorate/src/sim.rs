@@ -23,45 +23,44 @@ use files::TraceFiles;
 /// in a folder that the report names.
 #[derive(Subcommand)]
 pub(crate) enum Sim {
-    /// Raft alone, under every fault: crashes, partitions, loss, slow disks, bad clocks
+    /// Test Raft under crashes, partitions, message loss, slow disks and clock faults
     Raft(Members),
-    /// Membership changes under the same faults: several groups follow one member list
+    /// Test membership changes across multiple Raft groups under faults
     Roster(Storm),
-    /// A rolling upgrade that adds a group, which starts once all members are upgraded
+    /// Test a rolling upgrade that adds a Raft group
     Upgrade(Storm),
-    /// The coordination service under the same faults, with clients that check ZooKeeper's promises
+    /// Test ZooKeeper's consistency guarantees under faults
     Zk(Recorded),
-    /// ZooKeeper's ready-file protocol under the same faults: no reader mixes two configurations
+    /// Test that ZooKeeper's ready-file protocol gives readers a consistent configuration under faults
     ReadyFile(Recorded),
-    /// The key/value service under the same faults: linearizable, exactly once, watched without a gap
+    /// Test the key-value service under faults for linearizability, exactly-once writes and gap-free watches
     Kv(Recorded),
-    /// The configuration service of chains under the same faults: no node acts on an expired view
+    /// Test the chain configuration service under faults, checking that no node acts on an expired view
     Views(Storm),
-    /// Chain replication under the same faults, with clients at every node: linearizable, exactly once, and repaired in
-    /// the end
+    /// Test chain replication under faults for linearizability, exactly-once writes and eventual repair
     Chain(Recorded),
-    /// The list of members, coordination and key/value on the same servers, with one log for all, under the same faults
+    /// Test the membership, coordination and key-value services on a shared log under faults
     Together(Storm),
-    /// The public tests of the MIT 6.824 Raft labs, 2A to 2D, with their limits
+    /// Run the public tests from the MIT 6.824 Raft labs (2A to 2D) with their original limits
     Lab(Catalogue),
-    /// The public tests of the MIT 6.824 key/value labs, 3A and 3B
+    /// Run the public tests from the MIT 6.824 key-value labs (3A and 3B)
     KvLab(Catalogue),
-    /// Bugs reported in other Raft implementations, each named after its issue
+    /// Run regression tests for bugs reported in other Raft implementations
     Lesson(Catalogue),
 }
 
 /// Seeds to run
 #[derive(Args)]
 pub(crate) struct SeedArgs {
-    /// The first seed; the same seed gives the same run
+    /// Starting seed. Runs with the same seed are identical
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
 
-    /// How many seeds, counting up
+    /// Number of consecutive seeds to run
     #[arg(long, value_name = "N", default_value_t = 1)]
     seeds: u64,
 
-    /// Parallel runs [default: one for each core]
+    /// Number of parallel runs [default: one per core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
 
@@ -81,7 +80,7 @@ impl SeedArgs {
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate sim raft --seed 7
-  quorate sim raft --seed 7 --html storm.html      plays it in a browser
+  quorate sim raft --seed 7 --html storm.html      generate an HTML replay
   quorate sim raft --seed 7 --trace storm.jsonl
   quorate sim zk --seeds 100
   quorate sim zk --seed 7 --history seen.jsonl && quorate check seen.jsonl --html seen.html
@@ -94,11 +93,11 @@ pub(crate) struct Storm {
     #[command(flatten)]
     files: TraceFiles,
 
-    /// Number of extra runs to simplify the first failure; 0 shows it as it is
+    /// Number of extra runs to spend shrinking the first failure (0 disables shrinking)
     #[arg(long, value_name = "N", default_value_t = 400)]
     shrink: u32,
 
-    /// Show how often each situation was reached, not only those that never were
+    /// Show hit counts for all coverage points instead of listing only the missed ones
     #[arg(long)]
     situations: bool,
 }
@@ -130,8 +129,8 @@ pub(crate) struct Recorded {
     #[command(flatten)]
     storm: Storm,
 
-    /// Write the clients' history to this file, for `quorate check` (docs/histories.md); uses the first failing seed,
-    /// or else the first seed
+    /// Save the client history for `quorate check` (see docs/histories.md). Uses the first failing seed, or the first
+    /// seed if all pass
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }

@@ -21,16 +21,16 @@ use nodes::{Nodes, Row};
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate status
-  quorate status --watch                      updated every second, until q
+  quorate status --watch                      refresh every second (press q to quit)
   quorate status --admin 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080 --json
-  quorate status --via 10.0.0.1:8080          as that node sees the cluster
+  quorate status --via 10.0.0.1:8080          show that node's view of the cluster
 
 See `quorate --help` for TLS and tokens.")]
 pub(crate) struct Status {
     #[command(flatten)]
     nodes: Nodes,
 
-    /// Admin address of one node, which asks the others: shows which of them it can reach
+    /// Query the cluster through the node at this admin address, showing which peers it can reach
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["dir", "admin"])]
     via: Option<String>,
 
@@ -38,7 +38,7 @@ pub(crate) struct Status {
     #[arg(long)]
     json: bool,
 
-    /// Update the view every second
+    /// Refresh every second
     #[arg(long)]
     watch: bool,
 

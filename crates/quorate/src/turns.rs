@@ -15,14 +15,14 @@ use crate::servers::unreached;
 #[derive(Args)]
 #[command(after_help = "Example:\n  quorate zk lock /locks/nightly -- ./backup.sh")]
 pub(crate) struct Lock {
-    /// The lock's znode; created if missing
+    /// Path of the lock znode (created if missing)
     path: String,
 
     /// Take a shared lock
     #[arg(long)]
     shared: bool,
 
-    /// Do not wait: exit with 1 if the lock is held
+    /// Exit with 1 instead of waiting if the lock is held
     #[arg(long = "try", conflicts_with = "shared")]
     at_once: bool,
 
@@ -31,16 +31,16 @@ pub(crate) struct Lock {
     command: Vec<String>,
 }
 
-/// Run a command while being the leader; without a command, lead until Ctrl-C
+/// Wait to be elected leader, then run a command. Without a command, lead until Ctrl-C
 #[derive(Args)]
 #[command(
     after_help = "Example:\n  quorate zk elect /elections/scheduler --name host7 -- ./scheduler"
 )]
 pub(crate) struct Elect {
-    /// The election's znode; created if missing
+    /// Path of the election znode (created if missing)
     path: String,
 
-    /// Name of this candidate, for others to read
+    /// Candidate name, visible to other clients
     #[arg(long, default_value = "")]
     name: String,
 

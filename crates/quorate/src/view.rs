@@ -19,10 +19,10 @@ pub(crate) enum View {
     /// List all views
     #[command(after_help = "Example:\n  quorate view list")]
     List(Options),
-    /// Show the members of one view and their roles; exits with 1 if there is no such view
+    /// Show a view's members and their roles. Exits with 1 if the view does not exist
     #[command(after_help = "Example:\n  quorate view show redis")]
     Show {
-        /// The view's name
+        /// View name
         name: String,
         #[command(flatten)]
         options: Options,

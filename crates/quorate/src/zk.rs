@@ -14,7 +14,7 @@ use crate::servers::{IF_DISK_FULL, credentials, next_step};
 use crate::turns::{self, Session};
 use acl::Acl;
 
-/// Read and change znodes, on any server that speaks ZooKeeper's protocol
+/// Read and write znodes on any ZooKeeper-compatible server
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate zk create /greeting hello
@@ -25,7 +25,7 @@ use acl::Acl;
   quorate zk --user ann:secret create --acl auth::cdrwa /private hello
   quorate zk shell")]
 pub(crate) struct Zk {
-    /// Client addresses of the servers, tried in this order
+    /// Servers to connect to, tried in order
     #[arg(
         long,
         global = true,
@@ -36,11 +36,11 @@ pub(crate) struct Zk {
     )]
     servers: Vec<String>,
 
-    /// Use TLS, with the certificates named in the environment (see `quorate --help`)
+    /// Connect over TLS (see `quorate --help` for certificate settings)
     #[arg(long, global = true)]
     tls: bool,
 
-    /// Authenticate with the digest scheme; prefer the variable QUORATE_ZK_USER, which `ps` does not show
+    /// Authenticate with the digest scheme. Set QUORATE_ZK_USER instead to hide the password from `ps`
     #[arg(long, global = true, value_name = "NAME:PASSWORD")]
     user: Option<String>,
 
@@ -54,11 +54,11 @@ pub(crate) struct Zk {
 
 #[derive(Subcommand)]
 enum Act {
-    /// Run commands interactively, in one session
+    /// Start an interactive session
     Shell,
     /// Run a command while holding a lock
     Lock(turns::Lock),
-    /// Run a command while being the leader
+    /// Wait to be elected leader, then run a command
     Elect(turns::Elect),
     #[command(flatten)]
     Command(Command),
@@ -68,85 +68,85 @@ enum Act {
 enum Command {
     /// Print a znode's data
     Get {
-        /// The znode
+        /// Path of the znode
         path: String,
     },
     /// Set a znode's data
     Set {
-        /// The znode
+        /// Path of the znode
         path: String,
         /// New data
         data: String,
-        /// Only if it has this version
+        /// Fail unless the znode has this version
         #[arg(short = 'v', long, default_value_t = -1, allow_negative_numbers = true)]
         version: i32,
     },
     /// Create a znode
     #[command(after_help = acl::HELP)]
     Create {
-        /// The znode
+        /// Path of the znode
         path: String,
-        /// Its data
+        /// Initial data
         #[arg(default_value = "")]
         data: String,
-        /// Delete it when the session ends (for the shell)
+        /// Delete the znode when the session ends (useful in `quorate zk shell`)
         #[arg(short, long)]
         ephemeral: bool,
         /// Append a sequence number to the name
         #[arg(short, long)]
         sequential: bool,
-        /// Delete it once its last child is deleted
+        /// Delete the znode when its last child is deleted
         #[arg(short, long, conflicts_with_all = ["ephemeral", "sequential"])]
         container: bool,
-        /// Its access control list
+        /// Access control list
         #[arg(long, default_value = "world:anyone:cdrwa")]
         acl: Acl,
     },
     /// Print a znode's access control list
     #[command(after_help = acl::HELP)]
     GetAcl {
-        /// The znode
+        /// Path of the znode
         path: String,
     },
     /// Replace a znode's access control list
     #[command(after_help = acl::HELP)]
     SetAcl {
-        /// The znode
+        /// Path of the znode
         path: String,
-        /// The new list
+        /// New access control list
         acl: Acl,
-        /// Only if the list has this version (aversion)
+        /// Fail unless the ACL has this version (aversion)
         #[arg(short = 'v', long, default_value_t = -1, allow_negative_numbers = true)]
         version: i32,
     },
     /// List a znode's children
     Ls {
-        /// The znode
+        /// Path of the znode
         #[arg(default_value = "/")]
         path: String,
-        /// Include all levels below
+        /// List descendants recursively
         #[arg(short, long)]
         recursive: bool,
     },
-    /// Print a znode's Stat
+    /// Print a znode's metadata
     Stat {
-        /// The znode
+        /// Path of the znode
         path: String,
     },
     /// Delete a znode
     Rm {
-        /// The znode
+        /// Path of the znode
         path: String,
-        /// Delete everything below it too
+        /// Delete descendants recursively
         #[arg(short, long)]
         recursive: bool,
-        /// Only if it has this version
+        /// Fail unless the znode has this version
         #[arg(short = 'v', long, default_value_t = -1, allow_negative_numbers = true)]
         version: i32,
     },
-    /// Print what happens to a znode and its children, until Ctrl-C
+    /// Watch a znode and its children for changes until interrupted
     Watch {
-        /// The znode
+        /// Path of the znode
         path: String,
         /// Exit after this many events
         #[arg(short = 'n', long)]

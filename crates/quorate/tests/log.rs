@@ -159,7 +159,7 @@ fn it_says_what_a_start_would_do() {
     assert_eq!(json(&written), (Some(74), false.into(), "refuses".into()));
     let refused = written.quorate("verify");
     let text = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(text.contains("would refuse to start") && text.contains("docs/storage.md"), "{text}");
+    assert!(text.contains("would refuse to start") && text.contains("docs/disks.md"), "{text}");
 }
 
 /// Each directory that is commonly mistaken for a data directory gets its own advice.

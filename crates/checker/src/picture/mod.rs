@@ -25,7 +25,7 @@ const BARS_MAX: usize = 20_000;
 /// Longer texts are cut in the middle.
 const TEXT_MAX: usize = 160;
 
-/// A picture of a history, as data.
+/// The data needed to render a history as an HTML timeline.
 #[derive(Clone, Debug, Serialize)]
 pub struct Picture {
     title: String,

@@ -115,7 +115,7 @@ pub(crate) fn piece(
     Piece { response: RangeResponse { header, kvs, more: count > limit, count }, next }
 }
 
-/// The size of a measured part of a range.
+/// Byte and key counts for one chunk of a range scan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Measured {
     /// The encoded size of its keys and values.

@@ -11,19 +11,19 @@ use serde_json::json;
 
 use crate::failure::{Done, Failure, Kind, say, tell};
 
-/// Make a token for a user of the admin port
+/// Generate an access token for the admin port
 #[derive(Args)]
 #[command(after_help = "Example:
   quorate token --role viewer --name grafana --file admins.tokens > grafana.token
 
-The token is printed on stdout and stored nowhere; FILE gets only its hash. Give every node that file (`tokens` in `[admin_access]`).
-Nodes read it again when it changes: removing a line revokes that token. In a browser, the token is the password, with any user name.")]
+The token is printed to stdout, and only its hash is saved in FILE. Copy FILE to every node (`tokens` in `[admin_access]`).
+Nodes reload the file when it changes. To revoke a token, delete its line. In a browser, enter any user name and the token as the password.")]
 pub(crate) struct Token {
-    /// Role of the user: a viewer can only look, an admin can also make changes
+    /// User role: viewer (read-only) or admin (read-write)
     #[arg(long, value_name = "viewer|admin")]
     role: Role,
 
-    /// Name of the user, one word
+    /// User name (a single word)
     #[arg(long, value_name = "NAME", value_parser = word)]
     name: String,
 

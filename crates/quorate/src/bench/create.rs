@@ -16,12 +16,12 @@ const CONNECTIONS: usize = 6;
 /// Servers get this long to free request buffers before their memory is measured.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Create many znodes or keys; shows the rate, and the memory for each
+/// Create znodes or keys in bulk and report throughput and memory per item
 #[derive(Subcommand)]
 pub(crate) enum Create {
-    /// Znodes, on any server that speaks ZooKeeper's protocol
+    /// Create znodes on any ZooKeeper-compatible server
     Zk(Count),
-    /// Keys, on any server that speaks etcd's API
+    /// Create keys on any etcd-compatible server
     Kv(Count),
 }
 
@@ -39,11 +39,11 @@ pub(crate) struct Count {
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
 
-    /// Bytes of data in each
+    /// Value size in bytes
     #[arg(long, value_name = "B", default_value_t = 100)]
     size: usize,
 
-    /// Process ids of the servers, separated by commas: also shows their memory before and after
+    /// Comma-separated server PIDs, for reporting memory usage before and after the run
     #[arg(long, value_delimiter = ',', value_name = "PID")]
     pids: Vec<u32>,
 

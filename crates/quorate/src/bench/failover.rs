@@ -15,19 +15,19 @@ use crate::servers::{Endpoints, Servers, unreached};
 /// Write in a loop with one client; shows the longest time without an acknowledgement, and lost writes
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate bench failover --seconds 20        kill -9 a node meanwhile
+  quorate bench failover --seconds 20        kill -9 a node while this runs
   quorate bench failover --servers 127.0.0.1:2182,127.0.0.1:2183 --json
-  quorate bench failover --kv                the same on a server that speaks etcd's API
+  quorate bench failover --kv                use the etcd API
   quorate bench failover --servers zk1.example:2281,zk2.example:2281 --tls      see `quorate --help` for certificates")]
 pub(crate) struct Failover {
     #[command(flatten)]
     servers: Servers,
 
-    /// Write keys through etcd's API instead of znodes; after 250 ms without an answer the next server is tried
+    /// Use the etcd API instead of ZooKeeper, failing over to the next server after a 250 ms timeout
     #[arg(long)]
     kv: bool,
 
-    /// How long to write
+    /// Test duration in seconds
     #[arg(long, value_name = "S", default_value_t = 10)]
     seconds: u64,
 

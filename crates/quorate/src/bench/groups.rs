@@ -16,25 +16,25 @@ use crate::failure::{Done, Failure, Kind, say, tell};
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate bench groups --groups 500
-  quorate bench groups --groups 0     what the cluster costs without them")]
+  quorate bench groups --groups 0     measure the baseline")]
 pub(crate) struct Groups {
     /// Number of idle groups on each node
     #[arg(long, value_name = "N", default_value_t = 500)]
     groups: u64,
 
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3)]
     nodes: u64,
 
-    /// How long to measure
+    /// Measurement duration in seconds
     #[arg(long, value_name = "S", default_value_t = 10)]
     seconds: u64,
 
-    /// How long to wait after the last election before measuring
+    /// Seconds to wait after the last election before measuring
     #[arg(long, value_name = "S", default_value_t = 5)]
     settle: u64,
 
-    /// Added to every port of the cluster
+    /// Shift all port numbers by this offset
     #[arg(long, value_name = "K", default_value_t = 3_000)]
     port_offset: u16,
 

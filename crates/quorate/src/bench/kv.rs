@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[command(after_help = "Examples:
   quorate bench kv --clients 100
   quorate bench kv --clients 1000 --reads 100 --serializable --json
-  quorate bench kv --servers 127.0.0.1:2379 --clients 10 --rate 2000     an open loop
+  quorate bench kv --servers 127.0.0.1:2379 --clients 10 --rate 2000     send at a fixed rate
   quorate bench kv --servers zk1.example:2379 --tls                      see `quorate --help` for certificates")]
 pub(crate) struct Kv {
     #[command(flatten)]
@@ -48,15 +48,15 @@ pub(crate) struct Kv {
     #[command(flatten)]
     load: Load,
 
-    /// Bytes of each value
+    /// Value size in bytes
     #[arg(long, value_name = "B", default_value_t = 256)]
     size: usize,
 
-    /// How many keys the load is spread over
+    /// Number of distinct keys
     #[arg(long, value_name = "K", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     keys: u64,
 
-    /// Serializable reads: a server answers from its own copy, which may be behind
+    /// Use serializable reads, which are served locally and may be stale
     #[arg(long)]
     serializable: bool,
 }

@@ -20,11 +20,11 @@ use crate::failure::{Done, say, tell};
 /// The load
 #[derive(Args)]
 pub(super) struct Load {
-    /// How many clients, each with a connection of its own
+    /// Number of clients (one connection each)
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(super) clients: usize,
 
-    /// Requests that each client has in flight
+    /// Number of concurrent requests per client
     #[arg(long, value_name = "M", default_value_t = 1)]
     in_flight: usize,
 
@@ -32,20 +32,19 @@ pub(super) struct Load {
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub(super) reads: u32,
 
-    /// Total requests per second, in an open loop; latency counts from when a request was due [default: as fast as
-    /// replies arrive]
+    /// Total requests per second (open loop). Latency is measured from the scheduled send time [default: unlimited]
     #[arg(long, value_name = "R", conflicts_with = "in_flight", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rate: Option<u64>,
 
-    /// How long to measure
+    /// Measurement duration in seconds
     #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seconds: u64,
 
-    /// How long to run before measuring
+    /// Warm-up duration in seconds
     #[arg(long, value_name = "S", default_value_t = 2)]
     pub(super) warmup: u64,
 
-    /// Process ids of the servers, separated by commas: also shows their processor time and memory
+    /// Comma-separated server PIDs, for reporting CPU time and memory usage
     #[arg(long, value_delimiter = ',', value_name = "PID")]
     pub(super) pids: Vec<u32>,
 

@@ -27,20 +27,20 @@ pub(crate) use load::cpu_seconds;
 /// Measure a running cluster
 #[derive(Subcommand)]
 pub(crate) enum Bench {
-    /// Measure setData and getData, on any server that speaks ZooKeeper's protocol
+    /// Benchmark setData and getData on any ZooKeeper-compatible server
     Zk(zk::Zk),
-    /// Measure Put and Range, on any server that speaks etcd's API
+    /// Benchmark Put and Range on any etcd-compatible server
     Kv(kv::Kv),
     /// Measure watch latency with thousands of watchers, on any server that speaks etcd's API
     Watch(watch::Watch),
-    /// Create many znodes or keys; shows the rate, and the memory for each
+    /// Create znodes or keys in bulk and report throughput and memory per item
     #[command(subcommand)]
     Create(create::Create),
-    /// Measure the longest write outage while servers die, and check for lost writes
+    /// Measure the longest write outage during server failures and check for lost writes
     Failover(failover::Failover),
-    /// Kill the leader, and measure how fast thousands of sessions reconnect
+    /// Kill the leader and measure how quickly sessions reconnect
     Sessions(sessions::Sessions),
-    /// Measure the cost of idle Raft groups, in a temporary cluster
+    /// Measure the overhead of idle Raft groups in a temporary cluster
     Groups(groups::Groups),
 }
 

@@ -25,29 +25,29 @@ use crate::failure::{Done, Failure, Kind, say, tell};
 /// Open idle sessions and kill the leader; shows how soon all are served again, and whether any expired
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate bench sessions                          10,000 sessions on the cluster of `quorate up`; kills its leader
-  quorate bench sessions --at-leader              all of them have to find another server
+  quorate bench sessions                          open 10,000 sessions on the local cluster and kill its leader
+  quorate bench sessions --at-leader              force every session to reconnect
   quorate bench sessions --sessions 3000 --json
 
-The killed node stays down: `quorate node start` starts it again.")]
+The killed node stays down. Restart it with `quorate node start`.")]
 pub(crate) struct Sessions {
-    /// The cluster's directory
+    /// Cluster directory
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     dir: PathBuf,
 
-    /// How many sessions
+    /// Number of sessions
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     sessions: usize,
 
-    /// Session timeout
+    /// Session timeout in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 20_000)]
     timeout_ms: u32,
 
-    /// How long to keep the sessions open afterwards; should exceed the session timeout, so that lost sessions expire
+    /// Seconds to keep sessions open after the failover. Set this above the session timeout so that lost sessions expire
     #[arg(long, value_name = "S", default_value_t = 25)]
     hold: u64,
 
-    /// Connect all sessions to the leader; otherwise they are spread over the servers
+    /// Connect all sessions to the leader instead of spreading them across servers
     #[arg(long)]
     at_leader: bool,
 

@@ -35,11 +35,11 @@ pub(crate) struct Watch {
     #[command(flatten)]
     servers: Servers,
 
-    /// How many watchers, each on a stream of its own
+    /// Number of watchers (one stream each)
     #[arg(long, value_name = "N", default_value_t = 1000)]
     watchers: usize,
 
-    /// How many connections they share
+    /// Number of connections shared by the watchers
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     connections: u64,
 
@@ -47,11 +47,11 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "R", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     writes: u64,
 
-    /// How long to measure
+    /// Measurement duration in seconds
     #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
 
-    /// Process ids of the servers, separated by commas: also shows their processor time and memory
+    /// Comma-separated server PIDs, for reporting CPU time and memory usage
     #[arg(long, value_delimiter = ',', value_name = "PID")]
     pids: Vec<u32>,
 

@@ -30,7 +30,7 @@ use crate::servers::{Endpoints, Servers};
 #[command(after_help = "Examples:
   quorate bench zk --clients 100
   quorate bench zk --clients 24 --in-flight 32 --size 1024 --reads 90 --json
-  quorate bench zk --clients 24 --in-flight 32 --rate 50000     an open loop
+  quorate bench zk --clients 24 --in-flight 32 --rate 50000     send at a fixed rate
   quorate bench zk --servers zk1.example:2281 --tls             see `quorate --help` for certificates")]
 pub(crate) struct Zk {
     #[command(flatten)]
@@ -39,11 +39,11 @@ pub(crate) struct Zk {
     #[command(flatten)]
     load: Load,
 
-    /// Bytes of data in each write
+    /// Value size in bytes
     #[arg(long, value_name = "B", default_value_t = 100)]
     size: usize,
 
-    /// How many znodes the load is spread over
+    /// Number of distinct znodes
     #[arg(long, value_name = "K", default_value_t = 100)]
     keys: u64,
 }

@@ -33,23 +33,23 @@ use crate::cluster::{
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::{read_config, read_zoo_cfg};
 
-/// Check a node's configuration and machine, not its data, and say how to fix problems
+/// Check a node's configuration and host for problems and suggest fixes
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate doctor --config /etc/quorate/serve.toml
-  quorate doctor                      the nodes on this machine, or whether `quorate up` could start
+  quorate doctor                      check the local nodes, or whether `quorate up` could start
 
-Run it as the node's user (`sudo -u quorate`): permissions and limits depend on the user.\nThe exit code is 1 if something will not work.")]
+Run it as the node's user (`sudo -u quorate`): permissions and limits depend on the user.\nStored data is not checked. Exits with 1 if a check fails.")]
 pub(crate) struct Doctor {
-    /// Configuration file of a node
+    /// Node configuration file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// ZooKeeper's zoo.cfg instead
+    /// Read the configuration from a ZooKeeper zoo.cfg file
     #[arg(long, value_name = "FILE", conflicts_with = "config")]
     zoo_cfg: Option<PathBuf>,
 
-    /// Directory of a cluster made by `quorate up`
+    /// Cluster directory created by `quorate up`
     #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "zoo_cfg"])]
     dir: Option<PathBuf>,
 

@@ -11,7 +11,7 @@ use super::etcd_files::{self, Found};
 use super::found_cluster;
 use crate::failure::{Done, Failure, tell};
 
-/// Make the data directories of a new cluster from a snapshot of etcd or Quorate
+/// Import an etcd or Quorate snapshot into a new cluster
 #[derive(Args)]
 #[command(after_help = "Examples:
   etcdctl snapshot save etcd.db
@@ -19,14 +19,14 @@ use crate::failure::{Done, Failure, tell};
   quorate up --dir quorate-data
   quorate import etcd --from /var/lib/etcd         a stopped member, including its write-ahead log
 
-Keys keep their revisions and leases, users their passwords. The list of members is not imported. Without --to nothing is written, and
+Revisions, leases and user passwords are preserved. The list of members is not imported. Without --to nothing is written, and
 the report shows what the snapshot contains.")]
 pub(crate) struct Etcd {
     /// File written by `etcdctl snapshot save`, or the data directory of a stopped member
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
 
-    /// The member's log, if it is in a separate directory (etcd's --wal-dir)
+    /// WAL directory, if separate from the data directory (etcd's --wal-dir)
     #[arg(long, value_name = "DIR")]
     wal_from: Option<PathBuf>,
 

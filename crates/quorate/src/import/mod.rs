@@ -29,47 +29,47 @@ use report::Report;
 /// Make a new cluster with the data of ZooKeeper or etcd
 #[derive(Subcommand)]
 pub(crate) enum Import {
-    /// Make the data directories of a new cluster from ZooKeeper's files or a running ensemble
+    /// Import ZooKeeper data files or a running ensemble into a new cluster
     Zookeeper(Zookeeper),
-    /// Make the data directories of a new cluster from a snapshot of etcd or Quorate
+    /// Import an etcd or Quorate snapshot into a new cluster
     Etcd(etcd::Etcd),
     /// Show the differences between two running ensembles
     Compare(Compare),
 }
 
-/// Make the data directories of a new cluster from ZooKeeper's files or a running ensemble
+/// Import ZooKeeper data files or a running ensemble into a new cluster
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate import zookeeper --from /var/lib/zookeeper --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
-  quorate import zookeeper --zoo-cfg /etc/zookeeper/conf/zoo.cfg --to quorate-data/n1      finds the files by itself
+  quorate import zookeeper --zoo-cfg /etc/zookeeper/conf/zoo.cfg --to quorate-data/n1      locate the files automatically
   quorate import zookeeper --from /var/lib/zookeeper --check 10.0.0.1:2181
   quorate import zookeeper --live 10.0.0.1:2181 --auth digest:super:secret --to quorate-data/n1
   quorate import zookeeper --from /var/lib/zookeeper --etcd etcd.db --to quorate-data/n1      both services in one cluster
 
-Stop the ensemble before --from: what it still writes afterwards is not imported. Without --to nothing is written, and
+Stop the ensemble before using --from, or later writes will be missed. Without --to nothing is written, and
 the report shows what would be imported.")]
 pub(crate) struct Zookeeper {
-    /// ZooKeeper's dataDir, with its snapshots and logs
+    /// ZooKeeper dataDir containing the snapshots and logs
     #[arg(long, value_name = "DIR", required_unless_present_any = ["live", "zoo_cfg"], conflicts_with = "live")]
     from: Option<PathBuf>,
 
-    /// ZooKeeper's dataLogDir, if it is a separate one
+    /// ZooKeeper dataLogDir, if different from dataDir
     #[arg(long, value_name = "DIR", requires = "from")]
     log_from: Option<PathBuf>,
 
-    /// ZooKeeper's zoo.cfg, which names both
+    /// Read dataDir and dataLogDir from this zoo.cfg file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "live"])]
     zoo_cfg: Option<PathBuf>,
 
-    /// Copy a running ensemble instead, over the client protocol
+    /// Import from a running ensemble over the client protocol
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     live: Vec<String>,
 
     #[command(flatten)]
     completeness: Completeness,
 
-    /// Snapshot of etcd, to import its keys into the same cluster (see `quorate import etcd --help`)
+    /// Also import this etcd snapshot (see `quorate import etcd --help`)
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
 
@@ -81,15 +81,15 @@ pub(crate) struct Zookeeper {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     check: Vec<String>,
 
-    /// Use TLS for a running ensemble, with the certificates named in the environment (see `quorate --help`)
+    /// Connect to the ensemble over TLS (see `quorate --help` for certificate settings)
     #[arg(long)]
     tls: bool,
 
-    /// Credentials for a running ensemble, as SCHEME:CREDENTIALS; prefer the variable QUORATE_ZK_AUTH, which `ps` does not show
+    /// Authenticate to the ensemble with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide them from `ps`
     #[arg(long, value_name = "AUTH")]
     auth: Vec<String>,
 
-    /// Lower bound for new zxids (0x...), if clients have seen later ones than the imported data has
+    /// Start new zxids above this value (0x...). Use this if clients have seen zxids newer than the imported data
     #[arg(long, value_name = "ZXID", value_parser = zxid, default_value = "0x0")]
     zxid_above: Zxid,
 
@@ -103,21 +103,21 @@ pub(crate) struct Zookeeper {
 #[command(after_help = "Example:
   quorate import compare --source 10.0.0.1:2181 --with 127.0.0.1:2181
 
-Ephemerals, /zookeeper/config and counted quota usage are left out. Exit code 1 if anything differs.")]
+Ephemerals, /zookeeper/config and counted quota usage are ignored. Exits with 1 if anything differs.")]
 pub(crate) struct Compare {
-    /// Ensemble that was imported
+    /// Source ensemble of the import
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
     source: Vec<String>,
 
-    /// Ensemble to compare with it
+    /// Ensemble to compare against the source
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
     with: Vec<String>,
 
-    /// Use TLS for both, with the certificates named in the environment (see `quorate --help`)
+    /// Connect to both ensembles over TLS (see `quorate --help` for certificate settings)
     #[arg(long)]
     tls: bool,
 
-    /// Credentials for both, as SCHEME:CREDENTIALS; prefer the variable QUORATE_ZK_AUTH, which `ps` does not show
+    /// Authenticate to both ensembles with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide them from `ps`
     #[arg(long, value_name = "AUTH")]
     auth: Vec<String>,
 

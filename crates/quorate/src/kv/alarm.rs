@@ -11,11 +11,11 @@ use crate::failure::say;
 
 #[derive(Subcommand)]
 pub(super) enum Alarm {
-    /// List the alarms that are raised, and by which members
+    /// List active alarms and the members that raised them
     #[command(after_help = "Example:\n  quorate kv alarm list --json")]
     List,
-    /// Disarm all alarms that are raised, and print them
-    #[command(after_help = "Example, once the alarm NOSPACE is raised:
+    /// Disarm and print all active alarms
+    #[command(after_help = "Example (clearing a NOSPACE alarm):
   quorate kv del --prefix old/
   quorate kv compact 1234        `quorate kv status` shows the newest revision
   quorate kv alarm disarm

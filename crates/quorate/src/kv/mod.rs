@@ -16,7 +16,7 @@ use quorate_client::kv::{Kv as Client, KvError, Options, Refusal};
 
 use crate::failure::{Done, Failure, Kind};
 
-/// Read and change keys; every change takes effect exactly once
+/// Read and write keys with exactly-once semantics
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate kv put greeting hello
@@ -38,7 +38,7 @@ pub(crate) struct Kv {
 /// Connection and output options.
 #[derive(Args)]
 pub(crate) struct Reach {
-    /// Client addresses of the servers, tried in this order
+    /// Servers to connect to, tried in order
     #[arg(
         long,
         global = true,
@@ -49,19 +49,20 @@ pub(crate) struct Reach {
     )]
     servers: Vec<String>,
 
-    /// Use TLS, with the certificates named in the environment (see `quorate --help`); servers given as https://... imply it
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// addresses
     #[arg(long, global = true)]
     tls: bool,
 
-    /// Authenticate as this user; prefer the variable QUORATE_KV_USER, which `ps` does not show
+    /// Authenticate as this user. Set QUORATE_KV_USER instead to hide the password from `ps`
     #[arg(long, global = true, value_name = "NAME:PASSWORD")]
     user: Option<String>,
 
-    /// Time limit for a request in seconds, including retries
+    /// Request timeout in seconds, including retries
     #[arg(long, global = true, value_name = "S", default_value_t = 10)]
     timeout: u64,
 
-    /// Send each write once, without deduplication, as etcd servers need; if the reply is lost, the outcome is unknown
+    /// Disable write retries and deduplication (required for etcd servers). If a reply is lost, the write may or may not
+    /// have been applied
     #[arg(long, global = true)]
     plain: bool,
 
@@ -75,9 +76,9 @@ enum Act {
     /// Set a key
     #[command(after_help = "Example:\n  quorate kv put --lease 694d7a1c greeting hello")]
     Put {
-        /// The key
+        /// Key to set
         key: String,
-        /// Its value
+        /// Value to store
         value: String,
         /// Attach the key to this lease
         #[arg(long, value_name = "HEX", value_parser = text::lease)]
@@ -92,34 +93,35 @@ enum Act {
     /// Delete keys
     #[command(after_help = "Example:\n  quorate kv del --prefix jobs/")]
     Del {
-        /// The key
+        /// Key to delete
         key: String,
-        /// All keys with this prefix
+        /// Match all keys that start with KEY
         #[arg(long)]
         prefix: bool,
-        /// Print what is deleted
+        /// Print the deleted key-value pairs
         #[arg(long)]
         prev: bool,
     },
-    /// Run a transaction: compare, then run one of two lists of operations; exits with 1 if the comparison was false
+    /// Run an if/then/else transaction. Exits with 1 if a condition is false
     #[command(after_help = txn::EXAMPLES)]
     Txn {
-        /// Condition: `value(KEY) = TEXT`, or version, create, mod or lease of a key, with =, !=, < or >
+        /// Condition to test, such as `value(KEY) = TEXT`. Fields: value, version, create, mod, lease. Operators: =, !=,
+        /// <, >
         #[arg(long = "if", value_name = "COMPARISON")]
         compare: Vec<String>,
-        /// Operation if all conditions are true: `put KEY VALUE`, `get KEY` or `del KEY`
+        /// Operation to run if all conditions are true: `put KEY VALUE`, `get KEY` or `del KEY`
         #[arg(long, value_name = "OPERATION")]
         then: Vec<String>,
-        /// Operation if one is false
+        /// Operation to run if any condition is false
         #[arg(long = "else", value_name = "OPERATION")]
         otherwise: Vec<String>,
     },
-    /// Print changes of keys, until Ctrl-C
+    /// Watch keys for changes until interrupted
     #[command(after_help = "Example:\n  quorate kv watch --prefix jobs/ --rev 42 -n 3")]
     Watch {
-        /// The key
+        /// Key to watch
         key: String,
-        /// All keys with this prefix
+        /// Match all keys that start with KEY
         #[arg(long)]
         prefix: bool,
         /// Start at this revision
@@ -135,64 +137,64 @@ enum Act {
     /// Manage leases; when a lease expires, its keys are deleted
     #[command(subcommand)]
     Lease(Lease),
-    /// Hold a lock while a command runs, or until Ctrl-C
+    /// Acquire a lock and hold it until the command exits or you press Ctrl-C
     #[command(
-        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe command finds the lock's key and revision in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION: whatever it\nwrites should be conditional on that key still having that create revision.\nIf the lock is lost the command is interrupted, and the exit code is 2."
+        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe lock's key and revision are passed to the command in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION.\nMake the command's writes conditional on that key still having that create revision.\nIf the lock is lost the command is interrupted, and the exit code is 2."
     )]
     Lock {
-        /// The lock
+        /// Lock name
         name: String,
         /// Seconds until the lock is released if this process dies
         #[arg(long, value_name = "S", default_value_t = 10)]
         ttl: i64,
-        /// The command
+        /// Command to run while holding the lock
         #[arg(last = true)]
         command: Vec<String>,
     },
-    /// Be the leader while a command runs, or until Ctrl-C; the others wait for their turn
+    /// Wait to be elected, then hold leadership until the command exits or you press Ctrl-C
     #[command(
         after_help = "Example:\n  quorate kv elect controller $(hostname) -- ./controller.sh"
     )]
     Elect {
-        /// The election
+        /// Election name
         election: String,
         /// The value to publish while this process is the leader
         value: String,
         /// Seconds until another candidate takes over if this process dies
         #[arg(long, value_name = "S", default_value_t = 10)]
         ttl: i64,
-        /// The command
+        /// Command to run once elected
         #[arg(last = true)]
         command: Vec<String>,
     },
     /// Print the leader of an election
     #[command(after_help = "Example:\n  quorate kv leader --follow controller")]
     Leader {
-        /// The election
+        /// Election name
         election: String,
-        /// Print every change, until Ctrl-C
+        /// Print leader changes until interrupted
         #[arg(long)]
         follow: bool,
     },
     /// Discard the history before a revision
     Compact {
-        /// The oldest revision that is kept
+        /// Oldest revision to keep
         revision: i64,
     },
-    /// List and disarm alarms; while NOSPACE is raised, puts are refused
+    /// List and disarm alarms. An active NOSPACE alarm blocks puts
     #[command(subcommand)]
     Alarm(alarm::Alarm),
     /// Show the status of each server
     Status,
-    /// List the members, as one server knows them
+    /// List the cluster members reported by one server
     Members,
 }
 
 #[derive(Args)]
 struct Get {
-    /// The key
+    /// Key to read
     key: String,
-    /// All keys with this prefix
+    /// Match all keys that start with KEY
     #[arg(long)]
     prefix: bool,
     /// Print at most this many keys
@@ -207,7 +209,7 @@ struct Get {
     /// Print only the number of keys
     #[arg(long)]
     count_only: bool,
-    /// Read the server's own copy, which may be behind (a serializable read)
+    /// Use serializable reads, which are served locally and may be stale
     #[arg(long)]
     serializable: bool,
 }
@@ -221,22 +223,22 @@ enum Lease {
     },
     /// Revoke a lease and delete its keys
     Revoke {
-        /// Its id
+        /// Lease ID
         #[arg(value_parser = text::lease)]
         id: i64,
     },
     /// Keep a lease alive until Ctrl-C
     KeepAlive {
-        /// Its id
+        /// Lease ID
         #[arg(value_parser = text::lease)]
         id: i64,
-        /// Renew it once and exit
+        /// Renew the lease once and exit
         #[arg(long)]
         once: bool,
     },
     /// Show a lease's remaining time and its keys
     Show {
-        /// Its id
+        /// Lease ID
         #[arg(value_parser = text::lease)]
         id: i64,
     },

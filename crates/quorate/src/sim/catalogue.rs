@@ -18,7 +18,7 @@ use crate::failure::{Done, Failure, Kind, tell};
   quorate sim kv-lab --name TestOnePartition3A
   quorate sim lesson --seeds 100")]
 pub(crate) struct Catalogue {
-    /// Run only this test; without it the whole catalogue is run
+    /// Run only this test [default: all tests]
     #[arg(long, value_name = "TEST")]
     name: Option<String>,
 

@@ -16,11 +16,11 @@ pub(super) const FOLDER: &str = "target/sim";
 /// Where to write a run
 #[derive(Args)]
 pub(crate) struct TraceFiles {
-    /// Write the trace to this file, as JSON lines (docs/trace.md); uses the first failing seed, or else the first seed
+    /// Save the trace as JSON lines (see docs/trace.md). Uses the first failing seed, or the first seed if all pass
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
 
-    /// Write a page that plays the same run, to open in any browser
+    /// Generate an HTML page that replays the run
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }

@@ -16,11 +16,12 @@ use crate::servers::listed_address;
 /// `--dir` or `--admin`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Nodes {
-    /// Directory of a cluster made by `quorate up` [default: quorate-data if it exists, else ask the local admin ports]
+    /// Cluster directory created by `quorate up` [default: quorate-data if it exists, otherwise query the local admin
+    /// ports]
     #[arg(long, value_name = "DIR", conflicts_with = "admin")]
     dir: Option<PathBuf>,
 
-    /// Admin addresses of the nodes, separated by commas
+    /// Comma-separated admin addresses of the nodes
     #[arg(long, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     admin: Vec<String>,
 }

@@ -15,15 +15,15 @@ use crate::terminal::{Pace, View as _, watch};
 use figures::{ClientCounts, Clients, Look};
 use view::Figures;
 
-/// Show requests, latencies and the busiest clients of each node, every second
+/// Monitor request rates, latencies and the busiest clients on each node
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate top                       until q; other keys choose how clients are sorted
+  quorate top                       press q to quit; other keys change the sort order
   quorate top --admin 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
-  quorate top --rounds 5 | cat      five updates, one below the other
+  quorate top --rounds 5 | cat      print five updates in sequence
   quorate top --rounds 1 --json
 
-requests/s counts the answers to ZooKeeper's and etcd's clients; p50 and p99 are the latencies of these answers.")]
+requests/s counts completed ZooKeeper and etcd requests. p50 and p99 are their latency percentiles.")]
 pub(crate) struct Top {
     #[command(flatten)]
     nodes: Nodes,

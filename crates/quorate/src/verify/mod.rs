@@ -18,30 +18,30 @@ use crate::servers::Servers;
 use faults::Faults;
 use workload::Workload;
 
-/// Test a running cluster's consistency with a workload; `check` takes a history file instead
+/// Run a consistency test against a live cluster (see also `check`)
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate verify --seconds 20                     the cluster of `quorate up`, undisturbed
-  quorate verify --seconds 60 --faults local      the same, while its nodes are killed and paused
-  quorate verify --servers zk1:2181,zk2:2181      any ZooKeeper; it writes below /quorate-verify-* only
-  quorate verify --api etcd                       etcd's API of the cluster of `quorate up`
+  quorate verify --seconds 20                     test the local cluster without faults
+  quorate verify --seconds 60 --faults local      kill and pause nodes during the test
+  quorate verify --servers zk1:2181,zk2:2181      test any ZooKeeper (writes only under /quorate-verify-*)
+  quorate verify --api etcd                       test the local cluster's etcd API
   quorate verify --api etcd --servers e1:2379     any etcd; it writes keys that begin with quorate-verify- only
   quorate verify --servers zk1:2281 --tls         through TLS; see `quorate --help` for certificates
 
-Checks for ZooKeeper: reads after `sync`, writes and conditional writes are linearizable; the numbers of sequential znodes grow; plain
-reads keep ZooKeeper's promises (FIFO order, read your writes, monotonic reads), also when a client changes its server.
-Checks for etcd: reads, puts and compare-and-swap are linearizable; each answer shows the state at its revision; transactions on several
+Checks for ZooKeeper: reads after `sync`, writes and conditional writes are linearizable; sequential znode numbers increase; plain
+reads meet ZooKeeper's guarantees (FIFO order, read your writes, monotonic reads), even when a client switches servers.
+Checks for etcd: reads, puts and compare-and-swap are linearizable; each response matches the state at its revision; transactions on several
 keys are strictly serializable; serializable reads may be old, but never wrong.
 Exit codes: 0 all kept, 1 a promise was broken, 2 undecided, 69 no server answers.")]
 pub(crate) struct Verify {
     #[command(flatten)]
     servers: Servers,
 
-    /// Protocol of the servers
+    /// Client protocol to test
     #[arg(long, value_name = "API", default_value = "zookeeper")]
     api: Api,
 
-    /// How long to write and read
+    /// Test duration in seconds
     #[arg(long, value_name = "S", default_value_t = 10)]
     seconds: u64,
 
@@ -49,7 +49,7 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=1000))]
     clients: u64,
 
-    /// Number of znodes or keys that they write and read
+    /// Number of distinct znodes or keys
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=10000))]
     keys: u64,
 
@@ -61,19 +61,19 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     dir: PathBuf,
 
-    /// Seed for the clients' choices; the timing differs from run to run
+    /// Random seed for the workload. Timing still varies between runs
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
 
-    /// Time limit of the check in seconds; beyond it the answer is undecided
+    /// Stop checking after this many seconds and report "undecided"
     #[arg(long, value_name = "S", default_value_t = 60)]
     timeout: u64,
 
-    /// Write a picture of the registers' history
+    /// Write an HTML timeline of the register operations to this file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 
-    /// Keep the registers' history as JSON lines, for `quorate check`
+    /// Save the register operations as JSON lines for `quorate check`
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 

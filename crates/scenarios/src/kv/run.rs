@@ -227,8 +227,10 @@ impl Run {
         self.work.accounts.judge()
     }
 
-    /// Checks that appends applied once and in order: a key's version counts its writes, and its value is the last
-    /// append's number. Appends from expired clients may be missing, but never duplicated.
+    /// Checks that each append was applied exactly once and in order.
+    ///
+    /// A key's version is its write count, and its value is the sequence number of the last append.
+    /// Appends from expired clients may be missing, but never duplicated.
     fn check_appends(&self, store: &Store) -> Result<(), Failure> {
         for (who, appended) in &self.work.appended {
             let found = read(store, &log_key(*who), None);

@@ -115,7 +115,7 @@ pub(super) fn no_key_or_group(key: &[u8], name: &[u8]) -> String {
     format!("NOGROUP No such key '{}' or consumer group '{}'", shown(key), shown(name))
 }
 
-/// Changes the group that a subcommand of XGROUP names.
+/// Applies `change` to the consumer group given in the XGROUP arguments. Fails if the stream or group is missing.
 fn administer<T>(
     context: &mut Context,
     args: Args,
