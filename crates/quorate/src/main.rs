@@ -21,6 +21,7 @@ mod playground;
 mod recover;
 #[cfg(test)]
 mod released;
+mod resp;
 mod serve;
 mod servers;
 mod shell;

@@ -13,6 +13,8 @@ use crate::failure::{Failure, Kind};
 const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:2183"];
 /// Where `quorate up` serves etcd's API. The first is also etcd's default.
 const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
+/// Where `quorate up` serves Redis' protocol.
+const REDIS: [&str; 3] = ["127.0.0.1:6379", "127.0.0.1:6380", "127.0.0.1:6381"];
 
 /// The advice for a write that was refused because of a full disk.
 pub(crate) const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows which disk is full; writes resume once it has free space";
@@ -50,6 +52,11 @@ impl Servers {
         let is_secured = given.iter().any(|server| server.starts_with("https://"));
         let tls = admin::tls(self.tls || is_secured)?.map(|tls| tls.speaking(b"h2"));
         Ok(Endpoints { addresses: given.iter().map(|server| host_and_port(server)).collect(), tls })
+    }
+
+    /// The endpoints for Redis' protocol.
+    pub(crate) fn redis(&self) -> Result<Endpoints, Failure> {
+        Ok(Endpoints { addresses: self.given_or(&REDIS), tls: admin::tls(self.tls)? })
     }
 
     fn given_or(&self, usual: &[&str]) -> Vec<String> {

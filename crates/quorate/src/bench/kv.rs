@@ -19,14 +19,10 @@ use serde_json::json;
 
 use super::block_on;
 use super::channel::{Came, Channel};
-use super::load::{Load, Measured, Pace, at};
+use super::load::{self, KEYS_MAX, Load, Measured, Pace, at};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
 
-/// The digits in a key's number.
-const KEY_DIGITS: usize = 8;
-/// The number of distinct keys.
-const KEYS_MAX: u64 = 10_u64.pow(KEY_DIGITS as u32);
 /// Keys that each connection puts at a time before the load begins.
 const FILL_IN_FLIGHT: usize = 64;
 /// Connections that create the keys.
@@ -149,14 +145,8 @@ async fn futures_of(fillers: Vec<impl Future<Output = io::Result<()>>>) -> io::R
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
-/// Avoids `format!`, which would cost a tenth of the generator's CPU time.
 fn key(number: u64) -> Bytes {
-    let (mut key, mut rest) = (*b"quorate-bench/00000000", number);
-    for digit in key.iter_mut().rev().take(KEY_DIGITS) {
-        *digit += (rest % 10) as u8;
-        rest /= 10;
-    }
-    Bytes::copy_from_slice(&key)
+    Bytes::copy_from_slice(&load::key(number))
 }
 
 fn put(number: u64, value: Bytes) -> pb::PutRequest {

@@ -17,6 +17,21 @@ use serde_json::{Map, Value, json};
 
 use crate::failure::{Done, say, tell};
 
+/// The digits in a key's number.
+const KEY_DIGITS: usize = 8;
+/// The number of distinct keys.
+pub(super) const KEYS_MAX: u64 = 10_u64.pow(KEY_DIGITS as u32);
+
+/// Avoids `format!`, which would cost a tenth of the generator's CPU time.
+pub(super) fn key(number: u64) -> [u8; 22] {
+    let (mut key, mut rest) = (*b"quorate-bench/00000000", number);
+    for digit in key.iter_mut().rev().take(KEY_DIGITS) {
+        *digit += (rest % 10) as u8;
+        rest /= 10;
+    }
+    key
+}
+
 /// The load
 #[derive(Args)]
 pub(super) struct Load {
@@ -200,6 +215,12 @@ impl Pace {
         Self { due: period.from, every: None, period }
     }
 
+    /// The same rate, for a sender that sends `size` requests at a time.
+    pub(super) fn in_batches(self, size: u32) -> Self {
+        let due = self.due + self.due.saturating_duration_since(Instant::now()) * (size - 1);
+        Self { due, every: self.every.map(|every| every * size), ..self }
+    }
+
     /// Takes the next request if it is due, and returns the time from which its latency counts.
     pub(super) fn take(&mut self, now: Instant) -> Option<Instant> {
         let due = if self.every.is_some() { self.due } else { now };
@@ -263,12 +284,17 @@ impl Measured {
 
     /// Records a reply. Errors count even outside the period.
     pub(super) fn answered(&mut self, due: Instant, ok: bool) {
+        self.answered_batch(due, ok, 1);
+    }
+
+    /// Records the replies to requests that were sent together. A batch with errors counts as one error.
+    pub(super) fn answered_batch(&mut self, due: Instant, ok: bool, size: u64) {
         let now = Instant::now();
         self.errors += u64::from(!ok);
-        self.answers += u64::from(ok && self.period.covers(now));
+        self.answers += size * u64::from(ok && self.period.covers(now));
         if ok && self.period.covers(due) {
             let us = u64::try_from(now.duration_since(due).as_micros()).unwrap_or(u64::MAX);
-            self.latencies_us.saturating_record(us.max(1));
+            self.latencies_us.saturating_record_n(us.max(1), size);
         }
     }
 

@@ -1,4 +1,4 @@
-//! `quorate bench`: load generators for any server that speaks ZooKeeper's or etcd's protocol.
+//! `quorate bench`: load generators for any server that speaks the protocol of ZooKeeper, etcd or Redis.
 
 mod channel;
 mod create;
@@ -7,6 +7,7 @@ mod groups;
 mod kv;
 mod kv_writer;
 mod load;
+mod redis;
 mod sessions;
 mod watch;
 mod zk;
@@ -31,6 +32,8 @@ pub(crate) enum Bench {
     Zk(zk::Zk),
     /// Benchmark Put and Range on any etcd-compatible server
     Kv(kv::Kv),
+    /// Measure SET and GET, on any server that speaks Redis' protocol
+    Redis(redis::Redis),
     /// Measure watch latency with thousands of watchers, on any server that speaks etcd's API
     Watch(watch::Watch),
     /// Create znodes or keys in bulk and report throughput and memory per item
@@ -51,6 +54,7 @@ impl Bench {
         match self {
             Self::Zk(load) => load.run(),
             Self::Kv(load) => load.run(),
+            Self::Redis(load) => load.run(),
             Self::Watch(watch) => watch.run(),
             Self::Create(create) => create.run(),
             Self::Failover(failover) => failover.run(),

@@ -15,8 +15,8 @@ use quorate_server::unix_ms;
 use super::Shared;
 use super::batches::{Batches, Number, Open};
 use super::judge::{self, Case};
-use crate::verify::etcd::{ended, told};
 use crate::verify::grpc::{Answer, KvClient, Unanswered};
+use crate::verify::keys::{ended, told};
 use crate::verify::record::End;
 
 const CLIENTS: u64 = 6;

@@ -42,6 +42,10 @@ pub(super) fn judge(verify: &Verify, recorded: &Recorded, took: Duration) -> Res
 fn findings(api: Api, recorded: &Recorded, limits: &Limits<'_>) -> (Verdict, Vec<Finding>) {
     let registers = check(&Kv::default(), &recorded.strict, limits);
     let strict = |what: &str| finding(what, &Kv::default(), &recorded.strict, &registers);
+    let transactions = || {
+        let kept = serializable(&recorded.transactions, Promise::StrictSerializable, limits);
+        promised("transactions are strictly serializable".to_owned(), kept)
+    };
     let findings = match api {
         Api::Zookeeper => {
             let sequence = check(&Sequence, &recorded.sequence, limits);
@@ -58,20 +62,21 @@ fn findings(api: Api, recorded: &Recorded, limits: &Limits<'_>) -> (Verdict, Vec
         }
         Api::Etcd => {
             let kept = |history, promise| keeps(&Kv::default(), history, promise);
-            let strictly =
-                serializable(&recorded.transactions, Promise::StrictSerializable, limits);
             vec![
                 strict("reads, puts and compare-and-swap are linearizable"),
                 promised(
                     "an answer shows the state of the revision that it reports".to_owned(),
                     kept(&recorded.strict, Promise::SessionOrder),
                 ),
-                promised("transactions are strictly serializable".to_owned(), strictly),
+                transactions(),
                 promised(
                     "serializable reads saw what was written before".to_owned(),
                     kept(&recorded.all, Promise::LinearizableWrites),
                 ),
             ]
+        }
+        Api::Redis => {
+            vec![strict("GET, SET and compare-and-swap are linearizable"), transactions()]
         }
     };
     (registers, findings)

@@ -1,10 +1,12 @@
 //! `quorate verify`: runs a workload against a cluster, optionally with faults, and checks the history.
 
-pub(crate) mod etcd;
+mod etcd;
 mod faults;
 pub(crate) mod grpc;
 mod judge;
+pub(crate) mod keys;
 pub(crate) mod record;
+mod redis;
 mod workload;
 mod zookeeper;
 
@@ -26,12 +28,14 @@ use workload::Workload;
   quorate verify --servers zk1:2181,zk2:2181      test any ZooKeeper (writes only under /quorate-verify-*)
   quorate verify --api etcd                       test the local cluster's etcd API
   quorate verify --api etcd --servers e1:2379     any etcd; it writes keys that begin with quorate-verify- only
+  quorate verify --api redis                      Redis' protocol, likewise; a password is taken from REDISCLI_AUTH
   quorate verify --servers zk1:2281 --tls         through TLS; see `quorate --help` for certificates
 
 Checks for ZooKeeper: reads after `sync`, writes and conditional writes are linearizable; sequential znode numbers increase; plain
 reads meet ZooKeeper's guarantees (FIFO order, read your writes, monotonic reads), even when a client switches servers.
 Checks for etcd: reads, puts and compare-and-swap are linearizable; each response matches the state at its revision; transactions on several
 keys are strictly serializable; serializable reads may be old, but never wrong.
+Checks for Redis: GET, SET and compare-and-swap with WATCH are linearizable; MULTI/EXEC is strictly serializable.
 Exit codes: 0 all kept, 1 a promise was broken, 2 undecided, 69 no server answers.")]
 pub(crate) struct Verify {
     #[command(flatten)]
@@ -89,6 +93,8 @@ enum Api {
     Zookeeper,
     /// etcd's key/value API
     Etcd,
+    /// Redis' protocol
+    Redis,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -110,6 +116,7 @@ impl Verify {
             servers: match self.api {
                 Api::Zookeeper => self.servers.zookeeper()?,
                 Api::Etcd => self.servers.etcd()?,
+                Api::Redis => self.servers.redis()?,
             },
             clients: self.clients,
             keys: self.keys,

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use quorate_client::ConnectError;
 use quorate_contracts::Random;
+use tokio::runtime::LocalOptions;
 
+use super::etcd::EtcdClient;
 use super::faults::Faults;
 use super::record::{Recorded, Recorder};
-use super::{Api, etcd, zookeeper};
+use super::redis::RedisClient;
+use super::{Api, keys, zookeeper};
 use crate::failure::{Failure, Kind};
 use crate::servers::{self, Endpoints};
 
@@ -29,7 +32,7 @@ impl Workload {
     pub(super) fn run(&self, faults: Option<Faults>) -> Result<Recorded, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            .build()
+            .build_local(LocalOptions::default())
             .map_err(|error| unreachable(&error))?;
         let recorder = Recorder::new();
         let faults = faults.map(|faults| faults.begin(recorder.clone(), self.duration));
@@ -46,14 +49,16 @@ impl Workload {
     async fn work(&self, recorder: &Recorder) -> Result<Arc<str>, Failure> {
         match self.api {
             Api::Zookeeper => zookeeper::work(self, recorder).await,
-            Api::Etcd => etcd::work(self, recorder).await,
+            Api::Etcd => keys::work::<EtcdClient>(self, recorder).await,
+            Api::Redis => keys::work::<RedisClient>(self, recorder).await,
         }
     }
 
     async fn look_at_the_end(&self, place: &str, recorder: &Recorder) -> Result<(), Failure> {
         match self.api {
             Api::Zookeeper => zookeeper::look_at_the_end(self, place, recorder).await,
-            Api::Etcd => etcd::look_at_the_end(self, place, recorder).await,
+            Api::Etcd => keys::look_at_the_end::<EtcdClient>(self, recorder).await,
+            Api::Redis => keys::look_at_the_end::<RedisClient>(self, recorder).await,
         }
     }
 
