@@ -10,13 +10,13 @@ use std::time::Duration;
 use clap::Args;
 use quorate_contracts::{GroupId, StateMachine};
 use quorate_etcd::store::Store;
-use quorate_server::{SnapshotContent, absolute};
+use quorate_server::{REDIS_CHAIN, SnapshotContent, absolute};
 use quorate_zk::tree::{Founding, Tree};
 use serde_json::json;
 
 use crate::admin::{self, Address};
 use crate::failure::{Done, Failure, Kind, tell};
-use crate::import::{Founded, found_cluster};
+use crate::import::{Founded, count_keys, found_cluster};
 
 /// Save the znodes and keys of a running cluster to a file
 #[derive(Args)]
@@ -70,14 +70,7 @@ impl Backup {
     pub(crate) fn run(self) -> Result<Done, Failure> {
         let what = format!("back up {}", self.admin);
         let aside = self.to.with_extension("unfinished");
-        let written = fetch(Address::resolve(&self.admin)?, &aside);
-        written.map_err(|error| {
-            let _ = std::fs::remove_file(&aside);
-            let help =
-                "is the node running? `quorate status` shows admin addresses; nothing was written";
-            Failure::new(Kind::Unreachable, &what, error, help)
-        })?;
-        let backup = Contents::read(&aside).inspect_err(|_| drop(std::fs::remove_file(&aside)))?;
+        let backup = Contents::download(&self.admin, &aside)?;
         std::fs::rename(&aside, &self.to).map_err(|error| {
             Failure::new(Kind::Data, &what, error, "is the directory writable?")
         })?;
@@ -90,15 +83,19 @@ impl Backup {
     }
 }
 
-/// Downloads a backup and syncs it to disk. Only the owner can read the file, since it bypasses access control lists.
+/// Creates a file that only its owner can read.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Downloads a backup and syncs it to disk. The file is private, since it bypasses access control lists.
 fn fetch(admin: Address, path: &Path) -> io::Result<()> {
     let answer = admin::request(admin, "GET /backup", PATIENCE)?;
     if !answer.is_good() {
         return Err(io::Error::other(reason(&answer.text()?)));
     }
     let length = answer.length();
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut file = create_private(path)?;
     let copied = io::copy(&mut answer.body(), &mut file)?;
     if length.is_some_and(|length| length != copied) {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -114,31 +111,42 @@ fn reason(text: &str) -> String {
 }
 
 /// What a backup holds.
-struct Contents {
+pub(crate) struct Contents {
     tree: Tree,
     /// `None` in files of builds that left the keys out.
     store: Option<Store>,
+    /// `None` if no Redis client has used the cluster.
+    pub(crate) redis: Option<quorate_redis::Store>,
     /// The file's size.
     bytes: u64,
 }
 
 impl Contents {
+    /// Saves a node's backup at `path` and reads it. A failure leaves no file.
+    pub(crate) fn download(admin: &str, path: &Path) -> Result<Self, Failure> {
+        let fetched = fetch(Address::resolve(admin)?, path).map_err(|error| {
+            let help =
+                "is the node running? `quorate status` shows admin addresses; nothing was written";
+            Failure::new(Kind::Unreachable, format!("back up {admin}"), error, help)
+        });
+        fetched.and_then(|()| Self::read(path)).inspect_err(|_| drop(std::fs::remove_file(path)))
+    }
+
     /// Reads a file, and checks every byte of it.
-    fn read(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let what = format!("read the backup {}", path.display());
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?.len(), file)));
         let (bytes, file) = opened.map_err(|error| {
             Failure::new(Kind::Data, &what, error, "give a file that `quorate backup` wrote")
         })?;
-        let (tree, store) = states(BufReader::with_capacity(1 << 18, file)).map_err(|error| {
+        states(BufReader::with_capacity(1 << 18, file), bytes).map_err(|error| {
             let cause = match error.kind() {
                 io::ErrorKind::UnexpectedEof => "it ends early".to_string(),
                 _ => error.to_string(),
             };
             let help = "the file is truncated, damaged or not a backup; nothing was changed";
             Failure::new(Kind::BadInput, &what, cause, help)
-        })?;
-        Ok(Self { tree, store, bytes })
+        })
     }
 
     fn text(&self) -> String {
@@ -149,28 +157,33 @@ impl Contents {
                 "no keys: it was written by an early build, which did not save them".to_string()
             }
         };
-        format!("{znodes} znodes at zxid 0x{zxid:x}, {keys}")
+        let redis = self.redis.as_ref().map(|store| format!(", {} Redis keys", count_keys(store)));
+        format!("{znodes} znodes at zxid 0x{zxid:x}, {keys}{}", redis.unwrap_or_default())
     }
 
     fn json(&self) -> serde_json::Value {
         let zxid = format!("0x{:x}", self.tree.last_zxid().0);
         let (keys, revision) =
             (self.store.as_ref().map(Store::keys), self.store.as_ref().map(|s| s.revision().0));
-        json!({"zxid": zxid, "znodes": self.tree.znodes(), "revision": revision, "keys": keys, "bytes": self.bytes})
+        json!({
+            "zxid": zxid, "znodes": self.tree.znodes(), "revision": revision, "keys": keys,
+            "redis_keys": self.redis.as_ref().map(count_keys), "bytes": self.bytes,
+        })
     }
 }
 
 /// Reads the state of every service. The znodes come last, so a truncated file always lacks them.
-fn states(mut file: impl BufRead) -> io::Result<(Tree, Option<Store>)> {
-    let mut store = None;
+fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
+    let (mut store, mut redis) = (None, None);
     loop {
         let (group, _, content) = SnapshotContent::open(&mut file)?;
         match group {
+            _ if group == REDIS_CHAIN.group && redis.is_none() => redis = Some(whole(content)?),
             GroupId::KEY_VALUE if store.is_none() => store = Some(whole(content)?),
             GroupId::COORDINATION => {
                 let tree = whole(content)?;
                 return match file.fill_buf()? {
-                    [] => Ok((tree, store)),
+                    [] => Ok(Contents { tree, store, redis, bytes }),
                     _ => Err(io::Error::other("it has extra data at its end")),
                 };
             }
@@ -198,7 +211,12 @@ impl Restore {
         let founding = Founding::above(backup.tree.last_zxid());
         backup.tree.begin_anew(founding);
         backup.store.iter_mut().for_each(Store::begin_anew);
-        let cluster = found_cluster(&self.to, Some(&mut backup.tree), backup.store.as_mut())?;
+        let cluster = found_cluster(
+            &self.to,
+            Some(&mut backup.tree),
+            backup.store.as_mut(),
+            backup.redis.as_mut(),
+        )?;
         let founded = Founded {
             cluster,
             zxid: founding.zxid,
@@ -208,10 +226,11 @@ impl Restore {
         };
         if self.json {
             let dropped = json!({"sessions": sessions, "ephemerals": ephemerals});
-            tell(
-                &json!({"backup_zxid": told["zxid"], "backup_revision": told["revision"], "dropped": dropped, "founded": founded.json()})
-                    .to_string(),
-            );
+            let report = json!({
+                "backup_zxid": told["zxid"], "backup_revision": told["revision"], "redis_keys": told["redis_keys"],
+                "dropped": dropped, "founded": founded.json(),
+            });
+            tell(&report.to_string());
         } else {
             tell(&format!(
                 "read      {}: {read}\n\

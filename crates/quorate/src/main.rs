@@ -10,6 +10,7 @@ mod cluster;
 mod doctor;
 #[cfg(test)]
 mod documents;
+mod export;
 mod failure;
 mod import;
 mod kv;
@@ -69,7 +70,7 @@ const EXAMPLES: &str = "Examples:
 
 const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
   --servers   client ports of the nodes (zk, kv, member, bench, verify)
-  --admin     admin ports of the nodes (status, top, view, backup)
+  --admin     admin ports of the nodes (status, top, view, backup, export)
   --via       admin port of one node, which asks the others (status)";
 
 #[derive(Subcommand)]
@@ -111,9 +112,12 @@ enum Verb {
     Restore(backup::Restore),
     /// Recover a cluster from one surviving member after permanent loss of quorum
     Recover(recover::Recover),
-    /// Make a new cluster with the data of ZooKeeper or etcd
+    /// Make a new cluster with the data of ZooKeeper, etcd or Redis
     #[command(subcommand)]
     Import(import::Import),
+    /// Write a cluster's data in the format of another system
+    #[command(subcommand)]
+    Export(export::Export),
     /// Measure a running cluster
     #[command(subcommand)]
     Bench(bench::Bench),
@@ -166,6 +170,7 @@ fn main() -> ExitCode {
         Verb::Restore(restore) => restore.run(),
         Verb::Recover(recover) => recover.run(),
         Verb::Import(import) => import.run(),
+        Verb::Export(export) => export.run(),
         Verb::Bench(bench) => bench.run(),
         Verb::Sim(sim) => sim.run(),
         Verb::Trace(trace) => trace.run(),

@@ -1,7 +1,7 @@
 //! A small client of Redis' protocol (RESP2), for `bench`, `verify` and `import`.
 
 use std::future::poll_fn;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
@@ -113,6 +113,16 @@ impl Connection {
         let Some((token, length)) = parse(&self.input[self.parsed..])? else { return Ok(None) };
         self.parsed += length;
         Ok(Some(token))
+    }
+
+    /// Reads bytes that are not RESP. The end of the stream is an error.
+    pub(crate) async fn read_raw(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.parsed == self.input.len() {
+            self.exchange().await?;
+        }
+        let length = Read::read(&mut &self.input[self.parsed..], buffer)?;
+        self.parsed += length;
+        Ok(length)
     }
 
     pub(crate) async fn call(&mut self, words: &[impl AsRef<[u8]>]) -> io::Result<Reply> {

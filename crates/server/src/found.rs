@@ -15,6 +15,7 @@ use quorate_raft::Membership;
 use quorate_storage::{Identity, StorageOptions};
 use thiserror::Error;
 
+use crate::chains::{ChainName, Directory};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::offline::{Offline, OfflineError};
 
@@ -56,21 +57,19 @@ impl Foundation {
 
     /// Writes a group's initial state.
     pub fn add(&mut self, group: GroupId, state: &mut impl StateMachine) -> Result<(), FoundError> {
-        for seed in &mut self.seeds {
-            seed.offline.begin_snapshot(group, self.meta.clone());
-        }
-        state.begin_snapshot();
-        let mut done = false;
-        while !done {
-            let mut piece = Vec::new();
-            done = state.snapshot_slice(PIECE_BYTES, &mut piece) == Progress::Done;
-            let piece = Bytes::from(piece);
-            for seed in &mut self.seeds {
-                seed.offline.write_snapshot(group, piece.clone())?;
-            }
-        }
-        self.seeds.iter_mut().try_for_each(|seed| seed.finish(group))?;
-        Ok(())
+        Ok(write_state(&mut self.seeds, group, &self.meta, state)?)
+    }
+
+    /// Writes a chain's initial state. There is no view yet, so the first node that starts founds the chain with it.
+    pub fn add_chain(
+        &mut self,
+        chain: ChainName,
+        state: &mut impl StateMachine,
+    ) -> Result<(), FoundError> {
+        let mut seeds: Vec<Seed> =
+            self.seeds.iter().map(|node| node.begin_chain(chain)).collect::<Result<_, _>>()?;
+        let meta = SnapshotMeta { last: LAST, ..SnapshotMeta::default() };
+        Ok(write_state(&mut seeds, chain.group, &meta, state)?)
     }
 
     /// Turns the directories into data directories, once everything is durable.
@@ -80,6 +79,24 @@ impl Foundation {
         }
         Ok(())
     }
+}
+
+fn write_state(
+    seeds: &mut [Seed],
+    group: GroupId,
+    meta: &SnapshotMeta,
+    state: &mut impl StateMachine,
+) -> Result<(), OfflineError> {
+    seeds.iter_mut().for_each(|seed| seed.offline.begin_snapshot(group, meta.clone()));
+    state.begin_snapshot();
+    let mut done = false;
+    while !done {
+        let mut piece = Vec::new();
+        done = state.snapshot_slice(PIECE_BYTES, &mut piece) == Progress::Done;
+        let piece = Bytes::from(piece);
+        seeds.iter_mut().try_for_each(|seed| seed.offline.write_snapshot(group, piece.clone()))?;
+    }
+    seeds.iter_mut().try_for_each(|seed| seed.finish(group))
 }
 
 /// A directory that is being made.
@@ -92,10 +109,19 @@ struct Seed {
 
 impl Seed {
     fn begin(path: &Path, cluster: ClusterId, node: NodeId) -> Result<Self, FoundError> {
-        let path = path.to_path_buf();
-        let identity = DataDir::prepare(&path, cluster, node)?;
+        Self::open(path.into(), path.join("log"), DataDir::prepare(path, cluster, node)?)
+    }
+
+    fn begin_chain(&self, chain: ChainName) -> Result<Self, FoundError> {
+        let directory = Directory::new(&self.path, chain);
+        let identity = directory
+            .open(self.identity)
+            .map_err(|error| DataDirError::Io { path: self.path.clone(), error })?;
+        Self::open(self.path.clone(), directory.log(), identity)
+    }
+
+    fn open(path: PathBuf, log: PathBuf, identity: Identity) -> Result<Self, FoundError> {
         let io = |error| DataDirError::Io { path: path.clone(), error };
-        let log = path.join("log");
         if log.read_dir().map_err(io)?.next().is_some() {
             let error =
                 io::Error::other("it holds files, and is not a data directory; remove it first");

@@ -74,7 +74,7 @@ pub use admin::{
     AdminAccess, ClientsStatus, ClusterStatus, GroupStatus, MemberListed, NodeStatus, Role,
     RoomName, stranger, token_line,
 };
-pub use chains::{ChainName, Durability};
+pub use chains::{ChainName, Directory as ChainDirectory, Durability};
 pub use clock::unix_ms;
 pub use config::{ConfigError, MemberAddress, ServeConfig, TracingConfig, check_address};
 pub use dashboard::{dashboard_file, player_page};

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use super::complete::Completeness;
 use super::etcd_files::{self, Found};
 use super::found_cluster;
+use super::redis::RedisData;
+use super::report::founded_line;
 use crate::failure::{Done, Failure, tell};
 
 /// Import an etcd or Quorate snapshot into a new cluster
@@ -33,6 +35,10 @@ pub(crate) struct Etcd {
     #[command(flatten)]
     completeness: Completeness,
 
+    /// RDB file, to import its keys into the same cluster (see `quorate import redis --help`)
+    #[arg(long, value_name = "FILE")]
+    redis: Option<PathBuf>,
+
     /// Data directories of the new nodes: node 1's, node 2's and so on
     #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
     to: Vec<PathBuf>,
@@ -45,10 +51,13 @@ pub(crate) struct Etcd {
 impl Etcd {
     pub(crate) fn run(self) -> Result<Done, Failure> {
         let mut found = etcd_files::read(&self.from, self.wal_from.as_deref())?;
+        let mut redis = self.redis.as_deref().map(RedisData::read_file).transpose()?;
+        found.lines.extend(redis.as_ref().map(RedisData::report_line));
         let complete = self.completeness.check("import all writes", &found.lacks);
         let founded = match &self.to[..] {
             directories if complete.is_ok() && !directories.is_empty() => {
-                Some(found_cluster(directories, None, Some(&mut found.store))?)
+                let redis = redis.as_mut().map(|data| &mut data.store);
+                Some(found_cluster(directories, None, Some(&mut found.store), redis)?)
             }
             _ => None,
         };
@@ -74,13 +83,7 @@ impl Etcd {
         let mut lines: Vec<String> =
             found.lines.iter().cloned().chain(found.lacks.lines()).collect();
         lines.push(format!("found     {}", summary(&found.store)));
-        let directories = || {
-            let paths: Vec<_> = self.to.iter().map(|path| path.display().to_string()).collect();
-            paths.join(", ")
-        };
-        lines.extend(
-            cluster.map(|cluster| format!("founded   cluster {cluster} in {}", directories())),
-        );
+        lines.extend(cluster.map(|cluster| founded_line(&cluster, &self.to)));
         lines.join("\n")
     }
 }

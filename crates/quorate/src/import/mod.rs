@@ -1,10 +1,12 @@
-//! `quorate import`: makes a new cluster from the data of ZooKeeper (ZK-19), etcd (KV-8), or both.
+//! `quorate import`: makes a new cluster from the data of ZooKeeper (ZK-19), etcd (KV-8) and Redis.
 
 mod complete;
 mod etcd;
 mod etcd_files;
 mod files;
 mod live;
+mod redis;
+mod redis_sync;
 mod report;
 
 use std::path::{Path, PathBuf};
@@ -12,7 +14,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_etcd::store::Store;
-use quorate_server::{FoundError, Foundation, ZooCfg, absolute, random_u64};
+use quorate_server::{FoundError, Foundation, REDIS_CHAIN, ZooCfg, absolute, random_u64};
 use quorate_zk::command::Zxid;
 use quorate_zk::import::{Difference, ImportedTree, compare};
 use quorate_zk::tree::{Founding, Tree};
@@ -23,16 +25,20 @@ use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::explain_data_dir;
 use crate::servers::listed_address;
 use complete::Completeness;
+use redis::RedisData;
+pub(crate) use redis::count_keys;
 pub(crate) use report::Founded;
 use report::Report;
 
-/// Make a new cluster with the data of ZooKeeper or etcd
+/// Make a new cluster with the data of ZooKeeper, etcd or Redis
 #[derive(Subcommand)]
 pub(crate) enum Import {
     /// Import ZooKeeper data files or a running ensemble into a new cluster
     Zookeeper(Zookeeper),
     /// Import an etcd or Quorate snapshot into a new cluster
     Etcd(etcd::Etcd),
+    /// Make the data directories of a new cluster from an RDB file or a running Redis
+    Redis(redis::Redis),
     /// Show the differences between two running ensembles
     Compare(Compare),
 }
@@ -72,6 +78,10 @@ pub(crate) struct Zookeeper {
     /// Also import this etcd snapshot (see `quorate import etcd --help`)
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
+
+    /// RDB file, to import its keys into the same cluster (see `quorate import redis --help`)
+    #[arg(long, value_name = "FILE")]
+    redis: Option<PathBuf>,
 
     /// Data directories of the new nodes: node 1's, node 2's and so on
     #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
@@ -139,6 +149,7 @@ impl Import {
         match self {
             Self::Zookeeper(zookeeper) => zookeeper.run(),
             Self::Etcd(etcd) => etcd.run(),
+            Self::Redis(redis) => redis.run(),
             Self::Compare(compare) => compare.run(),
         }
     }
@@ -150,6 +161,8 @@ impl Zookeeper {
         report.summary = tree.summary();
         let store =
             self.etcd.as_deref().map(|from| self.read_etcd(from, &mut report)).transpose()?;
+        let redis = self.redis.as_deref().map(RedisData::read_file).transpose()?;
+        report.lines.extend(redis.as_ref().map(RedisData::report_line));
         if let Err(lack) = self.completeness.check("import all writes", &report.lacks) {
             report.print(self.json);
             return Err(lack);
@@ -164,7 +177,7 @@ impl Zookeeper {
         }
         tree.last_zxid = tree.last_zxid.max(self.zxid_above);
         if !self.to.is_empty() {
-            report.founded = Some(self.found(&tree, store)?);
+            report.founded = Some(self.found(&tree, store, redis.map(|data| data.store))?);
         }
         report.print(self.json);
         let same = report.differences.is_none_or(|differences| differences.is_empty());
@@ -203,12 +216,17 @@ impl Zookeeper {
         Ok((tree, report))
     }
 
-    fn found(&self, imported: &ImportedTree, mut store: Option<Store>) -> Result<Founded, Failure> {
+    fn found(
+        &self,
+        imported: &ImportedTree,
+        mut store: Option<Store>,
+        mut redis: Option<quorate_redis::Store>,
+    ) -> Result<Founded, Failure> {
         let founding = Founding::above(imported.last_zxid);
         let mut tree = Tree::found(imported, founding).map_err(|flaw| {
             Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
         })?;
-        let cluster = found_cluster(&self.to, Some(&mut tree), store.as_mut())?;
+        let cluster = found_cluster(&self.to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
         let directories = self.to.iter().map(|path| absolute(path)).collect();
         let zxid = founding.zxid;
         let keys = store.as_ref().map_or(0, Store::keys);
@@ -230,12 +248,13 @@ pub(crate) fn found_cluster(
     directories: &[PathBuf],
     tree: Option<&mut Tree>,
     store: Option<&mut Store>,
+    redis: Option<&mut quorate_redis::Store>,
 ) -> Result<u64, Failure> {
     let what = "create a cluster";
     let cluster = random_u64()
         .map_err(|error| Failure::new(Kind::Data, what, error, "is /dev/urandom available?"))?;
     let numbered: Vec<(NodeId, PathBuf)> = (1..).map(NodeId).zip(directories.to_vec()).collect();
-    found(ClusterId(cluster), &numbered, tree, store).map_err(explain_found)?;
+    found(ClusterId(cluster), &numbered, tree, store, redis).map_err(explain_found)?;
     Ok(cluster)
 }
 
@@ -244,6 +263,7 @@ fn found(
     directories: &[(NodeId, PathBuf)],
     tree: Option<&mut Tree>,
     store: Option<&mut Store>,
+    redis: Option<&mut quorate_redis::Store>,
 ) -> Result<(), FoundError> {
     let mut foundation = Foundation::begin(cluster, directories)?;
     if let Some(tree) = tree {
@@ -251,6 +271,9 @@ fn found(
     }
     if let Some(store) = store {
         foundation.add(GroupId::KEY_VALUE, store)?;
+    }
+    if let Some(redis) = redis {
+        foundation.add_chain(REDIS_CHAIN, redis)?;
     }
     foundation.seal()
 }

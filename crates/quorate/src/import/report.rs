@@ -84,6 +84,12 @@ impl Report {
     }
 }
 
+/// The last line of a report without znodes.
+pub(super) fn founded_line(cluster: &str, directories: &[PathBuf]) -> String {
+    let paths: Vec<_> = directories.iter().map(|path| path.display().to_string()).collect();
+    format!("founded   cluster {cluster} in {}", paths.join(", "))
+}
+
 impl Founded {
     /// The last lines of a report.
     pub(crate) fn text(&self) -> String {

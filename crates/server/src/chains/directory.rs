@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::ChainName;
 use crate::data_dir::{random_u64, write_aside};
 
+/// The directory of a chain replica, which may not exist yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Directory(PathBuf);
+pub struct Directory(PathBuf);
 
 /// The cluster's id is stored because `quorate recover` changes the node's, and the log's checksums depend on it.
 #[derive(Serialize, Deserialize)]
@@ -25,7 +26,8 @@ struct IdentityFile {
 }
 
 impl Directory {
-    pub(crate) fn new(data_dir: &Path, chain: ChainName) -> Self {
+    /// Its place in a node's data directory.
+    pub fn new(data_dir: &Path, chain: ChainName) -> Self {
         Self(data_dir.join(chain.name))
     }
 
@@ -33,36 +35,51 @@ impl Directory {
         self.0.exists()
     }
 
-    pub(crate) fn log(&self) -> PathBuf {
+    /// Where the segments and snapshots are.
+    pub fn log(&self) -> PathBuf {
         self.0.join("log")
     }
 
-    /// The identity of the replica's log. Makes the directory if it is missing.
-    pub(crate) fn open(&self, node: Identity) -> io::Result<Identity> {
-        let path = self.0.join("identity.json");
-        let file = match fs::read(&path) {
+    /// The identity of the replica's log, if there is a log. Changes nothing.
+    pub fn identity(&self, node: Identity) -> io::Result<Option<Identity>> {
+        let file = match fs::read(self.identity_path()) {
             Ok(text) if self.log().exists() => {
                 serde_json::from_slice(&text).map_err(io::Error::from)
             }
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => self.create(&path, node.cluster),
+            _ => return Ok(None),
         };
-        let file =
-            file.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
-        Ok(Identity {
-            cluster: ClusterId(file.cluster),
-            incarnation: Incarnation(file.incarnation),
+        let IdentityFile { cluster, incarnation } = file.map_err(|error| self.locate(&error))?;
+        Ok(Some(Identity {
+            cluster: ClusterId(cluster),
+            incarnation: Incarnation(incarnation),
             ..node
-        })
+        }))
     }
 
-    fn create(&self, path: &Path, cluster: ClusterId) -> io::Result<IdentityFile> {
-        let file = IdentityFile { cluster: cluster.0, incarnation: random_u64()? };
+    /// The identity of the replica's log. Makes the directory if it is missing.
+    pub(crate) fn open(&self, node: Identity) -> io::Result<Identity> {
+        match self.identity(node)? {
+            Some(identity) => Ok(identity),
+            None => self.create(node).map_err(|error| self.locate(&error)),
+        }
+    }
+
+    fn create(&self, node: Identity) -> io::Result<Identity> {
+        let file = IdentityFile { cluster: node.cluster.0, incarnation: random_u64()? };
         fs::create_dir_all(&self.0)?;
-        write_aside(path, &serde_json::to_vec(&file)?)?;
+        write_aside(&self.identity_path(), &serde_json::to_vec(&file)?)?;
         fs::create_dir_all(self.log())?;
         self.0.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())?;
-        Ok(file)
+        Ok(Identity { incarnation: Incarnation(file.incarnation), ..node })
+    }
+
+    fn identity_path(&self) -> PathBuf {
+        self.0.join("identity.json")
+    }
+
+    fn locate(&self, error: &io::Error) -> io::Error {
+        io::Error::other(format!("{}: {error}", self.identity_path().display()))
     }
 
     /// Keeps the files for inspection, in place of those that were set aside before.

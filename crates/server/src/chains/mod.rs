@@ -35,7 +35,7 @@ use crate::channel::Detached;
 use crate::group::{Event, Hosted, Shared};
 use crate::members::{Introduction, Lane};
 use crate::services::Starting;
-pub(crate) use directory::Directory;
+pub use directory::Directory;
 use driver::Setup;
 pub use log::Durability;
 
@@ -43,7 +43,7 @@ pub use log::Durability;
 #[derive(Clone, Copy, Debug)]
 pub struct ChainName {
     /// The name of its view and of its directory.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Its number in logs, backups and messages. No Raft group has the same.
     pub group: GroupId,
     pub(crate) lane: Lane,

@@ -1,0 +1,61 @@
+"""Redis data of every type, in small and large encodings, with the commands that read it back."""
+
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from cluster import QuorateCluster, Record, wait_until
+
+__all__ = ["QuorateCluster", "Record", "dataset", "quorate", "send", "wait_until"]
+
+
+def dataset(prefix: str) -> tuple[list[str], list[str]]:
+    """Writes and reads, as inline commands. The replies to the reads depend neither on time nor on iteration order."""
+    words = " ".join(f"w{i}" for i in range(600))
+    pairs = " ".join(f"{i} w{i}" for i in range(600))
+    rows = [
+        (r'SET @text "a\r\n\x00b"', "GET @text"),
+        ("SET @long " + "compressible" * 50, "GET @long"),
+        ("INCRBY @number -70000", "GET @number"),
+        ("SET @expiring soon PXAT 32503680000000", "PEXPIRETIME @expiring"),
+        ("SETBIT @bits 1000 1", "BITPOS @bits 1"),
+        ("PFADD @counted " + words, "PFCOUNT @counted"),
+        ("GEOADD @places 13.4 52.5 berlin", "GEOHASH @places berlin"),
+        ("RPUSH @list a 1 b", "LRANGE @list 0 -1"),
+        ("RPUSH @large-list " + words, "LRANGE @large-list 0 -1"),
+        ("SADD @integers 3 1 70000", "SORT @integers"),
+        ("SADD @set " + words, "SORT @set ALPHA"),
+        ("HSET @hash a 1 b two", "HGETALL @hash"),
+        ("HSET @large-hash " + pairs, "HMGET @large-hash " + " ".join(map(str, range(601)))),
+        ("ZADD @sorted 1.5 a -inf b", "ZRANGE @sorted 0 -1 WITHSCORES"),
+        ("ZADD @large-sorted " + pairs, "ZRANGE @large-sorted 0 -1 WITHSCORES"),
+        ("XADD @stream 1-1 a 1", "XLEN @stream"),
+        ("XADD @stream 2-0 b 2 c 3", "XRANGE @stream - +"),
+        ("XGROUP CREATE @stream workers 0", "XINFO GROUPS @stream"),
+        ("XREADGROUP GROUP workers ann COUNT 1 STREAMS @stream >", "XPENDING @stream workers"),
+        (r'''FUNCTION LOAD "#!lua name=@library\nredis.register_function('@answer', function() return 42 end)"''', "FCALL @answer 0"),
+        ("SELECT 15", "SELECT 15"),
+        ("SET @text elsewhere", "GET @text"),
+        ("SELECT 0", "SELECT 0"),
+    ]
+    return [write.replace("@", prefix) for write, _ in rows], [read.replace("@", prefix) for _, read in rows]
+
+
+def send(address: str, commands: list[str]) -> bytes:
+    """The raw replies. None may be an error."""
+    host, port = address.rsplit(":", 1)
+    with socket.create_connection((host, int(port)), timeout=60) as connection:
+        connection.sendall("\r\n".join([*commands, "QUIT", ""]).encode())
+        replies = connection.makefile("rb").read()
+    errors = [line for line in replies.splitlines() if line.startswith(b"-") and line[1:2].isupper()]
+    assert not errors and replies.endswith(b"+OK\r\n"), errors
+    return replies.removesuffix(b"+OK\r\n")
+
+
+def quorate(binary: str, *words: str | Path, code: int = 0, env: dict[str, str] | None = None) -> str:
+    """Checks the exit code, and returns the output, or the error message if the command is expected to fail."""
+    done = subprocess.run([binary, *words], capture_output=True, text=True, timeout=120, env=env, check=False)
+    assert done.returncode == code, done
+    return done.stderr if code > 1 else done.stdout
