@@ -107,6 +107,17 @@ def cluster_and_editing(binary, browser, out, seconds):
             close(client)
 
 
+def redis(binary: str, browser: Browser, out: str) -> None:
+    with QuorateCluster(binary) as cluster, browser.page() as page:
+        servers = ",".join(member["redis"] for member in cluster.members().values())
+        page.go("http://%s/#redis" % cluster.members()[1]["admin"])
+        load = [binary, "bench", "redis", "--servers", servers, "--clients=12", "--reads=70", "--rate=500", "--keys=5000", "--fill"]
+        with subprocess.Popen(load, stdout=subprocess.DEVNULL):
+            page.wait("the chain", "document.querySelectorAll('#redis-chain .good').length === 3")
+            time.sleep(3)
+            take(page, out, "redis")
+
+
 def playground(binary, browser, out):
     with QuorateCluster(binary, NODES, more=["--playground"]) as cluster, browser.page() as page:
         ground = Playground(cluster, page)
@@ -143,6 +154,7 @@ def main():
     args = parser.parse_args()
     with Browser() as browser:
         cluster_and_editing(args.quorate, browser, args.out, args.seconds)
+        redis(args.quorate, browser, args.out)
         playground(args.quorate, browser, args.out)
         player(args.quorate, browser, args.out)
 

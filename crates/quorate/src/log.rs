@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_server::{DataDir, DataDirError, RealDisk};
+use quorate_server::{ChainDirectory, DataDir, DataDirError, REDIS_CHAIN, RealDisk};
 use quorate_storage::{GroupReport, Identity, Inspection, Problem, SegmentReport, Start, inspect};
 use serde_json::{Value, json};
 
@@ -47,42 +47,59 @@ struct Target {
 
 impl Log {
     pub(crate) fn run(self) -> Result<Done, Failure> {
+        let (Self::Inspect(Inspect { target }) | Self::Verify(Verify { target })) = &self;
+        let logs = read(&target.dir)?;
+        if target.json {
+            tell(&all_as_json(&logs).to_string());
+        }
         match self {
-            Self::Inspect(Inspect { target }) => {
-                let (identity, found) = read(&target.dir)?;
-                tell(&target.show(identity, &found));
-                Ok(Done::Yes)
+            Self::Verify(_) => return verdict(target, &logs),
+            Self::Inspect(_) if target.json => {}
+            Self::Inspect(_) => tell(&logs.iter().map(as_text).collect::<Vec<_>>().join("\n\n")),
+        }
+        Ok(Done::Yes)
+    }
+}
+
+/// The log of a node's Raft groups, or that of a chain replica.
+struct Inspected {
+    dir: PathBuf,
+    chain: Option<&'static str>,
+    identity: Identity,
+    found: Inspection,
+}
+
+impl Inspected {
+    fn advice(&self) -> String {
+        match self.found.start {
+            Start::Mends | Start::Refuses(_) if self.chain.is_some() => {
+                "start the node while the others serve: it sets these files aside and copies the data from the chain; \
+                 with `min_replicas = 1` the service stops instead".into()
             }
-            Self::Verify(Verify { target }) => {
-                let (identity, found) = read(&target.dir)?;
-                if target.json {
-                    tell(&target.show(identity, &found));
-                }
-                verdict(&target, &found)
-            }
+            _ => describe_start(&self.found.start),
         }
     }
 }
 
-impl Target {
-    fn show(&self, identity: Identity, found: &Inspection) -> String {
-        if self.json {
-            as_json(identity, found).to_string()
-        } else {
-            as_text(&self.dir, identity, found)
-        }
-    }
-}
-
-fn read(dir: &Path) -> Result<(Identity, Inspection), Failure> {
+/// The Raft groups' log comes first.
+fn read(dir: &Path) -> Result<Vec<Inspected>, Failure> {
     let what = format!("inspect {}", dir.display());
-    let identity = DataDir::identity_of(dir).map_err(|error| explain(dir, &what, error))?;
+    let node = DataDir::identity_of(dir).map_err(|error| explain(dir, &what, error))?;
     let failed = |error: &dyn std::fmt::Display| {
         Failure::new(Kind::Data, &what, error, "can you read the directory?")
     };
-    let disk = RealDisk::new(&DataDir::log_of(dir), |_| {}).map_err(|error| failed(&error))?;
-    let found = inspect(&disk, &identity).map_err(|error| failed(&error))?;
-    Ok((identity, found))
+    let read_log = |log: PathBuf, identity, chain: Option<&'static str>| {
+        let disk = RealDisk::new(&log, |_| {}).map_err(|error| failed(&error))?;
+        let found = inspect(&disk, &identity).map_err(|error| failed(&error))?;
+        let dir = chain.map_or(dir.into(), |name| dir.join(name));
+        Ok::<_, Failure>(Inspected { dir, chain, identity, found })
+    };
+    let mut logs = vec![read_log(DataDir::log_of(dir), node, None)?];
+    let chain = ChainDirectory::new(dir, REDIS_CHAIN);
+    if let Some(identity) = chain.identity(node).map_err(|error| failed(&error))? {
+        logs.push(read_log(chain.log(), identity, Some(REDIS_CHAIN.name))?);
+    }
+    Ok(logs)
 }
 
 /// Explains why a path is not a data directory, and guesses what the user meant.
@@ -111,23 +128,21 @@ fn explain(dir: &Path, what: &str, error: DataDirError) -> Failure {
     }
 }
 
-fn verdict(target: &Target, found: &Inspection) -> Result<Done, Failure> {
-    if found.problems.is_empty() {
-        if !target.json {
-            let (batches, entries) = totals(&found.segments);
-            let dir = target.dir.display();
-            let (segments, snapshots) = (found.segments.len(), found.snapshots.len());
-            tell(&format!(
-                "{dir} is whole: {entries} entries in {batches} batches in {segments} segments, \
-                 {snapshots} snapshots"
-            ));
-        }
-        return Ok(Done::Yes);
+fn verdict(target: &Target, logs: &[Inspected]) -> Result<Done, Failure> {
+    if let Some(log) = logs.iter().find(|log| !log.found.problems.is_empty()) {
+        let causes: Vec<String> = log.found.problems.iter().map(describe_problem).collect();
+        let help = format!("{}; nothing was changed here", log.advice());
+        let what = format!("verify {}", log.dir.display());
+        return Err(Failure::new(Kind::Data, what, causes.join("\n         "), help));
     }
-    let causes: Vec<String> = found.problems.iter().map(describe_problem).collect();
-    let help = format!("{}; nothing was changed here", describe_start(&found.start));
-    let what = format!("verify {}", target.dir.display());
-    Err(Failure::new(Kind::Data, what, causes.join("\n         "), help))
+    for Inspected { dir, found, .. } in logs.iter().filter(|_| !target.json) {
+        let (dir, (batches, entries)) = (dir.display(), totals(&found.segments));
+        let (segments, snapshots) = (found.segments.len(), found.snapshots.len());
+        tell(&format!(
+            "{dir} is whole: {entries} entries in {batches} batches in {segments} segments, {snapshots} snapshots"
+        ));
+    }
+    Ok(Done::Yes)
 }
 
 fn totals(segments: &[SegmentReport]) -> (u64, u64) {
@@ -136,7 +151,8 @@ fn totals(segments: &[SegmentReport]) -> (u64, u64) {
     })
 }
 
-fn as_text(dir: &Path, identity: Identity, found: &Inspection) -> String {
+fn as_text(log: &Inspected) -> String {
+    let Inspected { dir, identity, found, .. } = log;
     let mut lines = vec![format!(
         "{}: node {} of cluster {:x}, incarnation {:x}",
         dir.display(),
@@ -165,7 +181,7 @@ fn as_text(dir: &Path, identity: Identity, found: &Inspection) -> String {
     });
     lines.extend(found.problems.iter().map(|problem| format!("  {}", describe_problem(problem))));
     if !found.problems.is_empty() {
-        lines.push(describe_start(&found.start));
+        lines.push(log.advice());
     }
     lines.join("\n")
 }
@@ -226,6 +242,19 @@ fn describe_problem(problem: &Problem) -> String {
         None => format!("{file}: "),
     });
     format!("{}{}", file.unwrap_or_default(), problem.what)
+}
+
+/// Each chain's report is nested in the node's, under the chain's name.
+fn all_as_json(logs: &[Inspected]) -> Value {
+    let mut all = Value::Null;
+    for Inspected { chain, identity, found, .. } in logs {
+        match chain {
+            None => all = as_json(*identity, found),
+            Some(name) => all[name] = as_json(*identity, found),
+        }
+    }
+    all["whole"] = logs.iter().all(|log| log.found.problems.is_empty()).into();
+    all
 }
 
 fn as_json(identity: Identity, found: &Inspection) -> Value {

@@ -1,5 +1,6 @@
 //! `quorate status`: shows the state of each node.
 
+mod chain;
 mod listed;
 pub(crate) mod nodes;
 pub(crate) mod tables;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_server::{GroupStatus, NodeStatus, RoomName, ServicesStatus};
 
+use super::chain;
 use super::nodes::Row;
 use crate::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 
@@ -17,6 +18,9 @@ pub(super) fn text(rows: &[Row], colours: bool) -> String {
     let groups = of_groups(rows).text(colours);
     if groups.contains('\n') {
         text += &format!("\n\n{groups}");
+    }
+    if let Some(chain) = chain::summary(rows) {
+        text += &format!("\n\n{chain}");
     }
     let remarks = remarks(rows);
     if !remarks.is_empty() {
@@ -81,6 +85,7 @@ fn state(row: &Row, status: &NodeStatus) -> Cell {
         status if !status.serves_all() => Cell::new("not serving", Tone::Bad),
         status if status.leaderless().next().is_some() => Cell::new("no leader", Tone::Bad),
         status if status.room != RoomName::Enough => Cell::new("disk full", Tone::Bad),
+        status if chain::trouble(status).is_some() => Cell::new("no Redis", Tone::Odd),
         _ => Cell::new("serves", Tone::Good),
     }
 }
@@ -163,6 +168,7 @@ fn remarks(rows: &[Row]) -> Vec<String> {
     let members = rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref());
     remarks.extend(members.filter(|status| status.serves_all()).filter_map(leaderless));
     remarks.extend(alarms(answers));
+    remarks.extend(chain::remarks(rows));
     let removed = rows.iter().filter(|row| row.removed);
     remarks
         .extend(removed.map(|row| format!("{} was removed from the cluster; stop it", row.name())));

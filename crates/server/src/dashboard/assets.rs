@@ -22,7 +22,8 @@ pub(crate) struct Page {
     pub(crate) title: &'static str,
     /// Its initial HTML.
     pub(crate) html: &'static str,
-    /// A module that exports `openPage`, which runs each time the user opens the page.
+    /// A module that exports `openPage`, which runs each time the user opens the page, or `updatePage`, which
+    /// gets each new state of the cluster while the page is open.
     pub(crate) script: &'static str,
 }
 
@@ -178,7 +179,8 @@ mod tests {
     fn pages_of_services_are_in_the_dashboard() {
         for page in pages() {
             assert!(index().contains(&format!("id=\"page-{}\"", page.name)), "{}", page.name);
-            assert!(page.script.contains("export function openPage()"), "{}", page.name);
+            let exports = |name| page.script.contains(&format!("export function {name}("));
+            assert!(exports("openPage") || exports("updatePage"), "{}", page.name);
         }
         assert!(!index().contains("of services -->"));
     }

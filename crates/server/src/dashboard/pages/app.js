@@ -10,7 +10,7 @@ import { patched } from "./news.js";
 import { showPlots, showTiles } from "./plots.js";
 import { openClients, closeClients } from "./clients.js";
 
-/** The links to the pages, by name. A service's link names its script, a module that exports `openPage`. */
+/** The links to the pages, by name. A service's link names its script, a module that exports `openPage` or `updatePage`. */
 const LINKS = new Map([...document.querySelectorAll("nav.pages a[href^='#']")].map((link) => [link.hash.slice(1), link]));
 /** The node sends an update every second. After this much silence it counts as down. */
 const SILENCE_MS = 4000;
@@ -139,6 +139,8 @@ function render() {
   } else if (current() === "figures") {
     showPlots(byId("plots"), history, latest);
   }
+  const { script } = LINKS.get(current()).dataset;
+  if (script) import(script).then((module) => module.updatePage?.(latest));
 }
 
 function current() {
@@ -155,7 +157,7 @@ function turnPage() {
   }
   closeClients();
   const { script } = LINKS.get(page).dataset;
-  if (script) import(script).then((module) => module.openPage());
+  if (script) import(script).then((module) => module.openPage?.());
   if (page === "clients") openClients();
   render();
 }

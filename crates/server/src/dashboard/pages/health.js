@@ -14,7 +14,7 @@ const [NO_SPACE, CORRUPT] = [1, 2];
  * works), a short label `word`, a sentence `text`, and `next` with the remedy or consequence.
  */
 export function troubles(cluster, now = Date.now()) {
-  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...certificates(cluster, now / 1000)];
+  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...replicas(cluster), ...certificates(cluster, now / 1000)];
   return [...found.filter(({ kind }) => kind === "bad"), ...found.filter(({ kind }) => kind !== "bad")];
 }
 
@@ -78,6 +78,17 @@ function alarms(cluster) {
     full.length && { kind: "bad", word: "writes refused", text: `Writes to the key/value store are refused: ${names(full)} raised the alarm NOSPACE.`, next: "Delete keys and compact the history, then `quorate kv alarm disarm`." },
     corrupt.length && { kind: "bad", word: "corrupt", text: `The key/value store of ${names(corrupt)} differs from the others': the alarm CORRUPT is raised.`, next: "Replace that member." },
   ].filter(Boolean);
+}
+
+/** @param {{ nodes: { id: number, redis?: { state: string } }[] }} cluster */
+function replicas(cluster) {
+  return [
+    ["failed", "Redis stopped", "Redis has stopped", "The node's log says why. Fix the cause and restart the node."],
+    ["no_lease", "no lease", "Redis has no lease", "It serves again once the node reaches a majority of the members."],
+  ].flatMap(([state, word, text, next]) => {
+    const nodes = cluster.nodes.filter((node) => node.redis?.state === state);
+    return nodes.length ? [{ kind: nodes.length < cluster.nodes.length ? "warn" : "bad", word, text: `${text} on ${names(nodes)}.`, next }] : [];
+  });
 }
 
 /** Reports entries that disks have lost. */

@@ -7,6 +7,7 @@
 //! | `sockets` | accepts clients and reads their bytes |
 //! | `front` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `status` | status and metrics |
+//! | `dashboard/` | the page that shows the chain |
 
 mod config;
 mod front;

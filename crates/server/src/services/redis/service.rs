@@ -16,6 +16,7 @@ use super::status::Published;
 use crate::admin::{Metrics, NodeStatus, reachable};
 use crate::chains::{Chain, ChainName, Durability};
 use crate::config::{ConfigError, ServeConfig};
+use crate::dashboard::Page;
 use crate::members::Lane;
 use crate::node::ServeError;
 use crate::ports::{listen, listen_in_plain};
@@ -72,6 +73,15 @@ impl Service for Redis {
 
     fn resolve(&self, config: &mut ServicesConfig, directory: &Path) {
         config.redis.resolve(directory);
+    }
+
+    fn page(&self) -> Option<&'static Page> {
+        Some(&Page {
+            name: "redis",
+            title: "Redis",
+            html: include_str!("dashboard/redis.html"),
+            script: include_str!("dashboard/redis.js"),
+        })
     }
 
     fn tls<'c>(&self, config: &'c ServicesConfig) -> Option<(&'static str, &'c ClientTls)> {

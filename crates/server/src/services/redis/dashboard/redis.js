@@ -1,0 +1,66 @@
+// The Redis page: the order of the chain, and the figures of each replica.
+
+import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
+
+/**
+ * @typedef {"epoch" | "applied" | "in_flight" | "version_queries" | "keys" | "memory_bytes" | "connections"} Figure
+ * @typedef {Record<Figure, number> & { state: string, address: string, durability: string }} Replica
+ * @typedef {{ name: string, epoch: number, serving: number[], joining: number[], leaving: number[] }} View
+ * @typedef {{ id: number, redis?: Replica, views?: View[], isDown?: boolean }} Member
+ */
+
+/** @type {Record<string, string>} */
+const TONES = { serving: "good", joining: "warn", no_lease: "bad", failed: "bad", down: "bad" };
+/** @type {Record<string, string>} */
+const DUTIES = { head: "orders writes", middle: "passes writes on", tail: "commits writes", "head and tail": "has the only copy", joining: "copies the data" };
+/** @type {[string, Figure, (value: number) => string][]} */
+const FIGURES = [
+  ["Epoch", "epoch", whole], ["Applied", "applied", whole], ["In flight", "in_flight", whole], ["Version queries", "version_queries", whole],
+  ["Keys", "keys", whole], ["Memory", "memory_bytes", bytes], ["Clients", "connections", whole],
+];
+
+/** @param {{ nodes: Member[], unreachable: number[] }} cluster */
+export function updatePage({ nodes, unreachable }) {
+  const view = nodes.flatMap((node) => node.views ?? []).filter(({ name }) => name === "redis").sort((a, b) => a.epoch - b.epoch).at(-1);
+  const members = [...nodes, ...unreachable.map((id) => ({ id, isDown: true }))].sort((a, b) => a.id - b.id);
+  const order = view ? [...view.serving, ...view.joining] : [];
+  say(byId("redis-note"), summary(nodes, view));
+  byId("redis-chain")?.replaceChildren(...order.map((id) => box(members.find((member) => member.id === id) ?? { id }, role(id, view))));
+  fillTable(byId("redis-replicas"), columns(view), members, "No node answers.");
+}
+
+/** @param {Member[]} nodes @param {View} [view] */
+function summary(nodes, view) {
+  const replica = nodes.find(({ redis }) => redis && redis.state !== "off")?.redis;
+  if (!replica) return "Redis is off. To turn it on, set listen in the [redis] table of each node.";
+  if (!view) return `The chain forms when the first client connects, for example to ${replica.address}.`;
+  return `Epoch ${view.epoch}, durability “${replica.durability}”. Every serving replica answers reads.`;
+}
+
+/** @param {number} id @param {View} [view] */
+function role(id, view) {
+  if (view?.joining.includes(id)) return "joining";
+  if (!view?.serving.includes(id)) return view?.leaving.includes(id) ? "leaving" : "–";
+  if (view.serving.length === 1) return "head and tail";
+  if (id === view.serving[0]) return "head";
+  return id === view.serving.at(-1) ? "tail" : "middle";
+}
+
+/** @param {Member} member */
+function statePill({ redis, isDown }) {
+  const state = isDown ? "down" : redis?.state ?? "off";
+  return make("span", { class: `pill ${TONES[state] ?? ""}`, text: state.replace("_", " ") });
+}
+
+/** @param {Member} member @param {string} place */
+function box(member, place) {
+  return make("li", {}, make("b", { text: `n${member.id} · ${place}` }), make("span", { class: "soft", text: DUTIES[place] }), statePill(member));
+}
+
+/** @param {View} [view] */
+function columns(view) {
+  /** @type {[string, (member: Member) => string | Node, string?][]} */
+  const all = [["Node", ({ id }) => `n${id}`], ["Role", ({ id }) => role(id, view)], ["State", statePill], ["Address", ({ redis }) => redis?.address || "–"]];
+  for (const [title, field, format] of FIGURES) all.push([title, ({ redis }) => (redis ? format(redis[field]) : "–"), "right"]);
+  return all;
+}
