@@ -131,17 +131,12 @@ impl Entries {
         removed
     }
 
-    /// Whether XDEL may have left a gap at or after `id`.
-    pub(super) fn has_gap_from(&self, id: StreamId) -> bool {
-        self.len > 0 && self.max_deleted_id >= id.max(self.first_id())
-    }
-
     /// How many entries were ever added up to and including `id`, if the counters reveal that.
     pub(crate) fn added_up_to(&self, id: StreamId) -> Option<i64> {
         if self.added == 0 || id == self.last_id || (self.len == 0 && id < self.last_id) {
             return Some(self.added);
         }
-        let is_known = id <= self.first_id() && !self.has_gap_from(id);
+        let is_known = id <= self.first_id() && self.max_deleted_id < self.first_id();
         is_known
             .then(|| self.added.saturating_sub(self.len as i64) + i64::from(id == self.first_id()))
     }

@@ -71,22 +71,18 @@ impl Group {
 
     /// How many entries await their first delivery. Deletions can make that unknown.
     pub(crate) fn lag(&self, entries: &Entries) -> Option<i64> {
-        let counted = self
-            .entries_read
-            .filter(|_| entries.added != 0 && !entries.has_gap_from(self.last_delivered_id));
-        Some(
-            entries
-                .added
-                .saturating_sub(counted.or_else(|| entries.added_up_to(self.last_delivered_id))?),
-        )
+        if entries.len() == 0 {
+            return Some(0);
+        }
+        let read =
+            self.reliable_count(entries).or_else(|| entries.added_up_to(self.last_delivered_id))?;
+        Some(entries.added.saturating_sub(read))
     }
 
     /// Moves the group's position to the next entry, which has the ID `id`.
     pub(crate) fn advance(&mut self, entries: &Entries, id: StreamId) {
-        self.entries_read = match self.entries_read {
-            Some(read) if !entries.has_gap_from(id) => Some(read.saturating_add(1)),
-            _ => entries.added_up_to(id),
-        };
+        let counted = self.reliable_count(entries).map(|read| read.saturating_add(1));
+        self.entries_read = counted.or_else(|| entries.added_up_to(id));
         self.last_delivered_id = id;
     }
 
@@ -126,6 +122,12 @@ impl Group {
 
     pub(super) fn memory(&self) -> usize {
         GROUP_BYTES + self.consumers_memory + self.pending.len() * DELIVERY_BYTES
+    }
+
+    /// `entries_read`, unless entries ahead of the group may have been trimmed or deleted.
+    fn reliable_count(&self, entries: &Entries) -> Option<i64> {
+        let position = self.last_delivered_id;
+        self.entries_read.filter(|_| position >= entries.first_id().max(entries.max_deleted_id))
     }
 
     fn consumer_or_new(&mut self, name: &[u8]) -> (Rc<[u8]>, &mut Consumer) {
