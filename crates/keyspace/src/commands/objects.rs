@@ -29,6 +29,7 @@ pub(super) const COMMANDS: &[Command] = &[
     inspect("debug|digest-value", -2, digest_value)
         .keys(2, -1, Read)
         .flags(ADMIN | NO_SCRIPT | NO_TOUCH),
+    inspect("debug|error", 3, echo_error).flags(ADMIN | NO_SCRIPT),
     control("debug|set-active-expire", 3, set_active_expire).flags(ADMIN | NO_SCRIPT),
 ];
 
@@ -138,6 +139,11 @@ fn digest_value(view: View, args: Args, reply: &mut Reply) -> Result {
         reply.status(&hex(&digest.unwrap_or_default()));
     }
     Ok(())
+}
+
+/// Lets the authors of clients test how they handle any error.
+fn echo_error(_: View, args: Args, _: &mut Reply) -> Result {
+    Err(String::from_utf8_lossy(args[2]).into_owned().into())
 }
 
 fn set_active_expire(context: &mut Context, args: Args, reply: &mut Reply) -> Result {

@@ -21,11 +21,15 @@ use crate::{Args, Reply, lookup};
 
 pub(super) const CATEGORIES: u32 = LIST | SET | SORTED_SET | DANGEROUS;
 
+/// The keys that BY and GET read are not among the arguments. With this, COMMAND reports that there are unknown keys.
+const PATTERNS: Keys = Keys::Found(|_| 0..0);
+
 pub(super) const COMMANDS: &[Command] = &[
-    read("sort_ro", -2, sort_ro).route(Route::ReadAny).key(1, Read),
+    read("sort_ro", -2, sort_ro).route(Route::ReadAny).key(1, Read).keys_at(PATTERNS, Read),
     write("sort", -2, sort)
         .route(Route::WriteAny)
         .key(1, Read)
+        .keys_at(PATTERNS, Read)
         .keys_at(Keys::Found(store_position), Overwrite)
         .flags(DENY_OOM),
 ];

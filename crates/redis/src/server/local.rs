@@ -100,6 +100,11 @@ impl Turn<'_> {
     fn handle_node_command(&mut self, name: &str, args: Args<'_>) -> Handled {
         match name {
             "info" => self.info(args),
+            "lolwut" => {
+                self.connection
+                    .reply
+                    .verbatim(&format!("Quorate, compatible with Redis ver. {REDIS_VERSION}\n"));
+            }
             "role" => self.role(),
             "wait" | "waitaof" => self.wait(name, args)?,
             "monitor" => {
@@ -114,6 +119,8 @@ impl Turn<'_> {
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "sync" | "psync" => {
                 return Err("ERR Quorate keeps no RDB or AOF file; use `quorate backup` or `quorate export redis`".into());
             }
+            // Every node takes writes already.
+            "replicaof" | "slaveof" if is(args[0], "no") && is(args[1], "one") => self.ok()?,
             "replicaof" | "slaveof" | "failover" => {
                 return Err("ERR Quorate manages replication itself; to copy a Redis server, use `quorate import redis`".into());
             }
