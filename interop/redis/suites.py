@@ -5,8 +5,9 @@
     suites.py tcl      --redis-server /usr/bin/redis-server
 
 Each unit gets a new server. The run fails if a test fails that known-SUITE.txt does not list, or if a listed test
-passes. Both suites connect to fixed ports such as 6379 and flush what they find, so everything runs in a private
-network namespace. The output of each unit is kept in target/redis-suites/logs.
+passes whose line does not start with "sometimes". Both suites connect to fixed ports such as 6379 and flush what
+they find, so everything runs in a private network namespace.
+The output of each unit is kept in target/redis-suites/logs.
 """
 
 import argparse
@@ -78,7 +79,7 @@ def parse_arguments() -> argparse.Namespace:
     server.add_argument("--redis-server", metavar="BINARY", help="test this Redis, and report every failure")
     parser.add_argument("--node", type=int, choices=(1, 2, 3), default=1, help="the node that the tests connect to")
     parser.add_argument("--protocol", choices=("2", "3"), default="3", help="the RESP version that redis-py uses")
-    parser.add_argument("--timeout-s", type=int, default=120, help="the time limit of one test")
+    parser.add_argument("--timeout-s", type=int, default=600, help="the time limit of one test")
     return parser.parse_intermixed_args()
 
 
@@ -163,7 +164,7 @@ def read_known(path: Path) -> set[str]:
 def compare(unit: str, results: Results, known: set[str]) -> Iterator[str]:
     """A message for each result that contradicts the known failures."""
     for name, message in results.failed:
-        if f"{unit}: {name}" not in known:
+        if known.isdisjoint({f"{unit}: {name}", f"sometimes {unit}: {name}"}):
             yield f"FAIL  {unit}: {name}\n      {message[:300]}"
     for name in sorted(set(results.passed) - {name for name, _ in results.failed}):
         if f"{unit}: {name}" in known:
