@@ -199,6 +199,17 @@ mod tests {
     }
 
     #[test]
+    fn a_removed_replica_rejoins_at_once_only_if_writes_wait_for_it() {
+        for (writes_min, at_ms) in [(1, 2_000), (2, 0)] {
+            let config = Config { writes_min, ..Config::new(NodeId(2), Incarnation(1)) };
+            let standing =
+                Standing::Serving.with(Time::ZERO, None, &view(2, &[(1, Role::Serving)]), &config);
+            let Standing::Outside { join_at } = standing else { panic!("{standing:?}") };
+            assert_eq!(join_at, Time::from_millis(at_ms));
+        }
+    }
+
+    #[test]
     fn a_newcomer_stands_below_the_tail() {
         use Role::{Joining, Serving};
         let view = view(1, &[(4, Serving), (1, Joining), (2, Serving), (3, Joining)]);

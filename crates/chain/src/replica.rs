@@ -174,6 +174,11 @@ impl<S: Service> Replica<S> {
         }
     }
 
+    /// The last entry that is synced to this replica's disk.
+    pub fn durable(&self) -> LogIndex {
+        self.log.durable()
+    }
+
     pub(crate) fn epoch(&self) -> Epoch {
         self.outlook.view.epoch
     }

@@ -39,6 +39,8 @@ pub(crate) enum Sim {
     Views(Storm),
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual repair
     Chain(Recorded),
+    /// Redis on a chain: pipelines, transactions, retries, blocking pops and Pub/Sub
+    Redis(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
     Together(Storm),
     /// Run the public tests from the MIT 6.824 Raft labs (2A to 2D) with their original limits
@@ -115,6 +117,7 @@ impl Sim {
             Self::Kv(recorded) => recorded.run(kv::NAME, &kv::run),
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
+            Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
             Self::Together(storm) => storm.run(together::NAME, None, &together::run),
             Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),
             Self::Lab(tests) => tests.run(labs::NAME, labs::CATALOGUE),

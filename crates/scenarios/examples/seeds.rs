@@ -55,6 +55,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
     let options = RunOptions::default();
     match scenario {
         chain::NAME => chain::run(seed, &options),
+        chain::redis::NAME => chain::redis::run(seed, &options),
         kv::NAME => kv::run(seed, &options),
         raft::NAME => raft::run_over(nodes, seed, &options),
         roster::NAME => roster::run(seed, &options),

@@ -9,6 +9,7 @@
 //! | [`lessons`] | bugs reported in other Raft implementations |
 //! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
+//! | [`chain::redis`] | the Redis server on a chain, under the same faults |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`together`] | the system group, coordination and key/value on the same servers, with one log for all |
 //! | [`kv::labs`] | every test of MIT 6.824 lab 3, under its own name |

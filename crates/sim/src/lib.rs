@@ -41,6 +41,6 @@ pub use peers::{DiskContent, Peers};
 pub use safety::{Safety, Violation};
 pub use situations::{Situation, Situations};
 pub use store::{MemoryStore, StoreOptions};
-pub use trace::{Happening, NodeState, TraceEvent, TraceHash};
+pub use trace::{Happening, NodeRole, NodeState, TraceEvent, TraceHash};
 pub use traffic::Traffic;
 pub use world::World;

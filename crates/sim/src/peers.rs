@@ -5,6 +5,7 @@
 //! Reading entries back from the log is not supported.
 
 mod disk;
+mod tracer;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,16 +18,17 @@ use quorate_node::{Gated, Outlet};
 
 use self::disk::Disk;
 pub use self::disk::DiskContent;
+use self::tracer::Tracer;
 use crate::queue::Queue;
 use crate::servers::Servers;
-use crate::{Clock, Network, NetworkOptions};
+use crate::{Clock, Happening, Network, NetworkOptions, NodeState, TraceEvent};
 
 /// Builds a server's process from its disk content.
 type Make<P> = Box<dyn Fn(NodeId, &DiskContent<<P as Process>::Record>) -> P>;
 
 /// An event scheduled on a server. Events from an earlier process generation are dropped.
 enum Event<P: Process> {
-    Deliver { from: NodeId, message: P::Message },
+    Deliver { from: NodeId, number: u64, message: P::Message },
     Request { request: P::Request },
     Room(Room),
     Written { life: u64 },
@@ -66,6 +68,7 @@ struct World<P: Process> {
     files: Vec<SnapshotOutput>,
     replies: Vec<(NodeId, P::Reply)>,
     sent: u64,
+    tracer: Option<Tracer<P>>,
 }
 
 impl<P: Process> Outlet<P> for World<P>
@@ -78,8 +81,15 @@ where
 
     fn send(&mut self, _: When, to: NodeId, message: P::Message) {
         self.sent += 1;
-        for delay in self.network.arrivals(self.at, to, true).into_iter().flatten() {
-            let event = Event::Deliver { from: self.at, message: message.clone() };
+        let delays = self.network.arrivals(self.at, to, true).into_iter().flatten();
+        if let Some(tracer) = &mut self.tracer {
+            let arrives = delays.clone().map(|delay| self.now + delay).collect();
+            let (from, about) = (self.at, (tracer.describe)(&message));
+            tracer.note(self.now, Happening::Sent { message: self.sent, from, to, about, arrives });
+        }
+        for delay in delays {
+            let event =
+                Event::Deliver { from: self.at, number: self.sent, message: message.clone() };
             self.queue.push(self.now + delay, (to, event));
         }
     }
@@ -137,11 +147,27 @@ where
             files: Vec::new(),
             replies: Vec::new(),
             sent: 0,
+            tracer: None,
         };
         let peers = Servers::new(count, peer);
         let mut peers = Self { peers, make: Box::new(make), world, steps: 0, syncs: 0 };
         (1..=count).map(NodeId).for_each(|id| peers.restart(id));
         peers
+    }
+
+    /// Starts recording messages and state changes.
+    pub fn start_trace(
+        &mut self,
+        describe: fn(&P::Message) -> String,
+        state: fn(NodeId, &P) -> NodeState,
+    ) {
+        self.world.tracer =
+            Some(Tracer { describe, state, shown: Default::default(), events: Vec::new() });
+    }
+
+    /// The events since [`Self::start_trace`].
+    pub fn trace(&self) -> &[TraceEvent] {
+        self.world.tracer.as_ref().map_or(&[], |tracer| &tracer.events)
     }
 
     /// The true simulation time, which server clocks follow by default.
@@ -271,7 +297,12 @@ where
         }
         let current = peer.life;
         match event {
-            Event::Deliver { from, message } => self.step(id, Input::Received { from, message }),
+            Event::Deliver { from, number, message } => {
+                if let (Some(tracer), Some(_)) = (&mut self.world.tracer, &peer.process) {
+                    tracer.note(self.world.now, Happening::Arrived { message: number, to: id });
+                }
+                self.step(id, Input::Received { from, message });
+            }
             Event::Request { request } => self.step(id, Input::Requested(request)),
             Event::Room(room) => self.step(id, Input::Room(room)),
             Event::Written { life } if life == current => self.written(id),
@@ -315,9 +346,12 @@ where
 
     /// At the end of a step, starts the next disk write and schedules the next wake-up.
     fn settle(&mut self, id: NodeId) {
-        let World { now, queue, disks, persisted, files, .. } = &mut self.world;
+        let World { now, queue, disks, persisted, files, tracer, .. } = &mut self.world;
         let Some(peer) = self.peers.get_mut(id) else { return };
         let (now, life) = (*now, peer.life);
+        if let (Some(tracer), Some(gated)) = (tracer, &peer.process) {
+            tracer.observe(now, id, gated.process());
+        }
         peer.disk.queue(persisted.drain(..));
         if let Some(took) = peer.disk.begin_write(disks) {
             queue.push(now + took, (id, Event::Written { life }));

@@ -133,13 +133,31 @@ pub enum Happening {
     },
 }
 
+/// A server's role in its protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NodeRole {
+    /// A role in Raft.
+    Raft(RoleName),
+    /// The name of a role in another protocol.
+    Other(&'static str),
+}
+
+impl fmt::Display for NodeRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Raft(role) => write!(f, "{role:?}"),
+            Self::Other(name) => f.write_str(name),
+        }
+    }
+}
+
 /// A server's observable state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeState {
     /// The server's id.
     pub node: NodeId,
     /// Its role.
-    pub role: RoleName,
+    pub role: NodeRole,
     /// Its term.
     pub term: Term,
     /// Its vote in this term.
@@ -246,7 +264,7 @@ impl TraceEvent {
 impl NodeState {
     fn to_json(self, line: &mut Object) {
         line.word("e", "state").number("n", self.node.0);
-        line.text("role", &format!("{:?}", self.role)).number("term", self.term.0);
+        line.text("role", &self.role.to_string()).number("term", self.term.0);
         if let Some(vote) = self.voted_for {
             line.number("vote", vote.0);
         }
@@ -264,7 +282,7 @@ impl NodeState {
 impl fmt::Display for NodeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { role, term, last, commit, applied, digest, .. } = self;
-        write!(f, "{role:?} term {term}, last {last}, commit {commit}, applied {applied}")?;
+        write!(f, "{role} term {term}, last {last}, commit {commit}, applied {applied}")?;
         write!(f, ", digest {digest:016x}")
     }
 }

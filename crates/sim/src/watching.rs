@@ -10,7 +10,7 @@ use crate::drive::Checked;
 use crate::scene::Scene;
 use crate::servers::Servers;
 use crate::situations::Seen;
-use crate::{Happening, NodeState, Safety, Situation, Situations, Violation};
+use crate::{Happening, NodeRole, NodeState, Safety, Situation, Situations, Violation};
 
 /// The observer's state for one group.
 #[derive(Debug, Default)]
@@ -133,7 +133,7 @@ fn state_of<S: Service>(replica: &Replica<S>) -> NodeState {
     let raft = replica.raft();
     NodeState {
         node: raft.node(),
-        role: raft.role(),
+        role: NodeRole::Raft(raft.role()),
         term: raft.term(),
         voted_for: raft.hard_state().voted_for,
         leader: raft.leader(),

@@ -255,6 +255,21 @@ mod tests {
 
     const TERMS: LeaseTerms = LeaseTerms { length: Duration::from_millis(1_000), drift_ppm: 0 };
 
+    #[test]
+    fn a_new_leader_gets_the_last_lease_request_at_once() {
+        let (mut scene, mut out) = (Scene::new(), Vec::new());
+        let ask = Ask { nonce: Nonce(5), seen: LogIndex(0) };
+        scene.step(ServiceInput::Requested(KeeperRequest::Ask(ask)));
+        for leader in [None, Some(NodeId(2))] {
+            let input = ServiceInput::Leader { leader, term: Term(2) };
+            scene.keeper.step(scene.now, input, &scene.views, &mut out);
+        }
+        let [ServiceOutput::Tell { to, message }] = &out[..] else {
+            panic!("expected one message")
+        };
+        assert_eq!((*to, message), (NodeId(2), &Message::Ask(ask)));
+    }
+
     /// A test fixture: n1's keeper, a single-server log, and the updates sent to other nodes.
     struct Scene {
         keeper: Keeper,

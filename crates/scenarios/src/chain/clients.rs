@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_chain::{ClientId, Told};
+use quorate_chain::{ClientId, Config, Told};
 use quorate_checker::models::Kv;
 use quorate_checker::models::kv;
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{History, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::{LogIndex, NodeId, Random, Time};
 
-use super::register::{Answer, Ask, Did, Key, Op, Reply, Ticket};
+use super::register::{Answer, Ask, Did, Front, Key, Op, Reply, Ticket};
+use super::weather::Weather;
+use super::workload::Workload;
 use crate::Failure;
 
 /// Keys below this are registers, the others lists.
@@ -47,24 +49,28 @@ pub(super) struct Clients {
     nodes: u64,
     next: u64,
     tickets: BTreeMap<Ticket, usize>,
-    pub(super) history: HistoryOf<Kv>,
+    history: HistoryOf<Kv>,
     /// For each key, the times of its write acknowledgements and the latest index at each.
     acknowledged: BTreeMap<Key, Vec<(Time, LogIndex)>>,
     /// The maximum pause between a client's calls.
-    pub(super) rest_max: Duration,
+    rest_max: Duration,
     /// The number of acknowledged writes.
-    pub(super) writes: u64,
+    writes: u64,
     /// The fraction of reads that allow staleness, in parts per million.
-    pub(super) stale_ppm: u32,
+    stale_ppm: u32,
 }
 
-impl Clients {
-    pub(super) fn new(random: Random, count: usize, nodes: u64) -> Self {
+impl Workload for Clients {
+    type Service = Front;
+
+    const NAME: &str = super::NAME;
+
+    fn new(random: Random, weather: &Weather) -> Self {
         let client = || Client { id: None, number: 0, calling: None, rest_until: Time::ZERO };
         Self {
             random,
-            clients: std::iter::repeat_with(client).take(count).collect(),
-            nodes,
+            clients: std::iter::repeat_with(client).take(weather.clients).collect(),
+            nodes: weather.nodes,
             next: 1,
             tickets: BTreeMap::new(),
             history: History::new(),
@@ -75,17 +81,73 @@ impl Clients {
         }
     }
 
-    /// Returns the requests to send and their destinations.
-    pub(super) fn act(&mut self, now: Time) -> Vec<(NodeId, Ticket, Ask)> {
+    fn service(config: &Config, life: u64) -> Front {
+        Front::new(config.node, life)
+    }
+
+    fn act(&mut self, now: Time) -> Vec<(NodeId, (Ticket, Ask))> {
         (0..self.clients.len()).filter_map(|client| self.act_one(now, client)).collect()
     }
 
-    /// Whether no client has a pending call.
-    pub(super) fn are_idle(&self) -> bool {
+    /// Handles a reply. Replies to earlier attempts at the same call are equally valid.
+    fn hear(&mut self, now: Time, (ticket, at, answer): Reply) -> Result<(), Failure> {
+        let Some(client) = self.tickets.remove(&ticket) else { return Ok(()) };
+        let Some(calling) = self.clients[client].calling.filter(|it| it.ticket == ticket) else {
+            return Ok(());
+        };
+        let done = match (answer, calling.ask) {
+            (Answer::Refused, _) => return Ok(()),
+            (Answer::Told(Told::Forgotten), _) => {
+                self.clients[client].id = None;
+                self.give_up(now, client);
+                return Ok(());
+            }
+            (Answer::Told(Told::Opened(id)), _) => {
+                (self.clients[client].id, self.clients[client].number) = (Some(id), 0);
+                None
+            }
+            (Answer::Told(Told::Done(did)), ask) => {
+                self.writes += 1;
+                self.commits(now, ask, at);
+                Some(match did {
+                    Did::Done => Output::Done,
+                    Did::Swapped(swapped) => Output::Swapped(swapped),
+                })
+            }
+            (Answer::Read(values), Ask::Read { key, staleness_max }) => {
+                self.check_staleness((key, calling.asked_at), at, staleness_max)?;
+                Some(Output::Value(seen(key, &values)))
+            }
+            (Answer::Read(_), ask) => panic!("{ask:?} was answered as a read"),
+        };
+        if let (Some(op), Some(output)) = (calling.op, done) {
+            self.history.returned(op, Nanos(now.as_nanos()), output);
+        }
+        let rest = Duration::from_nanos(self.random.below(self.rest_max.as_nanos() as u64 + 1));
+        self.clients[client].rest_until = now + rest;
+        self.clients[client].calling = None;
+        Ok(())
+    }
+
+    fn stop(&mut self) {
+        self.rest_max = Duration::from_secs(3_600);
+    }
+
+    fn are_idle(&self) -> bool {
         self.clients.iter().all(|client| client.calling.is_none())
     }
 
-    fn act_one(&mut self, now: Time, client: usize) -> Option<(NodeId, Ticket, Ask)> {
+    fn writes(&self) -> u64 {
+        self.writes
+    }
+
+    fn history(&self) -> &HistoryOf<Kv> {
+        &self.history
+    }
+}
+
+impl Clients {
+    fn act_one(&mut self, now: Time, client: usize) -> Option<(NodeId, (Ticket, Ask))> {
         let mut calling = match self.clients[client].calling {
             Some(calling) if now.since(calling.since) >= PATIENCE => {
                 self.give_up(now, client);
@@ -101,7 +163,7 @@ impl Clients {
         self.clients[client].calling = Some(calling);
         self.tickets.insert(calling.ticket, client);
         let node = NodeId(2 + self.random.below(self.nodes));
-        Some((node, calling.ticket, calling.ask))
+        Some((node, (calling.ticket, calling.ask)))
     }
 
     fn next_number(&mut self) -> u64 {
@@ -148,46 +210,6 @@ impl Clients {
         if let Some(op) = calling.and_then(|calling| calling.op) {
             self.history.unknown(op, Nanos(now.as_nanos()));
         }
-    }
-
-    /// Handles a reply. Replies to earlier attempts at the same call are equally valid.
-    pub(super) fn hear(&mut self, now: Time, (ticket, at, answer): Reply) -> Result<(), Failure> {
-        let Some(client) = self.tickets.remove(&ticket) else { return Ok(()) };
-        let Some(calling) = self.clients[client].calling.filter(|it| it.ticket == ticket) else {
-            return Ok(());
-        };
-        let done = match (answer, calling.ask) {
-            (Answer::Refused, _) => return Ok(()),
-            (Answer::Told(Told::Forgotten), _) => {
-                self.clients[client].id = None;
-                self.give_up(now, client);
-                return Ok(());
-            }
-            (Answer::Told(Told::Opened(id)), _) => {
-                (self.clients[client].id, self.clients[client].number) = (Some(id), 0);
-                None
-            }
-            (Answer::Told(Told::Done(did)), ask) => {
-                self.writes += 1;
-                self.commits(now, ask, at);
-                Some(match did {
-                    Did::Done => Output::Done,
-                    Did::Swapped(swapped) => Output::Swapped(swapped),
-                })
-            }
-            (Answer::Read(values), Ask::Read { key, staleness_max }) => {
-                self.check_staleness((key, calling.asked_at), at, staleness_max)?;
-                Some(Output::Value(seen(key, &values)))
-            }
-            (Answer::Read(_), ask) => panic!("{ask:?} was answered as a read"),
-        };
-        if let (Some(op), Some(output)) = (calling.op, done) {
-            self.history.returned(op, Nanos(now.as_nanos()), output);
-        }
-        let rest = Duration::from_nanos(self.random.below(self.rest_max.as_nanos() as u64 + 1));
-        self.clients[client].rest_until = now + rest;
-        self.clients[client].calling = None;
-        Ok(())
     }
 
     fn commits(&mut self, now: Time, ask: Ask, at: LogIndex) {

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use quorate_chain::{ClientId, Once, Told};
 use quorate_contracts::{NodeId, Time};
-use quorate_sim::{Happening, StoreOptions, World, WorldOptions};
+use quorate_sim::{Happening, StoreOptions, TraceEvent, World, WorldOptions};
 
 use super::register::{Answer, Ask, Front, Key, Op, Reply, Ticket};
 use super::run::Run;
 use super::server::Request;
+use super::traces::merge;
 use super::weather::Weather;
 
 const TICK: Duration = Duration::from_micros(100);
@@ -49,6 +50,22 @@ pub fn compare(seed: u64) -> Comparison {
     let chain = Client::measure(seed, OnChain::new);
     let rows = raft.into_iter().zip(chain);
     Comparison { rows: rows.map(|((what, raft), (_, chain))| [what, raft, chain]).collect() }
+}
+
+/// Traces a write and a read on Raft, before and after the leader's machine dies.
+pub fn trace_raft(seed: u64) -> Vec<TraceEvent> {
+    let mut client = Client::new(OnRaft::new(seed));
+    let notes = client.demonstrate();
+    merge(client.carrier.0.trace(), &notes)
+}
+
+/// Traces the same calls on a chain, before and after the head's machine dies.
+pub fn trace_chain(seed: u64) -> Vec<TraceEvent> {
+    let mut chain = OnChain::new(seed);
+    chain.0.start_trace();
+    let mut client = Client::new(chain);
+    let notes = client.demonstrate();
+    merge(&client.carrier.0.trace(), &notes)
 }
 
 /// A protocol that replicates the registers.
@@ -140,8 +157,8 @@ impl Carrier for OnChain {
         self.0.peers.now()
     }
 
-    fn request(&mut self, node: NodeId, (ticket, ask): (Ticket, Ask)) {
-        self.0.peers.request(node, Request::Client(ticket, ask));
+    fn request(&mut self, node: NodeId, question: (Ticket, Ask)) {
+        self.0.peers.request(node, Request::Client(question));
     }
 
     fn pass(&mut self) -> Vec<Reply> {
@@ -303,7 +320,7 @@ impl<C: Carrier> Client<C> {
             ("a read at another node", millis(read_away)),
             ("messages for a read at another node", format!("{asked:.1}")),
             ("a read while the object is written", millis(dirty)),
-            ("messages a second when nobody asks", format!("{idle:.0}")),
+            ("messages per second while idle", format!("{idle:.0}")),
         ];
         rows.into_iter().map(|(what, value)| (what.to_owned(), value)).collect()
     }
@@ -324,6 +341,27 @@ impl<C: Carrier> Client<C> {
             ("1,000 writes at once".to_owned(), millis(took / BURSTS)),
             ("their messages and syncs".to_owned(), format!("{messages} and {syncs}")),
         ]
+    }
+
+    /// Runs the calls of the two traces, and returns notes on how long they took.
+    fn demonstrate(&mut self) -> Vec<TraceEvent> {
+        let leader = self.carrier.orders().expect("it is whole");
+        let write = self.write(leader);
+        let mut notes = vec![(self.wait(write), self.carrier.now(), "a write took")];
+        let read = self.read(self.another(leader), BUSY);
+        notes.push((self.wait(read), self.carrier.now(), "a read at another node took"));
+        let (died, (writes, reads)) = (self.carrier.now(), self.death(Dies::Leader));
+        notes.push((reads, died + reads, "reads resumed after"));
+        notes.push((writes, died + writes, "writes resumed after"));
+        // Show the repaired cluster for a while.
+        while self.carrier.now().since(died) < Duration::from_secs(3) {
+            self.pass();
+        }
+        let event = |(took, at, what)| {
+            let text = format!("{what} {}", millis(took));
+            TraceEvent { at, what: Happening::Said { node: None, text } }
+        };
+        notes.into_iter().map(event).collect()
     }
 
     /// Kills a node. Returns how long writes stall, and how long reads of another object stall on the survivors.
@@ -362,6 +400,15 @@ fn millis(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_traces_show_messages_and_a_successor_after_the_crash() {
+        for (trace, role) in [(trace_raft(1), "Leader"), (trace_chain(1), "Head")] {
+            let after = trace.iter().skip_while(|it| !matches!(it.what, Happening::Crashed { .. }));
+            let json: String = after.map(TraceEvent::to_json).collect();
+            assert!(json.contains(&format!(r#""role":"{role}""#)) && json.contains("Append"));
+        }
+    }
 
     /// Checks the claim in `docs/chain.md` that a chain, unlike Raft, serves reads on every node without messages.
     #[test]

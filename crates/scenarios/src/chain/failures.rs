@@ -1,6 +1,8 @@
 //! Tests the effect and duration of single failures on an otherwise healthy chain, in virtual time. `docs/chain.md`
 //! tabulates the results.
 
+mod joins;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -74,7 +76,7 @@ impl Scene {
 
     fn ask(&mut self, node: NodeId, ask: Ask) -> Ticket {
         self.ticket += 1;
-        self.run.peers.request(node, Request::Client(self.ticket, ask));
+        self.run.peers.request(node, Request::Client((self.ticket, ask)));
         self.ticket
     }
 

@@ -9,65 +9,84 @@
 //! | --- | --- |
 //! | `register` | the state machine, and the service in front of it |
 //! | `server` | the nodes, and the keeper of the views |
-//! | `clients` | the workload and its history |
+//! | `workload` | what a service needs to run here |
+//! | `clients` | the registers' workload and its history |
+//! | [`redis`] | the Redis server's workload |
 //! | `weather` | fault settings |
 //! | `run` | fault phase, recovery phase and checks |
 //! | `compared` | the same registers on Raft and on a chain, measured |
+//! | `traces` | messages and roles for the player |
 //! | `failures` | tests of single failures |
 
 mod clients;
 mod compared;
 #[cfg(test)]
 mod failures;
+pub mod redis;
 mod register;
 mod run;
 mod server;
+mod traces;
 mod weather;
+mod workload;
 
 use quorate_checker::formats::json_lines;
 use quorate_checker::models::Kv;
 use quorate_contracts::Random;
 
 use crate::{Failure, Report, RunOptions, Summary, guarded};
-pub use compared::{Comparison, compare};
+pub use compared::{Comparison, compare, trace_chain, trace_raft};
 use run::Run;
 use weather::Weather;
+use workload::Workload;
 
 /// The scenario's name.
 pub const NAME: &str = "chain";
 
 /// Runs one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let weather = Weather::draw(&mut Random::new(seed).derive("weather"));
-    let mut run = Run::new(seed, weather);
+    run_workload::<clients::Clients>(seed, 1, options)
+}
+
+fn run_workload<W: Workload>(
+    seed: u64,
+    writes_min: usize,
+    options: &RunOptions,
+) -> Result<Summary, Box<Report>> {
+    let mut weather = Weather::draw(&mut Random::new(seed).derive("weather"));
+    weather.writes_min = writes_min;
+    let mut run = Run::<W>::new(seed, weather);
+    if options.trace {
+        run.start_trace();
+    }
     match guarded(|| run.run()) {
         Ok(()) => Ok(summary(seed, &run, options)),
         Err(failure) => Err(Box::new(report(seed, &run, options, failure))),
     }
 }
 
-fn summary(seed: u64, run: &Run, options: &RunOptions) -> Summary {
+fn summary<W: Workload>(seed: u64, run: &Run<W>, options: &RunOptions) -> Summary {
     Summary {
         seed,
         events: run.peers.steps(),
         trace_hash: run.hash,
         virtual_ms: run.peers.now().as_nanos() / 1_000_000,
         elections: run.epochs.0,
-        committed: run.clients.writes,
+        committed: run.clients.writes(),
         situations: Default::default(),
-        trace: if options.trace { run.story.clone() } else { Vec::new() },
+        trace: if options.trace { run.trace() } else { Vec::new() },
         history: options.history.then(|| history(run)),
     }
 }
 
 /// The client history, in the format that `quorate check` reads.
-fn history(run: &Run) -> String {
-    json_lines::write(&Kv::default(), &run.clients.history)
+fn history(run: &Run<impl Workload>) -> String {
+    json_lines::write(&Kv::default(), run.clients.history())
 }
 
-fn report(seed: u64, run: &Run, options: &RunOptions, failure: Failure) -> Report {
+fn report<W: Workload>(seed: u64, run: &Run<W>, options: &RunOptions, failure: Failure) -> Report {
     Report {
-        scenario: NAME.to_string(),
+        scenario: W::NAME.to_string(),
         seed,
         commit: None,
         failure,
@@ -75,7 +94,7 @@ fn report(seed: u64, run: &Run, options: &RunOptions, failure: Failure) -> Repor
         at_ms: run.peers.now().as_nanos() / 1_000_000,
         events: run.peers.steps(),
         shrunk: None,
-        trace: run.story.clone(),
+        trace: run.trace(),
         history: options.history.then(|| history(run)),
         files: Vec::new(),
     }

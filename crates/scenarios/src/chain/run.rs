@@ -11,9 +11,10 @@ use quorate_sim::{Clock, Happening, Peers, TraceEvent, TraceHash};
 use quorate_views::{Epoch, Member, Role, View};
 
 use super::clients::Clients;
-use super::register::Reply;
 use super::server::{KEEPER, Request, Server, Setting};
+use super::traces;
 use super::weather::Weather;
+use super::workload::{ReplyOf, Workload};
 use crate::{Failure, judged};
 
 const TICK: Duration = Duration::from_millis(5);
@@ -21,12 +22,12 @@ const TICK: Duration = Duration::from_millis(5);
 const STORM: Duration = Duration::from_secs(8);
 const CALM_MAX: Duration = Duration::from_secs(30);
 
-pub(super) struct Run {
+pub(super) struct Run<W: Workload = Clients> {
     pub(super) weather: Weather,
     pub(super) setting: Setting,
-    pub(super) peers: Peers<Server>,
-    pub(super) clients: Clients,
-    pub(super) replies: Vec<Reply>,
+    pub(super) peers: Peers<Server<W>>,
+    pub(super) clients: W,
+    pub(super) replies: Vec<ReplyOf<W>>,
     random: Random,
     /// The entry at each position that some replica applied.
     applied: BTreeMap<LogIndex, EntryId>,
@@ -36,10 +37,10 @@ pub(super) struct Run {
     /// Whether any link is cut.
     is_cut: bool,
     /// A trace of the injected faults and resulting views.
-    pub(super) story: Vec<TraceEvent>,
+    story: Vec<TraceEvent>,
 }
 
-impl Run {
+impl<W: Workload> Run<W> {
     pub(super) fn new(seed: u64, weather: Weather) -> Self {
         let random = Random::new(seed);
         let (setting, lives) = (weather.setting(), Cell::new(0));
@@ -49,7 +50,7 @@ impl Run {
                 setting.start(id, lives.get(), disk)
             }
         });
-        let clients = Clients::new(random.derive("clients"), weather.clients, weather.nodes);
+        let clients = W::new(random.derive("clients"), &weather);
         let mut run = Self {
             weather,
             setting,
@@ -68,6 +69,7 @@ impl Run {
             let clock = Clock::draw(&mut run.random, u64::from(weather.drift_ppm));
             run.peers.set_clock(id, clock);
         }
+        setting.members().for_each(|id| run.announce_start(id));
         run
     }
 
@@ -77,13 +79,22 @@ impl Run {
             self.harm();
         }
         self.calm()?;
-        judged::linearizable(&Kv::default(), &self.clients.history)
+        judged::linearizable(&Kv::default(), self.clients.history())
+    }
+
+    /// Adds messages and roles to the trace.
+    pub(super) fn start_trace(&mut self) {
+        self.peers.start_trace(traces::describe, traces::state);
+    }
+
+    pub(super) fn trace(&self) -> Vec<TraceEvent> {
+        traces::merge(self.peers.trace(), &self.story)
     }
 
     /// Advances by one tick and checks the results.
     pub(super) fn tick(&mut self) -> Result<(), Failure> {
-        for (node, ticket, ask) in self.clients.act(self.peers.now()) {
-            self.peers.request(node, Request::Client(ticket, ask));
+        for (node, request) in self.clients.act(self.peers.now()) {
+            self.peers.request(node, Request::Client(request));
         }
         self.step(TICK)?;
         for reply in std::mem::take(&mut self.replies) {
@@ -240,6 +251,7 @@ impl Run {
             self.down_since.insert(node, self.peers.now());
             self.tell(Happening::Crashed { node, noticed: false });
             self.peers.crash(node);
+            self.clients.set_running(node, false);
         }
     }
 
@@ -248,7 +260,16 @@ impl Run {
             self.down_since.remove(&node);
             self.tell(Happening::Restarted { node });
             self.peers.restart(node);
+            self.announce_start(node);
         }
+    }
+
+    /// Tells the clients, and sets the node's time of day, which then drifts and jumps with its clock.
+    fn announce_start(&mut self, node: NodeId) {
+        const START_MS: i64 = 1_700_000_000_000;
+        let elapsed_ms = (self.peers.now().as_nanos() / 1_000_000).cast_signed();
+        self.peers.request(node, Request::WallClock(START_MS + elapsed_ms));
+        self.clients.set_running(node, true);
     }
 
     fn harm_disk(&mut self, node: NodeId) {
@@ -316,14 +337,14 @@ impl Run {
                 self.peers.fill_disk(id, false);
             }
         }
-        let (end, writes) = (self.peers.now() + CALM_MAX, self.clients.writes);
-        while !self.is_whole() || self.clients.writes < writes + 20 {
+        let (end, writes) = (self.peers.now() + CALM_MAX, self.clients.writes());
+        while !self.is_whole() || self.clients.writes() < writes + 20 {
             if self.peers.now() >= end {
                 return Err(Failure::liveness("the chain heals", self.describe()));
             }
             self.tick()?;
         }
-        self.clients.rest_max = Duration::from_secs(3_600);
+        self.clients.stop();
         while !self.clients.are_idle() || !self.is_level() {
             if self.peers.now() >= end + CALM_MAX {
                 return Err(Failure::liveness("every call is answered", self.describe()));

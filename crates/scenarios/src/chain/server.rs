@@ -15,7 +15,7 @@ use quorate_contracts::{
 use quorate_sim::DiskContent;
 use quorate_views::{Keeper, LeaseTerms, Message as ViewsMessage, Nonce, View, Views};
 
-use super::register::{Ask, Front, Reply, Ticket};
+use super::workload::{ReplyOf, RequestOf, Workload};
 
 pub(super) const KEEPER: NodeId = NodeId(1);
 pub(super) const CHAIN: &str = "chain";
@@ -28,8 +28,10 @@ pub(super) enum Message {
 }
 
 /// A request to a server.
-pub(super) enum Request {
-    Client(Ticket, Ask),
+pub(super) enum Request<R> {
+    Client(R),
+    /// The time of day, in milliseconds.
+    WallClock(i64),
     /// An operator wants this node to leave the chain.
     Remove(NodeId),
 }
@@ -41,9 +43,9 @@ pub(super) enum Kept {
     Log(Record),
 }
 
-pub(super) enum Server {
+pub(super) enum Server<W: Workload> {
     Keeper(Box<Host>),
-    Node(Box<Node>),
+    Node(Box<Node<W>>),
 }
 
 /// The keeper and its single-server log.
@@ -58,12 +60,12 @@ pub(super) struct Host {
 }
 
 /// A node of the chain.
-pub(super) struct Node {
-    leased: Leased<Front>,
-    out: Vec<Output<Leased<Front>>>,
+pub(super) struct Node<W: Workload> {
+    leased: Leased<W::Service>,
+    out: Vec<Output<Leased<W::Service>>>,
 }
 
-type Outputs = Vec<Output<Server>>;
+type Outputs<W> = Vec<Output<Server<W>>>;
 
 /// Configuration that stays fixed across restarts.
 #[derive(Clone, Copy)]
@@ -80,13 +82,18 @@ impl Setting {
     }
 
     /// Builds a server from its disk content. `life` keeps its ids unique across restarts.
-    pub(super) fn start(&self, id: NodeId, life: u64, disk: &DiskContent<Kept>) -> Server {
+    pub(super) fn start<W: Workload>(
+        &self,
+        id: NodeId,
+        life: u64,
+        disk: &DiskContent<Kept>,
+    ) -> Server<W> {
         if id == KEEPER {
             return Server::Keeper(Box::new(Host::start(self, life, disk)));
         }
         let config = Config { node: id, life: disk.incarnation, ..self.config };
-        let machine = quorate_chain::Once::default();
-        let replica = Replica::new(config, recovered(disk), machine, Front::new(id, life));
+        let replica =
+            Replica::new(config, recovered(disk), Default::default(), W::service(&config, life));
         let leased = Leased::new(CHAIN, replica, self.terms, Nonce(life << 32));
         Server::Node(Box::new(Node { leased, out: Vec::new() }))
     }
@@ -109,10 +116,10 @@ fn recovered(disk: &DiskContent<Kept>) -> Recovered {
     Recovered { mark: disk.mark, snapshot, base, last, tail, ..Recovered::default() }
 }
 
-impl Process for Server {
+impl<W: Workload> Process for Server<W> {
     type Message = Message;
-    type Request = Request;
-    type Reply = Reply;
+    type Request = Request<RequestOf<W>>;
+    type Reply = ReplyOf<W>;
     type Record = Kept;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -122,7 +129,7 @@ impl Process for Server {
         }
     }
 
-    fn step(&mut self, now: Time, input: Input<Self>, out: &mut Outputs) {
+    fn step(&mut self, now: Time, input: Input<Self>, out: &mut Outputs<W>) {
         match self {
             Self::Keeper(host) => host.step(now, input, out),
             Self::Node(node) => node.step(now, input, out),
@@ -154,7 +161,7 @@ impl Host {
         if self.started { self.keeper.deadline() } else { Some((Time::ZERO, "it leads")) }
     }
 
-    fn step(&mut self, now: Time, input: Input<Server>, out: &mut Outputs) {
+    fn step<W: Workload>(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
         if !self.started {
             self.started = true;
             let (leader, term) = (Some(KEEPER), Term(self.mark.0 + 1));
@@ -170,7 +177,7 @@ impl Host {
         }
     }
 
-    fn persisted(&mut self, now: Time, mark: WriteMark, out: &mut Outputs) {
+    fn persisted<W: Workload>(&mut self, now: Time, mark: WriteMark, out: &mut Outputs<W>) {
         while let Some(written) = self.writing.first_entry().filter(|entry| *entry.key() <= mark) {
             let proposal = written.remove();
             self.applied = self.applied.next();
@@ -180,7 +187,12 @@ impl Host {
         }
     }
 
-    fn serve(&mut self, now: Time, input: ServiceInput<'_, Keeper>, out: &mut Outputs) {
+    fn serve<W: Workload>(
+        &mut self,
+        now: Time,
+        input: ServiceInput<'_, Keeper>,
+        out: &mut Outputs<W>,
+    ) {
         let mut wanted = Vec::new();
         self.keeper.step(now, input, &self.views, &mut wanted);
         for output in wanted {
@@ -211,12 +223,12 @@ impl Host {
     }
 }
 
-impl Node {
-    pub(super) fn replica(&self) -> &Replica<Front> {
+impl<W: Workload> Node<W> {
+    pub(super) fn replica(&self) -> &Replica<W::Service> {
         self.leased.replica()
     }
 
-    fn step(&mut self, now: Time, input: Input<Server>, out: &mut Outputs) {
+    fn step(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
         let input = match input {
             Input::Wake => Input::Wake,
             Input::Received { message: Message::Views(ViewsMessage::News(news)), .. } => {
@@ -225,8 +237,9 @@ impl Node {
             Input::Received { from, message: Message::Chain(message) } => {
                 Input::Received { from, message }
             }
-            Input::Requested(Request::Client(ticket, ask)) => {
-                Input::Requested(LeasedRequest::Client((ticket, ask)))
+            Input::Requested(Request::WallClock(unix_ms)) => Input::WallClock { unix_ms },
+            Input::Requested(Request::Client(request)) => {
+                Input::Requested(LeasedRequest::Client(request))
             }
             Input::Requested(Request::Remove(node)) => {
                 Input::Requested(LeasedRequest::Remove(node))

@@ -37,6 +37,8 @@ pub(super) struct Weather {
     pub(super) disk_loss_ppm: u32,
     /// The chance that an operator removes a node from the chain.
     pub(super) remove_ppm: u32,
+    /// The replicas that must serve for a write to be accepted.
+    pub(super) writes_min: usize,
     lease_ms: u64,
     snapshot_log_bytes: usize,
     piece_bytes: usize,
@@ -71,6 +73,7 @@ impl Weather {
             full_disk_ppm,
             disk_loss_ppm: some_of(&mut random.derive("disk losses"), 100_000),
             remove_ppm,
+            writes_min: 1,
             lease_ms: random.between(150, 1_000),
             snapshot_log_bytes: if random.chance_ppm(600_000) {
                 random.between(500, 20_000) as usize
@@ -104,6 +107,7 @@ impl Weather {
             full_disk_ppm: 0,
             disk_loss_ppm: 0,
             remove_ppm: 0,
+            writes_min: 1,
             lease_ms: lease.as_millis() as u64,
             snapshot_log_bytes: 1 << 20,
             piece_bytes: 64 << 10,
@@ -113,6 +117,7 @@ impl Weather {
 
     pub(super) fn setting(&self) -> Setting {
         let config = Config {
+            writes_min: self.writes_min,
             rejoin: Duration::from_millis(300),
             snapshot_log_bytes: self.snapshot_log_bytes,
             kept_bytes: self.snapshot_log_bytes / 2,

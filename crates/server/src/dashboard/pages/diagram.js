@@ -1,12 +1,12 @@
 // Draws a run as a space-time diagram: one lane per server, time from left to right, and messages between the lanes.
 // The player controls the visible range and the selection.
 
-import { cutAt, firstAfter, parts } from "./trace.js";
+import { CHAIN_ROLES, cutAt, firstAfter, parts } from "./trace.js";
 
 const [MARGIN, HEAD, LANE] = [74, 26, 92];
 const MESSAGES_MOST = 3500;
 const COLOURS = ["paper", "card", "ink", "soft", "line", "row", "accent", "good", "warn", "bad", ...Array.from({ length: 8 }, (_, i) => `t${i}`), ...Array.from({ length: 5 }, (_, i) => `line${i}`)];
-const THICK = { Leader: 24, Candidate: 16, PreCandidate: 16, Follower: 9, Learner: 5 };
+const THICK = { Leader: 24, Candidate: 16, PreCandidate: 16, Follower: 9, Learner: 5, Head: 24, Middle: 9, Tail: 16, Newcomer: 5, Keeper: 5 };
 
 /** The page's colours, as a canvas needs them. */
 export function readColours() {
@@ -167,7 +167,7 @@ export class Diagram {
     pen.roundRect(left, y - thick / 2, Math.max(1, right - left), thick, Math.min(4, thick / 2));
     pen.fill();
     pen.globalAlpha = 1;
-    if (role !== "Follower" && role !== "Learner") {
+    if (role === "Leader" || role.endsWith("Candidate")) {
       pen.strokeStyle = colours.ink;
       pen.lineWidth = role === "Leader" ? 1.6 : 1;
       pen.setLineDash(role === "Leader" ? [] : [3, 3]);
@@ -179,7 +179,8 @@ export class Diagram {
 
   nameSegment(role, term, left, right, y) {
     const { pen, colours } = this;
-    const words = { Leader: `leader, term ${term}`, Candidate: `candidate, term ${term}`, PreCandidate: "asking" }[role] ?? `term ${term}`;
+    const plain = CHAIN_ROLES.includes(role) ? `${role.toLowerCase()}, epoch ${term}` : `term ${term}`;
+    const words = { Leader: `leader, term ${term}`, Candidate: `candidate, term ${term}`, PreCandidate: "asking" }[role] ?? plain;
     pen.font = `${role === "Leader" ? "650" : "500"} 11.5px system-ui, sans-serif`;
     if (pen.measureText(words).width + 12 > right - left) return;
     pen.fillStyle = role === "Leader" ? colours.ink : colours.soft;

@@ -68,12 +68,16 @@ function takeState({ trace }, event, life) {
   fitLog(life, event);
 }
 
+/** The roles in a chain's trace, where the term is the view's epoch. */
+export const CHAIN_ROLES = ["Head", "Middle", "Tail", "Newcomer", "Keeper"];
+
 function tellRole(trace, before, event) {
   const who = `n${event.n}`;
   if (event.role === "Leader" && before.role !== "Leader") tell(trace, event.t, "election", event.n, `${who} is elected leader of term ${event.term}`);
   else if (event.role === "Candidate" && (before.role !== "Candidate" || before.term !== event.term)) tell(trace, event.t, "election", event.n, `${who} starts an election for term ${event.term}`);
   else if (event.role === "PreCandidate" && before.role !== "PreCandidate") tell(trace, event.t, "election", event.n, `${who} starts a pre-vote`);
   else if (before.role === "Leader") tell(trace, event.t, "election", event.n, `${who} steps down, term ${event.term}`);
+  else if (CHAIN_ROLES.includes(event.role) && before.role !== event.role) tell(trace, event.t, "election", event.n, `${who} becomes ${event.role.toLowerCase()} in epoch ${event.term}`);
 }
 
 /** A log as runs of one term, `{ first, term }`, and its last index. */
@@ -115,9 +119,9 @@ function replacedInWords({ n, truncated, entries }) {
 /** What a message is about, for its colour and for the filters. */
 export function kindOf(about) {
   const word = about.split(" ", 1)[0];
-  if (/Vote|TimeoutNow/.test(word)) return "votes";
+  if (/Vote|TimeoutNow|View/.test(word)) return "votes";
   if (/Append|Snapshot|Forward|NotTaken/.test(word)) return "entries";
-  if (/Read/.test(word)) return "reads";
+  if (/Read|Version/.test(word)) return "reads";
   return "signs";
 }
 
@@ -146,7 +150,7 @@ function takeRestarted({ trace }, event, life) {
   const down = life.downs.at(-1);
   if (down) down.to = event.t;
   const before = life.states.at(-1);
-  if (before) life.segments.push({ from: event.t, to: Infinity, role: "Follower", term: before.term });
+  if (before) life.segments.push({ from: event.t, to: Infinity, role: CHAIN_ROLES.includes(before.role) ? before.role : "Follower", term: before.term });
   tell(trace, event.t, "fault", event.n, `n${event.n} restarts from its disk`);
 }
 

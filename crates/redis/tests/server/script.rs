@@ -1,0 +1,181 @@
+//! Two servers that share a log, and a script that drives them.
+//!
+//! | line | meaning |
+//! | --- | --- |
+//! | `1a> GET k; PING` | client `a` of node 1 sends a pipeline. Client `r` is remote, and `s` uses the Sentinel port |
+//! | `1a< $-1 +PONG` | all that it has received since the last check; `...` at the end matches any rest |
+//! | `1a ends`, `1a closes`, `1a reads` | it half-closes, disconnects, or drains its socket |
+//! | `hold`, `release` | proposals and strong read barriers wait in between |
+//! | `lose`, `refuse` | drops the waiting proposals; fails the waiting barriers |
+//! | `view 2 1` | the serving nodes, head first |
+//! | `wait 100` | milliseconds pass |
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use quorate_contracts::{
+    EntryId, LogIndex, NodeId, Proposal, Refusal, RequestId, Service, ServiceInput, ServiceOutput,
+    StateMachine, Term, Time,
+};
+use quorate_redis::{Config, ConnectionId, Peer, Port, Request, Response, Server, Store};
+
+const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+#[derive(Default)]
+struct Cluster {
+    nodes: BTreeMap<NodeId, (Server, Store)>,
+    now_ms: u64,
+    applied: LogIndex,
+    is_held: bool,
+    proposals: VecDeque<Proposal>,
+    barriers: VecDeque<(NodeId, RequestId)>,
+    received: BTreeMap<ConnectionId, String>,
+}
+
+pub(crate) fn run(script: &str) {
+    run_with(|_| {}, script);
+}
+
+pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
+    let mut cluster = Cluster::default();
+    for node in NODES {
+        let mut config = Config::new(node);
+        config.addresses.client = format!("{node}:6379");
+        configure(&mut config);
+        cluster.nodes.insert(node, (Server::new(config, node.0), Store::default()));
+    }
+    for line in ["view 1 2"].into_iter().chain(script.trim().lines()) {
+        cluster.run_line(line.trim());
+        cluster.settle();
+    }
+    let [first, second] = NODES.map(|node| cluster.nodes[&node].1.digest());
+    assert_eq!(first, second, "the replicas differ");
+}
+
+impl Cluster {
+    fn now(&self) -> Time {
+        Time::from_millis(self.now_ms)
+    }
+
+    fn run_line(&mut self, line: &str) {
+        let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
+        let mut numbers = rest.split(' ').map(|it| it.parse::<u64>().expect("a number"));
+        match word {
+            "hold" | "release" => self.is_held = word == "hold",
+            "lose" => self.proposals.clear(),
+            "refuse" => {
+                for (node, id) in std::mem::take(&mut self.barriers) {
+                    self.step(node, ServiceInput::ReadRefused { id, reason: Refusal::NoLeader });
+                }
+            }
+            "view" => self.set_view(&numbers.map(NodeId).collect::<Vec<_>>()),
+            "wait" => self.now_ms += numbers.next().expect("a duration"),
+            _ => self.run_client(word, rest),
+        }
+    }
+
+    fn set_view(&mut self, serving: &[NodeId]) {
+        for node in NODES {
+            let leader = serving.contains(&node).then_some(serving[0]);
+            self.step(node, ServiceInput::Leader { leader, term: Term(1) });
+            let (since, voters) = (self.applied, serving.to_vec());
+            self.step(node, ServiceInput::Members { since, voters, learners: Vec::new() });
+        }
+    }
+
+    fn run_client(&mut self, word: &str, rest: &str) {
+        let (node, id) = self.connect(&word[..2]);
+        let request = match (&word[2..], rest) {
+            (">", _) => Request::Received(id, format!("{rest}; ").replace("; ", "\r\n").into()),
+            ("<", _) => {
+                let got = self.received.insert(id, String::new()).unwrap_or_default();
+                let matches =
+                    rest.strip_suffix("...").map_or(got.trim() == rest, |it| got.starts_with(it));
+                return assert!(matches, "expected `{word} {rest}`, got `{got}`");
+            }
+            (_, "ends") => Request::Ended(id),
+            (_, "closes") => Request::Closed(id),
+            (_, "reads") => Request::Writable(id),
+            _ => panic!("unknown line: {word} {rest}"),
+        };
+        self.step(node, ServiceInput::Requested(vec![request]));
+    }
+
+    fn connect(&mut self, name: &str) -> (NodeId, ConnectionId) {
+        let id = ConnectionId(u64::from_str_radix(name, 36).expect("a digit and a letter"));
+        let node = NodeId(id.0 / 36);
+        if !self.received.contains_key(&id) {
+            let local = ([127, 0, 0, 1], 1).into();
+            let remote = if name.ends_with('r') { ([192, 0, 2, 1], 1).into() } else { local };
+            let port = if name.ends_with('s') { Port::Sentinel } else { Port::Data };
+            let connected = Request::Connected(id, Box::new(Peer { remote, local, port }));
+            self.step(node, ServiceInput::Requested(vec![connected]));
+        }
+        self.received.entry(id).or_default();
+        (node, id)
+    }
+
+    fn settle(&mut self) {
+        loop {
+            let is_due = |node: &NodeId| {
+                self.nodes[node].0.deadline().is_some_and(|(at, _)| at <= self.now())
+            };
+            if let Some(node) = NODES.into_iter().find(is_due) {
+                self.step(node, ServiceInput::Wake);
+            } else if let Some(proposal) = self.proposals.pop_front_if(|_| !self.is_held) {
+                self.commit(proposal);
+            } else if let Some((node, id)) = self.barriers.pop_front_if(|_| !self.is_held) {
+                self.step(node, ServiceInput::ReadReady { id });
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn commit(&mut self, proposal: Proposal) {
+        let (head, store) = &self.nodes[&NODES[0]];
+        let proposal = head.before_append(self.now(), proposal, None, store);
+        self.applied = self.applied.next();
+        for node in NODES {
+            let (at, mut events) = (EntryId::new(self.applied, Term(1)), Vec::new());
+            let (_, store) = self.nodes.get_mut(&node).expect("a node");
+            let outcome = store.apply(at.index, proposal.command(), &mut events);
+            let id = (proposal.origin() == node).then(|| proposal.id());
+            self.step(node, ServiceInput::Applied { at, id, outcome, events: &events });
+        }
+    }
+
+    fn step(&mut self, node: NodeId, input: ServiceInput<'_, Server>) {
+        let (now, mut out) = (self.now(), Vec::new());
+        let (server, store) = self.nodes.get_mut(&node).expect("a node");
+        server.step(now, input, store, &mut out);
+        let mut ready = Vec::new();
+        for output in out {
+            match output {
+                ServiceOutput::Propose(proposal) => self.proposals.push_back(proposal),
+                ServiceOutput::ReadBarrier { id } => {
+                    match self.nodes[&node].0.read_options(id).staleness_max {
+                        Duration::ZERO => self.barriers.push_back((node, id)),
+                        _ => ready.push(id),
+                    }
+                }
+                ServiceOutput::Reply(response) => self.receive(response),
+            }
+        }
+        ready.into_iter().for_each(|id| self.step(node, ServiceInput::ReadReady { id }));
+    }
+
+    fn receive(&mut self, response: Response) {
+        let (id, text) = match response {
+            Response::Send(id, bytes) if bytes.len() > 1 << 20 => {
+                (id, format!("({} MiB) ", bytes.len() >> 20))
+            }
+            Response::Send(id, bytes) => (id, String::from_utf8_lossy(&bytes).replace("\r\n", " ")),
+            Response::Close(id) => (id, "(closed) ".into()),
+            Response::Throttle(id, is_on) => (id, format!("(throttle {is_on}) ")),
+            Response::AwaitWritable(id) => (id, "(must read) ".into()),
+            Response::CaughtUp(..) => return,
+        };
+        self.received.entry(id).or_default().push_str(&text);
+    }
+}

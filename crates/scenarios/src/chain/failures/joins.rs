@@ -1,0 +1,105 @@
+//! Tests of newcomers that cannot simply copy the state and follow (CR-4).
+
+use quorate_chain::{Body, ChainRequest, Config, Message, Outlook, Replica};
+use quorate_contracts::{Incarnation, Input, LogIndex, Output, Process};
+use quorate_views::{Epoch, Member, Role, View};
+
+use super::super::register::Front;
+use super::super::server::Server;
+use super::*;
+
+impl Scene {
+    /// Crashes the tail, and waits until the chain continues without it.
+    fn lose_tail(&mut self) -> NodeId {
+        let tail = *self.line().last().expect("a replica serves");
+        self.outage(Run::crash, tail);
+        tail
+    }
+
+    fn start_joining(&mut self, node: NodeId) {
+        self.run.restart(node);
+        let is_listed = |view: &View| view.members.iter().any(|member| member.node == node);
+        self.until("it joins", LEASE, |scene| scene.run.view(node).is_some_and(is_listed));
+    }
+}
+
+#[test]
+fn a_newcomer_stays_while_it_loads_slowly() {
+    let mut scene = Scene::new(1);
+    let newcomer = scene.lose_tail();
+    scene.start_joining(newcomer);
+    let epoch = scene.run.epochs;
+    scene.run.peers.slow_disk(newcomer, LEASE);
+    scene.until("it serves", 10 * LEASE, |scene| scene.line().contains(&newcomer));
+    assert_eq!(scene.run.epochs, epoch.next());
+}
+
+#[test]
+fn a_newcomer_whose_disk_fills_makes_way_for_the_next() {
+    let mut scene = Scene::new(1);
+    let (full, next) = (scene.lose_tail(), scene.lose_tail());
+    scene.start_joining(full);
+    scene.run.peers.fill_disk(full, true);
+    scene.run.restart(next);
+    scene.until("the next one serves", 5 * LEASE, |scene| scene.line().contains(&next));
+}
+
+#[test]
+fn a_newcomer_gets_entries_that_have_left_memory() {
+    let mut scene = Scene::new(1);
+    let (newcomer, tail) = (scene.lose_tail(), scene.line()[1]);
+    (0..6_000).for_each(|_| _ = scene.write(tail));
+    scene.until("the writes", LEASE, |scene| scene.is_answered(scene.ticket));
+    let Some(Server::Node(node)) = scene.run.peers.process(tail) else {
+        panic!("the tail is down")
+    };
+    let next = node.replica().status().snapshot.unwrap_or_default().index.next();
+    assert_eq!(node.replica().entry_at(next), None);
+    scene.run.restart(newcomer);
+    scene.until("it serves", LEASE, |scene| scene.run.is_whole());
+    assert_eq!(scene.list(newcomer), (1..=6_001).collect::<Vec<_>>());
+}
+
+/// A replica of an empty chain that n1 has founded and n2 is joining, in epoch 3.
+fn replica(node: NodeId) -> Replica<Front> {
+    let life = Incarnation::FOUNDER;
+    let members = [(1, Role::Serving), (2, Role::Joining)].map(|(id, role)| Member {
+        node: NodeId(id),
+        life,
+        role,
+    });
+    let mut replica = Replica::new(
+        Config::new(node, life),
+        Default::default(),
+        Default::default(),
+        Front::new(node, 1),
+    );
+    for (epoch, count) in [(1, 1), (2, 1), (3, 2)] {
+        let view =
+            View { epoch: Epoch(epoch), members: members[..count].to_vec(), ..View::default() };
+        let outlook = ChainRequest::Outlook(Outlook { view, ..Outlook::default() });
+        replica.step(Time::ZERO, Input::Requested(outlook), &mut Vec::new());
+    }
+    replica
+}
+
+#[test]
+fn a_newcomer_learns_that_it_is_ahead_of_the_tail() {
+    for (applied, is_ahead) in [(0, false), (1, true)] {
+        let (mut tail, mut newcomer, mut out) =
+            (replica(NodeId(1)), replica(NodeId(2)), Vec::new());
+        let body = Body::WantCopy { at_least: LogIndex(applied), copy: None, offset: 0 };
+        let message = Message { epoch: Epoch(3), body };
+        tail.step(Time::ZERO, Input::Received { from: NodeId(2), message }, &mut out);
+        for output in out {
+            if let Output::Send { message, .. } = output {
+                newcomer.step(
+                    Time::ZERO,
+                    Input::Received { from: NodeId(1), message },
+                    &mut Vec::new(),
+                );
+            }
+        }
+        assert_eq!(newcomer.status().ahead, is_ahead);
+    }
+}

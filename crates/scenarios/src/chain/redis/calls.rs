@@ -1,0 +1,93 @@
+//! The commands that clients send.
+
+use quorate_checker::Value;
+use quorate_checker::models::kv;
+use quorate_checker::models::register::Input;
+use quorate_contracts::Random;
+
+pub(super) type Key = &'static str;
+
+/// A command. Each call has a unique number, which is also the value that it writes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Command {
+    Get(Key),
+    Set(Key),
+    Range(Key),
+    Push(Key),
+    /// A push that is retried at any node until it is answered.
+    PushOnce(Key),
+    Watch(Key),
+    Multi,
+    /// The `SET` inside a transaction. It writes the number of the `EXEC` that follows.
+    Queued(Key),
+    /// Ends a compare-and-set that expects this value.
+    Exec(Key, Value),
+    Produce,
+    Consume,
+    Publish,
+    Subscribe,
+    /// Depends on time or chance, so only the replicas' digests check it.
+    Unpredictable(String),
+}
+
+impl Command {
+    /// Draws a pipeline. A command that needs a follow-up comes last.
+    pub(super) fn draw_pipeline(random: &mut Random) -> Vec<Self> {
+        let mut commands: Vec<_> = (0..random.below(4)).map(|_| Self::draw(random)).collect();
+        match random.below(6) {
+            0 => commands.extend([Self::Watch("r0"), Self::Get("r0")]),
+            1 => commands.push(Self::PushOnce("l0")),
+            _ => {}
+        }
+        commands
+    }
+
+    fn draw(random: &mut Random) -> Self {
+        let (register, list) = [("r0", "l0"), ("r1", "l1")][random.below(2) as usize];
+        let some = random.between(1, 200);
+        match random.below(16) {
+            0..5 => Self::Get(register),
+            5..7 => Self::Set(register),
+            7..9 => Self::Range(list),
+            9 => Self::Push(list),
+            10 => Self::Produce,
+            11 => Self::Publish,
+            12 => Self::Unpredictable(format!("SET brief{} 1 PX {some}", some % 3)),
+            13 => Self::Unpredictable(format!("GET brief{}", some % 3)),
+            14 => Self::Unpredictable(format!("SADD set a{some} b{some}")),
+            _ => Self::Unpredictable("SPOP set".into()),
+        }
+    }
+
+    pub(super) fn text(&self, client: usize, number: i64) -> String {
+        match self {
+            Self::Get(key) => format!("GET {key}"),
+            Self::Set(key) => format!("SET {key} {number}"),
+            Self::Range(key) => format!("LRANGE {key} 0 -1"),
+            Self::Push(key) => format!("RPUSH {key} {number}"),
+            Self::PushOnce(key) => format!("QUORATE ONCE {client} {number} RPUSH {key} {number}"),
+            Self::Watch(key) => format!("WATCH {key}"),
+            Self::Multi => "MULTI".into(),
+            Self::Queued(key) => format!("SET {key} {}", number + 1),
+            Self::Exec(..) => "EXEC".into(),
+            Self::Produce => format!("RPUSH jobs {number}"),
+            Self::Consume => format!("BLPOP jobs {}", if number % 3 == 0 { "0.02" } else { "0" }),
+            Self::Publish => format!("PUBLISH news {number}"),
+            Self::Subscribe => "SUBSCRIBE news".into(),
+            Self::Unpredictable(text) => text.clone(),
+        }
+    }
+
+    /// The operation that the checker sees, if any.
+    pub(super) fn input(&self, number: i64) -> Option<kv::Input> {
+        let value = Value::Int(number);
+        let (key, input) = match self {
+            Self::Get(key) | Self::Range(key) => (key, Input::Read),
+            Self::Set(key) => (key, Input::Write(value)),
+            Self::Push(key) | Self::PushOnce(key) => (key, Input::Append(value)),
+            Self::Exec(key, expected) => (key, Input::Cas(expected.clone(), value)),
+            _ => return None,
+        };
+        Some(kv::Input::new(key, input))
+    }
+}

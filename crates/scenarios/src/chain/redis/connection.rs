@@ -1,0 +1,133 @@
+//! One client connection: it sends pipelines in arbitrary pieces, and matches replies to calls.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use quorate_checker::Value;
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_redis::ConnectionId;
+
+use super::calls::{Command, Key};
+use super::record::{Call, Record, numbers};
+use super::resp;
+use crate::Failure;
+
+pub(super) struct Connection {
+    pub(super) id: ConnectionId,
+    pub(super) node: NodeId,
+    pub(super) calls: VecDeque<Call>,
+    /// The second half of a compare-and-set, until it is sent.
+    pub(super) follow_up: Vec<Command>,
+    pub(super) is_broken: bool,
+    /// Messages with this number or a higher one must arrive.
+    pub(super) subscribed_from: Option<i64>,
+    pub(super) sent_at: Time,
+    pub(super) patience: Duration,
+    unsent: BytesMut,
+    is_watching: bool,
+    sent_pushes: BTreeSet<i64>,
+    answered_pushes: Vec<(Key, i64)>,
+    messages: Vec<i64>,
+}
+
+impl Connection {
+    pub(super) fn new(id: ConnectionId, node: NodeId, now: Time, patience: Duration) -> Self {
+        Self {
+            id,
+            node,
+            calls: VecDeque::new(),
+            follow_up: Vec::new(),
+            is_broken: false,
+            subscribed_from: None,
+            sent_at: now,
+            patience,
+            unsent: BytesMut::new(),
+            is_watching: false,
+            sent_pushes: BTreeSet::new(),
+            answered_pushes: Vec::new(),
+            messages: Vec::new(),
+        }
+    }
+
+    pub(super) fn send(&mut self, now: Time, client: usize, call: Call) {
+        let text = call.command.text(client, call.number);
+        self.unsent.extend_from_slice(resp::encode(&text).as_bytes());
+        if matches!(call.command, Command::Push(_)) {
+            self.sent_pushes.insert(call.number);
+        }
+        self.sent_at = now;
+        self.calls.push_back(call);
+    }
+
+    /// The next bytes to arrive at the server. One piece in three ends at a random byte.
+    pub(super) fn take_piece(&mut self, random: &mut Random) -> Option<Bytes> {
+        let length = Some(self.unsent.len()).filter(|length| *length > 0)?;
+        let end = 1 + random.below(3 * length as u64) as usize;
+        Some(self.unsent.split_to(end.min(length)).freeze())
+    }
+
+    pub(super) fn hear(
+        &mut self,
+        now: Time,
+        reply: Value,
+        record: &mut Record,
+    ) -> Result<(), Failure> {
+        if self.subscribed_from.is_some() {
+            let message = numbers(&reply).next().expect("a message is a number");
+            record.check_message(&self.messages, message)?;
+            self.messages.push(message);
+            return Ok(());
+        }
+        let call = self.calls.pop_front().expect("every reply has a call");
+        let follows_watch = std::mem::take(&mut self.is_watching);
+        if is_refusal(&reply) {
+            self.refuse(now, call, record);
+            return Ok(());
+        }
+        match call.command {
+            Command::Watch(_) => self.is_watching = true,
+            Command::Get(key) if follows_watch => {
+                self.follow_up =
+                    vec![Command::Multi, Command::Queued(key), Command::Exec(key, reply.clone())];
+            }
+            Command::Push(key) => self.answered_pushes.push((key, call.number)),
+            Command::Range(key) => self.check_order(key, &reply)?,
+            Command::Subscribe => self.subscribed_from = Some(record.last_number + 1),
+            _ => {}
+        }
+        record.finish(now, &call, reply)
+    }
+
+    fn refuse(&mut self, now: Time, call: Call, record: &mut Record) {
+        if matches!(call.command, Command::PushOnce(_)) {
+            // An earlier attempt may have run, so the client tries again elsewhere.
+            self.calls.push_front(call);
+            self.is_broken = true;
+        } else {
+            record.refuse(now, &call);
+        }
+    }
+
+    /// A read sees this connection's earlier pushes in order, and none of its later ones.
+    fn check_order(&self, key: Key, list: &Value) -> Result<(), Failure> {
+        let seen: Vec<_> = numbers(list).filter(|it| self.sent_pushes.contains(it)).collect();
+        let pushed: Vec<_> =
+            self.answered_pushes.iter().filter(|it| it.0 == key).map(|it| it.1).collect();
+        if seen == pushed {
+            return Ok(());
+        }
+        Err(Failure::safety("pipeline order", format!("{key}: pushed {pushed:?}, read {seen:?}")))
+    }
+
+    pub(super) fn is_idle(&self, record: &Record) -> bool {
+        let has_all =
+            |from: i64| record.published.range(from..).all(|it| self.messages.contains(it));
+        self.calls.iter().all(|call| call.command == Command::Consume)
+            && self.subscribed_from.is_none_or(has_all)
+    }
+}
+
+fn is_refusal(reply: &Value) -> bool {
+    matches!(reply, Value::Text(text) if text.contains("NOREPLICAS") || text.starts_with("-MASTERDOWN"))
+}

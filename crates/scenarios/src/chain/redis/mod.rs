@@ -1,0 +1,236 @@
+//! The Redis server under the chain's faults, with RESP clients at every node (CR-8, CR-9).
+//!
+//! Strings, lists and `WATCH` transactions must be linearizable, and a refused command must have no effect. A
+//! connection's commands run in order. Each job reaches one `BLPOP`, and subscribers see one sequence of messages.
+//! Expiry and `SPOP` must leave all replicas with the same digest.
+
+mod calls;
+mod connection;
+mod record;
+mod resp;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_checker::models::Kv;
+use quorate_checker::{ClientId, HistoryOf};
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_redis::{Config, ConnectionId, Peer, Port, Request, Response, Server};
+
+use super::weather::Weather;
+use super::workload::Workload;
+use crate::{Failure, Report, RunOptions, Summary};
+use calls::Command;
+use connection::Connection;
+use record::{Call, Record};
+
+/// The scenario's name.
+pub const NAME: &str = "redis";
+
+/// How long a worker waits for replies. The longest outlasts the server's own timeouts.
+const PATIENCE_MS: [u64; 4] = [100, 700, 700, 12_000];
+/// More calls than a pipeline has.
+const CALLERS_PER_CLIENT: usize = 10;
+
+/// Runs one seed. With even seeds, writes need two replicas. Failures are not shrunk.
+pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    super::run_workload::<Clients>(seed, if seed.is_multiple_of(2) { 2 } else { 1 }, options)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Worker,
+    Consumer,
+    Subscriber,
+}
+
+struct Clients {
+    random: Random,
+    nodes: u64,
+    running: BTreeSet<NodeId>,
+    clients: Vec<(Role, Option<Connection>)>,
+    last_connection: u64,
+    record: Record,
+    requests: Vec<(NodeId, Vec<Request>)>,
+    is_stopping: bool,
+}
+
+impl Clients {
+    /// Once faults have stopped, workers wait forever, so that a hang is noticed.
+    fn keeps(&self, now: Time, role: Role, connection: &Connection) -> bool {
+        let is_late = now.since(connection.sent_at) > connection.patience;
+        let gives_up = role == Role::Worker && is_late && !self.is_stopping;
+        !connection.is_broken && !gives_up
+    }
+
+    /// Connects to a random node, and retries the old connection's tagged call there.
+    fn reconnect(
+        &mut self,
+        now: Time,
+        client: usize,
+        old: Option<Connection>,
+    ) -> Option<Connection> {
+        let node = NodeId(2 + self.random.below(self.nodes));
+        if !self.running.contains(&node) {
+            return old;
+        }
+        self.last_connection += 1;
+        let (id, address) = (ConnectionId(self.last_connection), ([127, 0, 0, 1], 6379).into());
+        let peer = Peer { remote: address, local: address, port: Port::Data };
+        self.submit(node, Request::Connected(id, Box::new(peer)));
+        let patience = PATIENCE_MS[self.random.below(PATIENCE_MS.len() as u64) as usize];
+        let mut new = Connection::new(id, node, now, Duration::from_millis(patience));
+        if let Some(call) = old.and_then(|old| self.close(now, old)) {
+            new.send(now, client, call);
+        }
+        Some(new)
+    }
+
+    /// Returns the call to retry.
+    fn close(&mut self, now: Time, mut connection: Connection) -> Option<Call> {
+        self.submit(connection.node, Request::Closed(connection.id));
+        let tagged =
+            connection.calls.pop_back_if(|call| matches!(call.command, Command::PushOnce(_)));
+        connection.calls.iter().for_each(|call| self.record.abandon(now, call));
+        tagged
+    }
+
+    fn next_commands(&mut self, role: Role, connection: &mut Connection) -> Vec<Command> {
+        match role {
+            _ if !connection.calls.is_empty() => Vec::new(),
+            Role::Consumer => vec![Command::Consume],
+            Role::Subscriber if connection.subscribed_from.is_none() => vec![Command::Subscribe],
+            Role::Worker if !connection.follow_up.is_empty() => {
+                std::mem::take(&mut connection.follow_up)
+            }
+            Role::Worker if !self.is_stopping && self.random.below(3) == 0 => {
+                Command::draw_pipeline(&mut self.random)
+            }
+            Role::Worker | Role::Subscriber => Vec::new(),
+        }
+    }
+
+    fn act_one(&mut self, now: Time, client: usize) -> Option<Connection> {
+        let role = self.clients[client].0;
+        let mut connection = match self.clients[client].1.take() {
+            Some(connection) if self.keeps(now, role, &connection) => connection,
+            old => return self.reconnect(now, client, old),
+        };
+        for (slot, command) in self.next_commands(role, &mut connection).into_iter().enumerate() {
+            let caller = ClientId((client * CALLERS_PER_CLIENT + slot) as u64);
+            connection.send(now, client, self.record.begin(now, caller, command));
+        }
+        if let Some(piece) = connection.take_piece(&mut self.random) {
+            self.submit(connection.node, Request::Received(connection.id, piece));
+        }
+        Some(connection)
+    }
+
+    /// A node gets the requests of one tick together, as from its real driver.
+    fn submit(&mut self, node: NodeId, request: Request) {
+        match self.requests.iter_mut().find(|(to, _)| *to == node) {
+            Some((_, round)) => round.push(request),
+            None => self.requests.push((node, vec![request])),
+        }
+    }
+}
+
+impl Workload for Clients {
+    type Service = Server;
+
+    const NAME: &str = NAME;
+
+    fn new(random: Random, weather: &Weather) -> Self {
+        let mut roles = [Role::Consumer, Role::Subscriber].repeat(2);
+        roles.extend([Role::Worker].repeat(weather.clients));
+        Self {
+            random,
+            nodes: weather.nodes,
+            running: BTreeSet::new(),
+            clients: roles.into_iter().map(|role| (role, None)).collect(),
+            last_connection: 0,
+            record: Record::default(),
+            requests: Vec::new(),
+            is_stopping: false,
+        }
+    }
+
+    fn service(config: &quorate_chain::Config, life: u64) -> Server {
+        Server::new(Config { replicas_min: config.writes_min, ..Config::new(config.node) }, life)
+    }
+
+    fn act(&mut self, now: Time) -> Vec<(NodeId, Vec<Request>)> {
+        for client in 0..self.clients.len() {
+            self.clients[client].1 = self.act_one(now, client);
+        }
+        std::mem::take(&mut self.requests)
+    }
+
+    fn hear(&mut self, now: Time, response: Response) -> Result<(), Failure> {
+        let (Response::Send(id, _) | Response::Close(id) | Response::AwaitWritable(id)) = response
+        else {
+            return Ok(());
+        };
+        let mut connections = self.clients.iter_mut().filter_map(|(_, it)| it.as_mut());
+        let Some(connection) = connections.find(|it| it.id == id) else { return Ok(()) };
+        let node = connection.node;
+        match response {
+            Response::Send(_, bytes) => {
+                for reply in resp::decode(&bytes) {
+                    connection.hear(now, reply, &mut self.record)?;
+                }
+            }
+            Response::AwaitWritable(_) => self.submit(node, Request::Writable(id)),
+            _ => connection.is_broken = true,
+        }
+        Ok(())
+    }
+
+    fn set_running(&mut self, node: NodeId, is_running: bool) {
+        if is_running {
+            self.running.insert(node);
+        } else {
+            self.running.remove(&node);
+            let connections = self.clients.iter_mut().filter_map(|(_, it)| it.as_mut());
+            connections.for_each(|it| it.is_broken |= it.node == node);
+        }
+    }
+
+    fn stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    fn are_idle(&self) -> bool {
+        let mut connections = self.clients.iter().filter_map(|(_, it)| it.as_ref());
+        self.record.are_jobs_done() && connections.all(|it| it.is_idle(&self.record))
+    }
+
+    fn writes(&self) -> u64 {
+        self.record.writes
+    }
+
+    fn history(&self) -> &HistoryOf<Kv> {
+        &self.record.history
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// CR-8, CR-9: runs a sample of seeds. The command line can run thousands.
+    #[test]
+    fn redis_keeps_its_promises_under_faults() {
+        for seed in 1..=40 {
+            if let Err(report) = run(seed, &RunOptions::default()) {
+                panic!("\n{report}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_same_seed_gives_the_same_history() {
+        let options = RunOptions { history: true, ..RunOptions::default() };
+        assert_eq!(run(7, &options), run(7, &options));
+    }
+}

@@ -1,0 +1,110 @@
+//! What all clients have seen, and the checks that compare them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_checker::models::Kv;
+use quorate_checker::models::register::Output;
+use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Value};
+use quorate_contracts::Time;
+
+use super::calls::Command;
+use crate::Failure;
+
+/// An unanswered command.
+pub(super) struct Call {
+    pub(super) command: Command,
+    pub(super) number: i64,
+    op: Option<OpId>,
+}
+
+#[derive(Default)]
+pub(super) struct Record {
+    pub(super) history: HistoryOf<Kv>,
+    pub(super) last_number: i64,
+    pub(super) writes: u64,
+    pub(super) published: BTreeSet<i64>,
+    /// The message that followed each message.
+    successors: BTreeMap<i64, i64>,
+    produced: BTreeSet<i64>,
+    consumed: BTreeSet<i64>,
+    /// Each `BLPOP` whose connection broke may have taken a job.
+    broken_pops: usize,
+}
+
+impl Record {
+    /// Pipelined calls overlap, so the checker sees each as a client of its own.
+    pub(super) fn begin(&mut self, now: Time, caller: ClientId, command: Command) -> Call {
+        self.last_number += 1;
+        let (number, at) = (self.last_number, Nanos(now.as_nanos()));
+        let op = command.input(number).map(|input| self.history.invoke(caller, at, input));
+        Call { command, number, op }
+    }
+
+    /// The call may or may not take effect.
+    pub(super) fn abandon(&mut self, now: Time, call: &Call) {
+        self.broken_pops += usize::from(call.command == Command::Consume);
+        call.op.into_iter().for_each(|op| self.history.unknown(op, Nanos(now.as_nanos())));
+    }
+
+    /// The call must never take effect.
+    pub(super) fn refuse(&mut self, now: Time, call: &Call) {
+        call.op.into_iter().for_each(|op| self.history.refused(op, Nanos(now.as_nanos())));
+    }
+
+    pub(super) fn finish(&mut self, now: Time, call: &Call, reply: Value) -> Result<(), Failure> {
+        use Command::*;
+        let mut output = Output::Done;
+        match (&call.command, &reply) {
+            (Get(_), Value::Nil | Value::Int(_)) | (Range(_), Value::Nil | Value::List(_)) => {
+                output = Output::Value(reply);
+            }
+            (Exec(..), Value::Nil) => {
+                self.refuse(now, call);
+                return Ok(());
+            }
+            (Exec(..), Value::List(_)) => output = Output::Swapped(true),
+            (Push(_) | PushOnce(_), Value::Int(_)) => self.writes += 1,
+            (Set(_), Value::Text(text)) if &**text == "+OK" => self.writes += 1,
+            (Produce, Value::Int(_)) => _ = self.produced.insert(call.number),
+            (Publish, Value::Int(_)) => _ = self.published.insert(call.number),
+            (Consume, Value::List(_)) => {
+                if !numbers(&reply).all(|job| self.consumed.insert(job)) {
+                    return Err(Failure::safety(
+                        "a job is popped once",
+                        format!("{reply} came twice"),
+                    ));
+                }
+            }
+            (Watch(_) | Multi | Queued(_), Value::Text(text)) if text.starts_with('+') => {}
+            (Consume, Value::Nil) | (Subscribe, Value::List(_)) | (Unpredictable(_), _) => {}
+            (command, _) => {
+                return Err(Failure::safety("pipeline order", format!("{command:?} got {reply}")));
+            }
+        }
+        if let Some(op) = call.op {
+            self.history.returned(op, Nanos(now.as_nanos()), output);
+        }
+        Ok(())
+    }
+
+    /// All subscribers get the same sequence, without gaps or repeats.
+    pub(super) fn check_message(&mut self, earlier: &[i64], message: i64) -> Result<(), Failure> {
+        let Some(last) = earlier.last() else { return Ok(()) };
+        if *self.successors.entry(*last).or_insert(message) == message
+            && !earlier.contains(&message)
+        {
+            return Ok(());
+        }
+        Err(Failure::safety("message order", format!("message {message} followed {last}")))
+    }
+
+    pub(super) fn are_jobs_done(&self) -> bool {
+        self.produced.difference(&self.consumed).count() <= self.broken_pops
+    }
+}
+
+/// The numbers in an array reply.
+pub(super) fn numbers(reply: &Value) -> impl Iterator<Item = i64> {
+    let items = if let Value::List(items) = reply { &items[..] } else { &[] };
+    items.iter().filter_map(|item| if let Value::Int(number) = item { Some(*number) } else { None })
+}

@@ -1,0 +1,72 @@
+//! Describes a chain's messages and roles for the simulation player.
+
+use quorate_chain::{Body, Status};
+use quorate_contracts::{EntryId, LogIndex, NodeId, StateMachine, Term};
+use quorate_sim::{NodeRole, NodeState, TraceEvent};
+use quorate_views::Message as ViewsMessage;
+
+use super::server::{Message, Server};
+use super::workload::Workload;
+
+pub(super) fn merge(first: &[TraceEvent], second: &[TraceEvent]) -> Vec<TraceEvent> {
+    let mut events = [first, second].concat();
+    events.sort_by_key(|event| event.at);
+    events
+}
+
+pub(super) fn describe(message: &Message) -> String {
+    match message {
+        Message::Views(ViewsMessage::Ask(_)) => "AskLease".into(),
+        Message::Views(ViewsMessage::Change(change)) => format!("ChangeView from {}", change.from),
+        Message::Views(ViewsMessage::News(news)) if news.granted.is_some() => "Lease".into(),
+        Message::Views(ViewsMessage::News(_)) => "View".into(),
+        Message::Chain(message) => match &message.body {
+            Body::Append { prev, entries, synced, .. } => {
+                format!("Append after {prev} +{} synced {synced}", entries.len())
+            }
+            Body::Ack { last, commit, .. } => format!("Ack last {last} commit {commit}"),
+            Body::Forward(proposals) => format!("Forward +{}", proposals.len()),
+            Body::Piece { copy, offset, .. } => format!("SnapshotPiece of {copy} at {offset}"),
+            body => format!("{body:?}"),
+        },
+    }
+}
+
+pub(super) fn state<W: Workload>(node: NodeId, server: &Server<W>) -> NodeState {
+    let mut state = NodeState {
+        node,
+        role: NodeRole::Other("Keeper"),
+        term: Term(0),
+        voted_for: None,
+        leader: None,
+        base: EntryId::ZERO,
+        last: EntryId::ZERO,
+        commit: LogIndex::ZERO,
+        applied: LogIndex::ZERO,
+        durable: LogIndex::ZERO,
+        digest: 0,
+    };
+    match server {
+        Server::Keeper(host) => {
+            state.term = host.view().map_or(Term(0), |view| view.epoch.as_term())
+        }
+        Server::Node(node) => {
+            let (replica, status) = (node.replica(), node.replica().status());
+            (state.role, state.term) = (NodeRole::Other(role(&status)), status.epoch.as_term());
+            state.leader = replica.view().serving().next().map(|head| head.node);
+            (state.base, state.last) = (status.snapshot.unwrap_or_default(), status.last);
+            (state.commit, state.applied) = (status.applied.index, status.applied.index);
+            (state.durable, state.digest) = (replica.durable(), replica.machine().digest());
+        }
+    }
+    state
+}
+
+fn role(status: &Status) -> &'static str {
+    match status {
+        Status { head: true, .. } => "Head",
+        Status { tail: true, .. } => "Tail",
+        Status { serving: true, .. } => "Middle",
+        _ => "Newcomer",
+    }
+}

@@ -1,0 +1,47 @@
+//! What a service needs to run under the chain's faults.
+
+use std::convert::Infallible;
+
+use quorate_chain::Config;
+use quorate_checker::HistoryOf;
+use quorate_checker::models::Kv;
+use quorate_contracts::{NodeId, Random, Service, Time};
+
+use super::weather::Weather;
+use crate::Failure;
+
+pub(super) type RequestOf<W> = <<W as Workload>::Service as Service>::Request;
+pub(super) type ReplyOf<W> = <<W as Workload>::Service as Service>::Reply;
+
+/// A service and its clients.
+pub(super) trait Workload: 'static {
+    type Service: Service<Message = Infallible>;
+
+    /// The scenario's name.
+    const NAME: &str;
+
+    fn new(random: Random, weather: &Weather) -> Self;
+
+    /// Builds a node's service. `life` differs at every start.
+    fn service(config: &Config, life: u64) -> Self::Service;
+
+    /// Returns the requests to send and their destinations.
+    fn act(&mut self, now: Time) -> Vec<(NodeId, RequestOf<Self>)>;
+
+    /// Records and checks a reply.
+    fn hear(&mut self, now: Time, reply: ReplyOf<Self>) -> Result<(), Failure>;
+
+    /// A node has started or crashed.
+    fn set_running(&mut self, _node: NodeId, _is_running: bool) {}
+
+    /// Lets the clients finish their calls and then rest.
+    fn stop(&mut self);
+
+    /// Whether the clients have received everything that the service owes them.
+    fn are_idle(&self) -> bool;
+
+    /// The number of acknowledged writes.
+    fn writes(&self) -> u64;
+
+    fn history(&self) -> &HistoryOf<Kv>;
+}
