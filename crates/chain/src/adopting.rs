@@ -1,4 +1,4 @@
-//! A new view: another place in the chain, and what a replica must do before it counts there.
+//! Adopts a new view: updates the replica's standing and its place in the chain.
 
 use quorate_contracts::{NodeId, Output, Service, Time};
 use quorate_views::{Epoch, Role, View};
@@ -8,15 +8,15 @@ use crate::link::Link;
 use crate::replication::Above;
 use crate::{Config, Outlook, Replica};
 
-/// What a replica is, whatever its view says.
+/// A replica's actual state, which may differ from its role in the view.
 #[derive(Debug)]
 pub(crate) enum Standing {
     /// It has restarted. It may lack entries that it had sent on, so it does not take its old place.
     Restarted {
-        /// The first view that this life heard of. It may found the chain with a later one.
+        /// The first epoch seen since the restart. The replica may restart the chain only in a later one.
         first: Option<Epoch>,
     },
-    /// It does not belong to the chain. What it holds is old.
+    /// It is not a member, and its data is stale.
     Outside {
         /// When it may join (again).
         join_at: Time,
@@ -25,7 +25,7 @@ pub(crate) enum Standing {
     Copying(Copying),
     /// It has the state and follows the tail.
     Following,
-    /// It has everything that was acknowledged, and counts.
+    /// It has all acknowledged writes.
     Serving,
 }
 
@@ -38,13 +38,13 @@ impl Standing {
         matches!(self, Self::Following)
     }
 
-    /// What becomes of it with a view in which it has this role.
+    /// The standing after adopting a view that gives the replica this role.
     fn with(self, now: Time, role: Option<Role>, view: &View, config: &Config) -> Self {
         match (role, self) {
             (Some(Role::Serving), Self::Serving | Self::Following) => Self::Serving,
             (Some(Role::Serving), Self::Restarted { first }) => {
-                // Nobody else serves: what is on this disk is the chain. Messages of its earlier life have older epochs. A newcomer may
-                // have got more from that life, and joins anew.
+                // The only member restarts the chain from its disk. The new epoch invalidates its earlier messages.
+                // Newcomers must join again, because they may have entries that this disk lost.
                 let founds = first.is_some_and(|first| first < view.epoch);
                 if founds && view.members.len() == 1 {
                     return Self::Serving;
@@ -52,8 +52,8 @@ impl Standing {
                 Self::Restarted { first: first.or(Some(view.epoch)) }
             }
             (Some(Role::Joining), Self::Following) => Self::Following,
-            // What its earlier life said of itself in this epoch must not count for this one. And the tail may have proposed, before the
-            // restart, that this replica takes its place: then its disk has everything.
+            // Acknowledgements from before the restart must not count, so wait for a new epoch. Keep the data
+            // meanwhile: the tail may already have proposed this replica as the next tail.
             (Some(Role::Joining), Self::Restarted { first })
                 if first.is_none_or(|it| it == view.epoch) =>
             {
@@ -62,22 +62,22 @@ impl Standing {
             (None, Self::Restarted { .. }) => Self::Outside { join_at: now },
             (Some(Role::Joining), _) => Self::Copying(Copying::default()),
             (_, Self::Outside { join_at }) => Self::Outside { join_at },
-            // Writes wait for a second replica, so there is nothing to protect from one that comes and goes.
+            // Skip the delay, because writes are waiting for another replica.
             _ if view.members.len() < config.writes_min => Self::Outside { join_at: now },
             _ => Self::Outside { join_at: now + config.rejoin },
         }
     }
 }
 
-/// Where a replica stands in the chain of its view.
+/// A replica's position in the current view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Place {
-    /// Writes enter there; none for a replica that does not belong to the chain.
+    /// `None` if this replica is not in the chain.
     pub(crate) head: Option<NodeId>,
     pub(crate) tail: Option<NodeId>,
-    /// The predecessor; of a newcomer, the tail.
+    /// The predecessor. For a newcomer, this is the tail.
     pub(crate) above: Option<NodeId>,
-    /// The successor; of the tail, the newcomer that joins.
+    /// The successor. For the tail, this is the newcomer, if any.
     pub(crate) below: Option<(NodeId, Role)>,
 }
 
@@ -100,7 +100,7 @@ impl Place {
 }
 
 impl<S: Service> Replica<S> {
-    /// Whether it has everything that was acknowledged, and counts.
+    /// Whether it is a full member with all acknowledged writes.
     pub(crate) fn is_serving(&self) -> bool {
         matches!(self.standing, Standing::Serving)
     }
@@ -109,12 +109,12 @@ impl<S: Service> Replica<S> {
         self.is_serving() && self.place.tail == Some(self.config.node)
     }
 
-    /// Whether entries of the replica above are for it.
+    /// Whether it accepts entries from its predecessor.
     pub(crate) fn is_in_line(&self) -> bool {
         self.is_serving() || self.standing.is_following()
     }
 
-    /// News of the configuration service.
+    /// Handles an update from the configuration service.
     pub(crate) fn look(&mut self, now: Time, outlook: Outlook, out: &mut Vec<Output<Self>>) {
         let known = self.epoch();
         assert!(outlook.view.epoch >= known, "the view went back from {known}");
@@ -138,14 +138,14 @@ impl<S: Service> Replica<S> {
         self.above = if self.place.above.is_none() { Above::nobody() } else { Above::default() };
         let below = self.place.below.filter(|_| self.is_serving());
         self.below = below.map(|(to, role)| Link::new(now, to, role == Role::Joining));
-        // A view in which this replica was not the tail, and of which it never heard, has committed nothing.
+        // If this tail skipped a view with another tail, that view cannot have committed anything.
         self.knows_commits = knew && self.is_tail();
         self.inherited = self.log.last().index;
         self.roll.clear();
         self.drop_batch();
         self.reads.ask_again();
         self.tell_head(now);
-        // The replica above sends the rest of its list before anything new.
+        // Ask the predecessor to resend missing entries.
         self.acknowledge(true, out);
     }
 }
@@ -167,7 +167,7 @@ mod tests {
         View { epoch: Epoch(epoch), members, ..View::default() }
     }
 
-    /// What n2 is after a restart, with one view after the other.
+    /// The standing of n2 after it restarts and adopts these views.
     fn after_restart(views: &[View]) -> Standing {
         let config = Config::new(NodeId(2), Incarnation(1));
         views.iter().fold(Standing::restarted(), |standing, view| {
@@ -176,7 +176,7 @@ mod tests {
         })
     }
 
-    /// The tail may make a newcomer its heir and die, while that one restarts: then the newcomer's disk is the chain.
+    /// If the tail promotes a restarting newcomer and dies, the newcomer has the only copy.
     #[test]
     fn a_newcomer_that_was_promoted_while_it_restarted_may_found_the_chain() {
         use Role::{Joining, Serving};
@@ -189,7 +189,7 @@ mod tests {
         assert!(matches!(standing, Standing::Copying(_)), "{standing:?}");
     }
 
-    /// The earlier life may have sent a newcomer more than the disk has: whoever founds the chain begins alone.
+    /// A newcomer may have received entries that the restarted replica never synced.
     #[test]
     fn a_chain_is_founded_without_newcomers() {
         use Role::{Joining, Serving};

@@ -1,4 +1,4 @@
-//! What a replica is told once.
+//! A replica's settings.
 
 use std::time::Duration;
 
@@ -9,38 +9,38 @@ use quorate_contracts::{Incarnation, NodeId};
 pub struct Config {
     /// This node.
     pub node: NodeId,
-    /// Its data directory: with another one it is no member any more.
+    /// Identifies the data directory. A node with a new directory must join again.
     pub life: Incarnation,
-    /// Whether it wants to belong to the chain. If not, it stays until it is removed, and does not come back.
+    /// Whether to join the chain. If false, a member stays until it is removed.
     pub joins: bool,
-    /// What was not answered is asked again after this long.
+    /// The retry interval for unanswered messages.
     pub again: Duration,
-    /// A neighbour that answers nothing for so long is proposed to be removed. Shorter than a lease, or it makes no difference.
+    /// How long a successor may be silent before its removal is proposed. Must be shorter than a lease to matter.
     pub patience: Duration,
-    /// A replica whose disk owes a write for so long leaves, if enough others serve: one slow disk slows the whole chain.
+    /// A replica leaves if a disk write takes this long and enough others serve.
     pub slow_disk: Duration,
-    /// Replicas that must serve, or the head takes no writes: with fewer, an acknowledged write would be on fewer disks.
+    /// The head refuses writes while fewer replicas serve.
     pub writes_min: usize,
-    /// Replicas that must have said that they serve before one leaves because it is slow.
+    /// How many other replicas must confirm that they serve before a slow one leaves.
     pub replicas_min: usize,
-    /// A replica that was removed waits so long before it joins again.
+    /// The delay before a removed replica joins again.
     pub rejoin: Duration,
-    /// A read that could not be answered for so long is refused.
+    /// How long a read may wait before it is refused.
     pub read_patience: Duration,
-    /// Most bytes of entries in one message.
+    /// The maximum size of the entries in one message.
     pub append_bytes: usize,
-    /// Bytes of entries that are not committed, above which the head takes no more.
+    /// The head refuses writes while uncommitted entries exceed this size.
     pub in_flight_bytes_max: usize,
-    /// A snapshot is due after so many bytes of log, or as many as the state takes if that is more.
+    /// A snapshot is due once the log reaches both this size and the size of the state.
     pub snapshot_log_bytes: usize,
     /// Applied entries leave memory once the log there is larger than this.
     pub kept_bytes: usize,
-    /// Most bytes of a snapshot in one message or one write.
+    /// The maximum size of a snapshot piece.
     pub piece_bytes: usize,
 }
 
 impl Config {
-    /// For replicas in one data center.
+    /// Defaults for replicas in one data center.
     pub fn new(node: NodeId, life: Incarnation) -> Self {
         Self {
             node,

@@ -1,4 +1,4 @@
-//! A newcomer copies the state from the tail, piece by piece, and then follows it. The chain goes on meanwhile.
+//! State transfer: a newcomer copies the tail's snapshot in pieces, then follows its log. Writes continue meanwhile.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -8,13 +8,13 @@ use quorate_contracts::{
 use crate::adopting::Standing;
 use crate::{Body, Replica};
 
-/// How far the copy is.
+/// The progress of a transfer.
 #[derive(Debug, Default)]
 pub(crate) struct Copying {
     /// The last entry that the snapshot covers.
     copy: Option<EntryId>,
     written: u64,
-    /// Where the piece ends that is being written, and whether it is the last one.
+    /// The end offset of the piece being written, and whether it is the last.
     writing: Option<(u64, bool)>,
     /// The file is whole, and is being made durable or loaded.
     is_whole: bool,
@@ -28,9 +28,9 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Asks for the next piece. It asks again if nothing comes.
+    /// Requests the next piece. Each tick repeats the request.
     pub(crate) fn want_copy(&mut self, out: &mut Vec<Output<Self>>) {
-        // The state never goes back: reads of old states rely on that.
+        // The copy must not be older than the local state, or stale reads would go back in time.
         let (tail, at_least) = (self.place.above, self.applied.index);
         let Some(Copying { copy, written, writing: None, is_whole: false }) = self.copying() else {
             return;
@@ -47,7 +47,7 @@ impl<S: Service> Replica<S> {
         (offset, bytes, last): (u64, Bytes, bool),
         out: &mut Vec<Output<Self>>,
     ) {
-        // One file is written at a time: an own snapshot comes to its end first.
+        // Only one file can be written at a time, so a local snapshot finishes first.
         let is_busy = self.files.is_taking() || !self.files.is_usable();
         let Some(copying) = self.copying().filter(|copying| copying.writing.is_none()) else {
             return;
@@ -68,7 +68,7 @@ impl<S: Service> Replica<S> {
         out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes }));
     }
 
-    /// A piece is in the file.
+    /// Continues after a piece was written.
     pub(crate) fn piece_written(&mut self, end: u64, out: &mut Vec<Output<Self>>) {
         let Some(copying) = self.copying() else { return };
         let Some((_, last)) = copying.writing.take_if(|(expected, _)| *expected == end) else {
@@ -82,7 +82,7 @@ impl<S: Service> Replica<S> {
         self.want_copy(out);
     }
 
-    /// The file is durable: whether it is the copy, which takes the place of the state.
+    /// Whether this snapshot file is the completed transfer.
     pub(crate) fn is_copy(&self, file: EntryId) -> bool {
         let Standing::Copying(Copying { copy, is_whole, .. }) = &self.standing else {
             return false;
@@ -90,7 +90,7 @@ impl<S: Service> Replica<S> {
         *is_whole && *copy == Some(file)
     }
 
-    /// The copy is the state: from here on the tail sends entries.
+    /// Replaces the log after the copy has loaded, and starts following the tail.
     pub(crate) fn copied(&mut self, now: Time, base: EntryId, out: &mut Vec<Output<Self>>) {
         let (mark, record) = self.log.replace(now, base);
         out.push(Output::Persist { mark, record });
@@ -101,20 +101,20 @@ impl<S: Service> Replica<S> {
         self.acknowledge(true, out);
     }
 
-    /// The tail has no entries any more that follow what is here. The replica joins anew, with another epoch: what it has said of itself in
-    /// this one must not count for the new copy.
+    /// The tail has dropped entries that this newcomer needs. It joins again in a new epoch, so that its earlier
+    /// acknowledgements do not count.
     pub(crate) fn copy_again(&mut self, now: Time, last: quorate_contracts::LogIndex) {
         if self.standing.is_following() && self.log.last().index == last {
             self.standing = Standing::Outside { join_at: now };
         }
     }
 
-    /// There was no room for the copy, or it was given up.
+    /// Restarts a cancelled transfer, for example after the disk filled up.
     pub(crate) fn copy_failed(&mut self) {
         self.copying().into_iter().for_each(|copying| *copying = Copying::default());
     }
 
-    /// A newcomer wants a piece of the newest snapshot; if there is none that is good enough, one is taken.
+    /// Sends a piece of the newest snapshot, or requests a new snapshot if that one is too old.
     pub(crate) fn give_copy(
         &mut self,
         to: NodeId,

@@ -1,9 +1,9 @@
-//! Which objects have writes that are not committed: CRAQ's dirty objects.
+//! Tracks objects with uncommitted writes, which CRAQ calls dirty.
 
 use quorate_contracts::Object;
 use rustc_hash::FxHashMap;
 
-/// Counts of writes on their way.
+/// Counts of uncommitted writes.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     objects: FxHashMap<Object, usize>,
@@ -31,7 +31,7 @@ impl Dirty {
         }
     }
 
-    /// Whether no write on its way concerns what is read: one object, or everything.
+    /// Whether an object has no uncommitted writes. `None` stands for all objects.
     pub(crate) fn is_clean(&self, read: Option<Object>) -> bool {
         let is_object_clean = |object| !self.objects.contains_key(&object);
         self.any == 0 && read.map_or(self.objects.is_empty(), is_object_clean)
@@ -42,7 +42,7 @@ impl Dirty {
 mod tests {
     use super::*;
 
-    /// CR-6: an object is dirty while any write of it is on its way.
+    /// CR-6: an object is dirty while it has any uncommitted write.
     #[test]
     fn an_object_is_clean_once_all_its_writes_have_committed() {
         let (a, b) = (Some(Object(1)), Some(Object(2)));

@@ -1,6 +1,6 @@
-//! A replica with what its node needs to serve: the lease, and the views. This is the whole process that a driver runs.
+//! Combines a replica with its node's lease holder. This is the process that a driver runs.
 //!
-//! A chain that nobody has ever founded begins with the first node that asks for it. The others join at the tail.
+//! The first node to propose a view creates the chain. The others join at the tail.
 
 use std::time::Duration;
 
@@ -22,18 +22,18 @@ pub struct Leased<S: Service> {
     out: Vec<Output<Replica<S>>>,
 }
 
-/// What is asked of it.
+/// A request to a leased replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeasedRequest<R> {
-    /// A client of the service asks.
+    /// A client request.
     Client(R),
-    /// The configuration service tells.
+    /// An update from the configuration service.
     News(News),
-    /// An operator wants another member to leave the chain. It joins again, unless it was told not to.
+    /// Removes a member. It joins again if its `Config::joins` is set.
     Remove(NodeId),
 }
 
-/// What it says.
+/// An output of a leased replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeasedReply<R> {
     /// To a client of the service.
@@ -43,7 +43,7 @@ pub enum LeasedReply<R> {
 }
 
 impl<S: Service> Leased<S> {
-    /// A replica of the chain with this name. `first` numbers the questions of this life; its upper 32 bits are random.
+    /// Wraps a replica of the named chain. `first` is the first lease nonce; its upper 32 bits are random.
     pub fn new(
         name: impl Into<String>,
         replica: Replica<S>,
@@ -59,7 +59,7 @@ impl<S: Service> Leased<S> {
         &self.replica
     }
 
-    /// The replica hears of every change before the holder says that this node knows it.
+    /// Passes an update to the replica before the holder acknowledges it.
     fn hear(&mut self, now: Time, news: News, out: &mut Vec<Output<Self>>) {
         self.holder.hear(news);
         match self.holder.views().get(&self.name).cloned() {

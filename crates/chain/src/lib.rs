@@ -6,39 +6,40 @@
 //!   reads at any replica: a clean object at once, a dirty one after AskVersion to the tail
 //! ```
 //!
-//! [`Replica`] carries the same [`Service`](quorate_contracts::Service) and state machine as Raft's replica does. `quorate_views` decides who belongs to
-//! the chain and who may answer. The driver passes its decisions to the replica as [`ChainRequest::Outlook`]. A replica that wants another view
-//! asks for it with [`ChainReply::Change`].
+//! [`Replica`] hosts the same [`Service`](quorate_contracts::Service) and state machine as a Raft replica.
+//! `quorate_views` decides membership and grants leases. Its decisions arrive as [`ChainRequest::Outlook`], and a
+//! replica proposes a view with [`ChainReply::Change`].
 //!
 //! | file | what it does | source |
 //! | --- | --- | --- |
-//! | `replica`, `request` | inputs, outputs, and what follows from a step | |
+//! | `replica`, `request` | inputs, outputs and the main loop | |
 //! | `proposing` | the head orders proposals, the others send them there | 2004, section 3 |
 //! | `replication` | entries down, acknowledgements up, the tail's commit rule | 2004, section 3; CRAQ 2.1 |
 //! | `link` | what the next replica has, and what it was sent | 2004: `Sent` |
 //! | `reading` | clean and dirty reads, version queries, bounded staleness | CRAQ 2.3 and 2.4 |
-//! | `dirty` | which objects have writes on their way | CRAQ 2.3 |
-//! | `adopting` | a new view: another place in the chain | 2004, section 3.2 |
+//! | `dirty` | objects with uncommitted writes | CRAQ 2.3 |
+//! | `adopting` | adopts a new view | 2004, section 3.2 |
 //! | `plan` | which view a replica proposes next | 2004, section 3.2 |
 //! | `copying` | a newcomer copies the state, then joins at the tail | 2004, section 3.2 |
-//! | `snapshots` | own snapshots, pieces of them for newcomers, loading | |
+//! | `snapshots` | takes, sends and loads snapshots | |
 //! | `log` | entries after the newest snapshot | |
 //! | `leased` | a replica with its node's lease: what a driver runs | |
-//! | `once` | numbered calls, each done once | |
+//! | `once` | exactly-once calls | |
 //!
-//! The two invariants of 2004, for replicas i before j: what j has is a prefix of what i has (*Update Propagation*); what i has and j may
-//! lack is in i's log, which keeps everything that is not known to be committed (*Inprocess Requests*).
+//! The 2004 paper has two invariants. A replica's log is a prefix of its predecessor's (*Update Propagation*). A
+//! replica keeps every entry that its successor may lack (*Inprocess Requests*).
 //!
-//! Promises that rest on the views' leases:
+//! Rules that depend on leases:
 //!
-//! - A replica answers reads only under a lease, also the tail, and also clean objects.
-//! - A tail commits only in a settled view: nobody can answer reads by an older one.
-//! - A new tail answers version queries once everything is committed that it held when it became the tail.
+//! - Every replica, including the tail, needs a lease to answer a strong read from its own state.
+//! - The tail commits only in a settled view, when no replica can still read under an older one.
+//! - A new tail answers version queries only after committing all entries that it inherited.
 //!
-//! A replica that restarts does not take its old place: what it had sent on may be missing on its disk. It is removed and joins at the tail.
-//! If no other member serves, it founds the chain anew with what it has: everything that was acknowledged is on the disk of every member.
+//! A restarted replica may have lost entries that it had forwarded, so it leaves and joins at the tail. If no member
+//! serves, the reachable member with the longest log restarts the chain. Every member's disk has all acknowledged
+//! writes.
 //!
-//! Left out of the papers: replicas that join elsewhere than at the tail, and multicast of updates.
+//! Not implemented from the papers: joining in the middle, and multicast.
 //!
 //! Not here: sockets, files, the clock; which chain holds which keys.
 

@@ -1,24 +1,24 @@
-//! What a replica knows of the one below it: its successor, or a newcomer below the tail.
+//! Tracks the successor, which for the tail is a newcomer.
 
 use std::time::Duration;
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-/// The replica above keeps everything that is not committed: together with `have` that is the paper's list of sent updates.
+/// The successor's progress. The log entries after `have` are the paper's `Sent` list.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) to: NodeId,
-    /// It copies the state, and counts for nothing yet.
+    /// Whether the successor is a newcomer.
     pub(crate) joins: bool,
-    /// What it said of itself in this epoch.
+    /// The positions that it acknowledged in this epoch.
     pub(crate) have: Option<Have>,
     /// Entries were sent up to here.
     pub(crate) sent: LogIndex,
-    /// It was told that everything is synced, and committed, up to here.
+    /// The synced and committed positions last sent to it.
     pub(crate) told: (LogIndex, LogIndex),
-    /// A newcomer has nearly everything: from here on nothing commits without it.
+    /// The newcomer has almost caught up, so commits wait for it.
     pub(crate) is_close: bool,
-    /// It has not answered since then.
+    /// The time of the oldest unanswered probe.
     unanswered_since: Option<Time>,
     heard_at: Time,
     /// Only an acknowledgement shows that entries arrive. Other messages must not put off a probe.
@@ -59,7 +59,7 @@ impl Link {
         self.unanswered_since.get_or_insert(now);
     }
 
-    /// How far it is. Entries that it lacks are sent again from there on.
+    /// Records an acknowledgement, and rewinds if entries must be resent.
     pub(crate) fn acknowledged(&mut self, have: Have, resend: bool) {
         if resend || self.have.is_none() {
             (self.have, self.sent, self.told) = (Some(have), have.last, Default::default());
@@ -70,17 +70,17 @@ impl Link {
         known.synced = known.synced.max(have.synced);
     }
 
-    /// It has synced so much, as far as is known in this epoch.
+    /// The synced position that it acknowledged in this epoch.
     pub(crate) fn synced(&self) -> LogIndex {
         self.have.map_or(LogIndex::ZERO, |have| have.synced)
     }
 
-    /// A newcomer gets one message at a time, a successor everything at once: the head bounds what is on its way.
+    /// A newcomer gets one message at a time. Others need no limit, because the head bounds the entries in flight.
     pub(crate) fn takes_more(&self) -> bool {
         self.have.is_some_and(|have| !self.joins || have.last >= self.sent)
     }
 
-    /// Whether it has not answered for so long that the chain should go on without it. A newcomer asks for pieces by itself.
+    /// Whether it has been silent long enough to be removed. A newcomer is expected to keep requesting pieces.
     pub(crate) fn is_mute(&self, now: Time, patience: Duration) -> bool {
         let probed_for = self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since));
         probed_for >= patience || (self.joins && now.since(self.heard_at) >= 4 * patience)

@@ -1,6 +1,6 @@
-//! The entries after the newest snapshot: in memory for the neighbours, and on the disk.
+//! The log after the newest snapshot. Recent entries stay in memory for the successor.
 //!
-//! Invariants: entries are contiguous and begin after `base`; `durable` counts only what the disk has vouched for since the log was last
+//! Invariants: entries are contiguous and start after `base`. `durable` counts only writes made since the log was last
 //! replaced.
 
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ pub(crate) struct Log {
     durable: LogIndex,
 }
 
-/// A write of entries that the disk has not vouched for.
+/// A write that is not synced yet.
 #[derive(Debug)]
 struct Write {
     mark: WriteMark,
@@ -31,8 +31,8 @@ struct Write {
 pub(crate) type Writing = (WriteMark, Record);
 
 impl Log {
-    /// What the disk holds after its newest snapshot. All of it must have been read: a chain's log is as long as its entries are in
-    /// memory.
+    /// Rebuilds the log. `recovered` must have all entries after the snapshot, because a chain never reads its log
+    /// back.
     pub(crate) fn recover(recovered: Recovered) -> Self {
         let base = recovered.snapshot.map_or(recovered.base, |(meta, _)| meta.last);
         let mut entries = VecDeque::from(recovered.tail);
@@ -75,7 +75,7 @@ impl Log {
         self.bytes + self.released_bytes
     }
 
-    /// Since when the disk owes the oldest write.
+    /// When the oldest unsynced write started.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         self.writing.front().map(|write| write.since)
     }
@@ -84,7 +84,7 @@ impl Log {
         self.entries.get(index.distance_from(self.base.index).checked_sub(1)? as usize)
     }
 
-    /// The identity of an entry that the log holds, or of the one before its first.
+    /// The id of an entry in memory, or of the base.
     pub(crate) fn id_at(&self, index: LogIndex) -> Option<EntryId> {
         if index == self.base.index {
             return Some(self.base);
@@ -133,12 +133,12 @@ impl Log {
         self.write(now, Record { base: Some(base), ..Record::default() })
     }
 
-    /// A durable snapshot of another replica takes the place of everything.
+    /// Replaces the whole log with another replica's snapshot.
     pub(crate) fn replace(&mut self, now: Time, base: EntryId) -> Writing {
         (self.base, self.bytes, self.durable) = (base, 0, LogIndex::ZERO);
         self.released_bytes = 0;
         self.entries.clear();
-        // Old completions say nothing of the new log.
+        // Pending writes belong to the old log.
         self.writing.clear();
         let truncate_from = Some(base.index.next());
         self.write(now, Record { base: Some(base), truncate_from, ..Record::default() })

@@ -1,4 +1,4 @@
-//! What replicas of a chain send each other. Every message carries the epoch of its sender's view.
+//! Messages between the replicas of a chain.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -6,79 +6,79 @@ use quorate_contracts::{
 };
 use quorate_views::Epoch;
 
-/// A message, as of an epoch. A lower one than the receiver's is refused; a higher one makes the receiver ask for the view.
+/// A message and its epoch. The receiver drops other epochs, and fetches the view if the epoch is newer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message<M> {
-    /// The view in which its sender acts.
+    /// The sender's epoch.
     pub epoch: Epoch,
-    /// What it says.
+    /// The content.
     pub body: Body<M>,
 }
 
-/// What a message says.
+/// The content of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body<M> {
-    /// To the successor: entries, and how far the replicas before it are.
+    /// To the successor: entries, and the progress of the replicas above it.
     Append {
         /// The entry before the first of them.
         prev: EntryId,
-        /// Contiguous; none if only the positions are news.
+        /// Contiguous entries; empty if only the positions changed.
         entries: Vec<Entry>,
         /// Every replica from the head to the sender has synced up to here.
         synced: LogIndex,
         /// Committed, as far as the sender knows.
         commit: LogIndex,
     },
-    /// To the successor, if it has not acknowledged something for long: how far is it?
+    /// To the successor: requests an overdue acknowledgement.
     Probe,
-    /// To the predecessor: how far the sender is.
+    /// To the predecessor: the sender's progress.
     Ack {
         /// The last entry that it has.
         last: LogIndex,
         /// It has synced up to here.
         synced: LogIndex,
-        /// Committed, as far as it knows: everything, if it is the tail.
+        /// The highest index that it knows to be committed.
         commit: LogIndex,
-        /// What follows `last` is missing, and should be sent (again).
+        /// Requests the entries after `last`.
         resend: bool,
     },
     /// To the tail: how far has the chain committed?
     AskVersion {
-        /// Comes back.
+        /// Echoed in the reply.
         number: u64,
     },
     /// From the tail.
     Version {
-        /// As asked.
+        /// The query's number.
         number: u64,
-        /// Everything that was acknowledged before the question was answered.
+        /// The tail's commit index.
         commit: LogIndex,
     },
     /// To the head: proposals, in order.
     Forward(Vec<Bytes>),
-    /// These proposals were not taken: nothing happened.
+    /// From the head: these proposals were rejected and had no effect.
     NotTaken {
-        /// Which.
+        /// The proposals.
         ids: Vec<RequestId>,
-        /// Why.
+        /// The reason for the rejection.
         reason: Refusal,
     },
-    /// From a replica that has restarted: who still serves?
+    /// From a restarted or slow replica: asks whether the receiver serves.
     RollCall,
-    /// The answer.
+    /// The reply to a roll call, or to a probe during a state transfer.
     Present {
-        /// Whether the sender serves. If not, it has restarted too.
+        /// Whether the sender serves.
         serving: bool,
         /// The end of the log with which it could restart the chain.
         last: LogIndex,
     },
-    /// From a newcomer to the tail: a piece of the state.
+    /// From a newcomer to the tail: requests a snapshot piece.
     WantCopy {
         /// The copy must cover at least this much.
         at_least: LogIndex,
         /// The snapshot that it has a part of.
         copy: Option<EntryId>,
-        /// How much of it.
+        /// The bytes received so far.
         offset: u64,
     },
     /// To the newcomer.
@@ -99,11 +99,11 @@ pub enum Body<M> {
     },
     /// To a newcomer that has applied more entries than the tail has.
     Behind,
-    /// The service's own. It means the same in every epoch.
+    /// A message of the service, valid in any epoch.
     Service(M),
 }
 
-/// Bytes that an entry takes at least.
+/// The minimum encoded size of an entry.
 const ENTRY_BYTES_MIN: usize = 25;
 
 impl<M: Wire> Wire for Message<M> {

@@ -1,10 +1,9 @@
-//! Numbered calls, each done once: a state machine in front of any other.
+//! Exactly-once calls, as a wrapper around any state machine.
 //!
-//! A client opens an id through the log, and numbers its calls from 1. The table of clients and their last results is part of the replicated
-//! state and of snapshots. So a call that is sent again, because a replica died between commit and answer, is answered from the table, by
-//! whichever replica and protocol. A client has one call in flight.
+//! A client opens an id through the log, numbers its calls from 1, and has one call in flight. Each client's last
+//! result is part of the replicated state and its snapshots, so any replica can answer a retry.
 //!
-//! The table is bounded: the client that has not called for longest is forgotten first. Its calls are then refused, never taken for new.
+//! A full table evicts the least recently active client. That client's calls are then refused, so none runs twice.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,37 +13,37 @@ use quorate_contracts::{
     BadSnapshot, LogIndex, Malformed, Progress, StateMachine, Wire, WireReader, WireWriter,
 };
 
-/// Clients that are remembered.
+/// The maximum number of clients in the table.
 const CLIENTS_MAX: usize = 10_000;
 
 /// A client's id: the entry that opened it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ClientId(pub LogIndex);
 
-/// What goes through the log.
+/// A logged call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Call<'a> {
     /// A new client wants an id.
     Open,
     /// A command.
     Do {
-        /// Who wants it.
+        /// The caller.
         client: ClientId,
-        /// Which of its calls, from 1.
+        /// The sequence number, from 1.
         number: u64,
         /// What the inner state machine applies.
         command: &'a [u8],
     },
 }
 
-/// What came of it.
+/// The result of a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Told<O> {
     /// The new client's id.
     Opened(ClientId),
     /// The call's result, whether it was done now or before.
     Done(O),
-    /// The client is not known any more, or has made later calls: whether this one was done cannot be said.
+    /// The outcome is unknown, because the client was evicted or has made later calls.
     Forgotten,
 }
 
@@ -60,7 +59,7 @@ struct Client<O> {
 pub struct Once<M: StateMachine> {
     inner: M,
     clients: BTreeMap<ClientId, Client<M::Outcome>>,
-    /// The same clients, the one that called longest ago first.
+    /// The same clients, least recently active first.
     by_call: BTreeMap<LogIndex, ClientId>,
     /// The table as it was when a snapshot was begun.
     aside: Option<Bytes>,
@@ -233,7 +232,7 @@ mod tests {
 
     use super::*;
 
-    /// Adds up, and tells the sum.
+    /// Returns a running sum.
     #[derive(Default)]
     struct Sum(u64);
 
@@ -285,7 +284,7 @@ mod tests {
         once.apply(LogIndex(at), &bytes.finish(), &mut Vec::new())
     }
 
-    /// CR-9: a call that comes again is answered from the table, also after a snapshot; an older or unknown one is refused.
+    /// CR-9: a retry is answered from the table, even after a snapshot. An older or unknown call is refused.
     #[test]
     fn a_call_that_comes_again_counts_once() {
         let mut once = Once::<Sum>::default();
@@ -309,7 +308,7 @@ mod tests {
         }
     }
 
-    /// The client that has not called for longest is forgotten first.
+    /// The least recently active client is evicted first.
     #[test]
     fn the_table_is_bounded() {
         let mut once = Once::<Sum>::default();

@@ -1,4 +1,4 @@
-//! Which members a replica proposes next. Proposals are compare-and-set: of several, one wins, and the others see the new view.
+//! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one wins.
 
 use quorate_contracts::{LogIndex, NodeId, Output, Room, Service, Time};
 use quorate_views::{Epoch, Member, Role, View};
@@ -59,7 +59,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Who founds a chain that has never existed: this replica, if it may.
+    /// This replica as the first member of a new chain, if it is eligible.
     pub(crate) fn founder(&self) -> Option<Member> {
         let may_found = self.config.joins && self.files.is_usable();
         may_found.then(|| self.as_member(Role::Serving))
@@ -69,8 +69,8 @@ impl<S: Service> Replica<S> {
         Member { node: self.config.node, life: self.config.life, role }
     }
 
-    /// With this replica as a newcomer. One joins at a time; but what the view says of an earlier life, or of a lost disk, goes at once:
-    /// the chain may wait for it.
+    /// Adds this replica as a newcomer, unless another is joining. Its obsolete membership is removed in any case,
+    /// because the chain may be waiting for it.
     fn joined(&self, now: Time, join_at: Time) -> Option<Vec<Member>> {
         let (view, node) = (&self.outlook.view, self.config.node);
         let mut members = without(view, |member| member == node);
@@ -85,7 +85,7 @@ impl<S: Service> Replica<S> {
         members.iter().any(|member| member.role == Role::Serving).then_some(members)
     }
 
-    /// Without members that are gone; or with the newcomer as the tail.
+    /// Removes failed or slow members, or promotes the newcomer to tail.
     fn repaired(&self, now: Time) -> Option<Vec<Member>> {
         let (view, node) = (&self.outlook.view, self.config.node);
         let mute = self.below.as_ref().filter(|link| link.is_mute(now, self.config.patience));
@@ -112,7 +112,7 @@ impl<S: Service> Replica<S> {
         owes || self.disk_failed || self.room < Room::Enough
     }
 
-    /// Other replicas that have just said that they serve.
+    /// Counts the other replicas that recently confirmed that they serve.
     fn present(&self, now: Time) -> usize {
         let recent = 4 * self.config.again;
         let serves = |it: &&Answer| it.serving && now.since(it.at) <= recent;

@@ -1,4 +1,4 @@
-//! From a proposal to an entry: the head orders proposals, the others send them there.
+//! Turns proposals into entries. The head orders them, and other replicas forward theirs to it.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -17,7 +17,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Why no proposal is taken here at the moment.
+    /// The reason to refuse proposals, if any.
     fn refuses(&self) -> Option<Refusal> {
         let is_head = self.is_serving() && self.place.above.is_none();
         match self.place.head {
@@ -51,7 +51,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// At the head the batch becomes entries; elsewhere it goes there.
+    /// Appends the batch on the head, or forwards it to the head.
     pub(crate) fn send_batch(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let batch = std::mem::take(&mut self.batch);
         match self.place.head {
@@ -69,7 +69,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Numbers proposals, as the service wants them in the log.
+    /// Assigns indexes, and lets the service finalize each proposal.
     fn order(&self, now: Time, batch: Vec<Proposal>) -> Vec<Entry> {
         let term = self.epoch().as_term();
         let mut index = self.log.last().index;
@@ -84,7 +84,7 @@ impl<S: Service> Replica<S> {
         ordered.collect()
     }
 
-    /// Adds entries to the log; they go down with the end of the step.
+    /// Appends entries. They are sent to the successor at the end of the step.
     pub(crate) fn extend(&mut self, now: Time, entries: Vec<Entry>, out: &mut Vec<Output<Self>>) {
         entries.iter().for_each(|entry| changes::<S>(entry, |object| self.dirty.add(object)));
         self.in_flight_bytes += entries.iter().map(|entry| entry.data.len()).sum::<usize>();
@@ -96,7 +96,7 @@ impl<S: Service> Replica<S> {
         self.batch.clear();
     }
 
-    /// Nothing is on its way any more: the log was replaced.
+    /// Resets the counts of uncommitted writes after the log was replaced.
     pub(crate) fn forget_in_flight(&mut self) {
         (self.dirty, self.in_flight_bytes) = (Dirty::default(), 0);
     }

@@ -1,8 +1,8 @@
-//! Reads at any replica: a clean object at once, a dirty one after the tail has said what is committed; older states for those who take
-//! them.
+//! Reads at any replica. A clean object is read at once, and a dirty one after a version query to the tail. Clients may
+//! allow stale reads instead.
 //!
-//! Why a clean read is right: a write commits only once every replica of the view has it, and a view without this replica commits nothing
-//! before its lease has ended. So under a lease everything that is committed is in its log, and what is not known to be committed is dirty.
+//! Clean reads are safe because a write commits only when every member has it, and a view without this replica commits
+//! nothing while its lease lasts. So the local log has every committed write, and marks the rest as dirty.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use quorate_contracts::{
 
 use crate::{Body, Replica};
 
-/// A read that is not answered.
+/// A pending read.
 #[derive(Debug)]
 struct Waiting {
     id: RequestId,
@@ -20,7 +20,7 @@ struct Waiting {
     since: Time,
     /// The version query that covers it.
     asked: Option<u64>,
-    /// The tail's answer: it is answered once so much is applied.
+    /// The tail's commit index. The read waits until this is applied.
     at: Option<LogIndex>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Reads {
     waiting: Vec<Waiting>,
     /// Version queries so far.
     pub(crate) queries: u64,
-    /// The state holds everything that was committed then; none if that was never known.
+    /// The latest time at which the state is known to have had all committed writes.
     fresh_at: Option<Time>,
 }
 
@@ -43,7 +43,7 @@ impl Reads {
         self.waiting.is_empty()
     }
 
-    /// The tail has committed so much. Questions that came before this one are answered too.
+    /// Records the tail's reply, which also covers earlier queries.
     pub(crate) fn version(&mut self, number: u64, commit: LogIndex) {
         let covered = |read: &&mut Waiting| read.asked.is_some_and(|asked| asked <= number);
         let open = self.waiting.iter_mut().filter(|read| read.at.is_none());
@@ -54,7 +54,7 @@ impl Reads {
         self.waiting.iter_mut().for_each(|read| read.asked = None);
     }
 
-    /// Lost questions are asked again; reads that waited too long are given up.
+    /// Repeats version queries, and returns the reads that have timed out.
     pub(crate) fn tick(&mut self, now: Time, patience: Duration) -> Vec<RequestId> {
         self.ask_again();
         let late = self.waiting.extract_if(.., |read| now.since(read.since) >= patience);
@@ -63,7 +63,7 @@ impl Reads {
 }
 
 impl<S: Service> Replica<S> {
-    /// Since the last step nothing has changed but the time: if the state was complete, it was so until now, or until the lease ended.
+    /// Advances `fresh_at`. A state that was complete after the last step stayed so while the lease lasted.
     pub(crate) fn freshen(&mut self, now: Time) {
         let is_complete = self.is_answering_tail() || self.dirty.is_clean(None);
         if self.is_serving() && self.files.is_usable() && is_complete {
@@ -71,7 +71,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// A tail whose state is everything that is committed, and nothing else.
+    /// Whether this is the tail and has committed all inherited entries.
     fn is_answering_tail(&self) -> bool {
         self.is_tail() && self.knows_commits
     }
@@ -100,14 +100,14 @@ impl<S: Service> Replica<S> {
         self.reads.waiting = waiting;
         self.ask_version(out);
         for read in ready {
-            // The tail's answer is younger than the question.
+            // The tail replied after the read arrived, so the state is at least that fresh.
             let known_at = read.at.map(|_| read.since);
             self.reads.fresh_at = self.reads.fresh_at.max(known_at);
             self.serve(now, ServiceInput::ReadReady { id: read.id });
         }
     }
 
-    /// One question for all reads that arrived before it.
+    /// Sends one version query for all reads that lack one.
     fn ask_version(&mut self, out: &mut Vec<Output<Self>>) {
         let tail = self.place.tail.filter(|tail| self.is_serving() && *tail != self.config.node);
         let is_new = |read: &Waiting| read.asked.is_none() && read.at.is_none();
@@ -120,7 +120,7 @@ impl<S: Service> Replica<S> {
         self.send(tail, Body::AskVersion { number }, out);
     }
 
-    /// Somebody has a dirty object. Only a tail that knows everything that is committed answers.
+    /// Answers a version query, if this tail knows the chain's commit index.
     pub(crate) fn tell_version(
         &self,
         now: Time,

@@ -1,7 +1,7 @@
-//! One replica of a chain, the state machine that it carries, and the service in front of it, as one process.
+//! A chain replica with its state machine and service, as one process.
 //!
-//! Invariants: entries are applied in order, each once, and only when they are known to be committed; the service is told of an entry before
-//! the next one is applied.
+//! Invariants: entries are applied in order, once, and only after they commit. The service sees each entry before the
+//! next is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,15 +35,15 @@ pub struct Replica<S: Service> {
     /// Known to be committed.
     pub(crate) commit: LogIndex,
     pub(crate) applied: EntryId,
-    /// What the replica above said.
+    /// The predecessor's progress.
     pub(crate) above: Above,
-    /// The replica below.
+    /// The successor's progress.
     pub(crate) below: Option<Link>,
-    /// What it had when it got its place: if it became the tail, the old one may have committed as much.
+    /// The last index when the view was adopted. The previous tail may have committed up to here.
     pub(crate) inherited: LogIndex,
-    /// All of that has committed at this tail: its commit position is the chain's.
+    /// Whether this tail has committed `inherited`, so that its commit index is authoritative.
     pub(crate) knows_commits: bool,
-    /// Whether the others serve, as they said in this epoch, and when.
+    /// The replies to roll calls in this epoch.
     pub(crate) roll: BTreeMap<NodeId, Answer>,
     pub(crate) reads: Reads,
     pub(crate) files: Files<S::Machine>,
@@ -91,7 +91,7 @@ impl<S: Service> Process for Replica<S> {
             Input::Room(room) => self.room = room,
             Input::LetGo { .. } => self.files.want(),
             Input::DiskFailed { .. } => self.disk_failed = true,
-            // A lost connection does not mean that a replica has failed: its lease decides that. And a chain never reads its log back.
+            // Leases detect failures, so lost connections are ignored. A chain never reads its log back.
             Input::MemberLost { .. } | Input::Read { .. } => {}
         }
         self.settle(now, out);
@@ -99,7 +99,7 @@ impl<S: Service> Process for Replica<S> {
 }
 
 impl<S: Service> Replica<S> {
-    /// A replica as it was recovered from its disk, with all entries after its snapshot. `machine` is an empty one.
+    /// Creates a replica. `recovered` must have all entries after the snapshot, and `machine` must be empty.
     pub fn new(config: Config, recovered: Recovered, machine: S::Machine, service: S) -> Self {
         let files = Files::recover(recovered.snapshot.as_ref().map(|(meta, _)| meta.last));
         let log = Log::recover(recovered);
@@ -136,7 +136,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// The state as it is here.
+    /// The local state machine.
     pub fn machine(&self) -> &S::Machine {
         &self.machine
     }
@@ -146,17 +146,17 @@ impl<S: Service> Replica<S> {
         &self.service
     }
 
-    /// The view in which it acts.
+    /// The current view.
     pub fn view(&self) -> &View {
         &self.outlook.view
     }
 
-    /// The identity of an entry of its log.
+    /// The id of an entry in memory.
     pub fn entry_at(&self, index: LogIndex) -> Option<EntryId> {
         self.log.id_at(index)
     }
 
-    /// What it looks like from outside.
+    /// The replica's observable state.
     pub fn status(&self) -> Status {
         let serving = self.is_serving();
         Status {
@@ -223,13 +223,13 @@ impl<S: Service> Replica<S> {
         match message.body {
             Body::Service(message) => self.serve(now, ServiceInput::Received { from, message }),
             _ if message.epoch > self.epoch() => out.push(now_reply(ChainReply::AskView)),
-            // Its sender hears of the view from the configuration service.
+            // The sender will get the new view from the configuration service.
             _ if message.epoch < self.epoch() => {}
             body => self.hear(now, from, body, out),
         }
     }
 
-    /// A message of this epoch.
+    /// Handles a message of the current epoch.
     fn hear(
         &mut self,
         now: Time,
@@ -277,7 +277,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// What follows from a step, until nothing follows any more.
+    /// Finishes a step: commits, applies and answers until no work remains.
     fn settle(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         loop {
             self.carry_out(now, out);
@@ -322,7 +322,7 @@ impl<S: Service> Replica<S> {
         self.serve(now, ServiceInput::Applied { at: entry.id, id, outcome, events: &events });
     }
 
-    /// Does what the service wants, until it wants nothing more.
+    /// Handles the service's outputs until none remain.
     fn carry_out(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         while !self.service_out.is_empty() {
             for output in std::mem::take(&mut self.service_out) {
@@ -343,7 +343,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Tells the service who orders writes. What was proposed before may be lost: it proposes again what can be recognised.
+    /// Tells the service the head and the members. Earlier proposals may be lost, so it repeats those that it can
+    /// deduplicate.
     pub(crate) fn tell_head(&mut self, now: Time) {
         if !self.files.is_usable() {
             return;
@@ -360,7 +361,7 @@ impl<S: Service> Replica<S> {
         self.serve(now, ServiceInput::Members { since, voters, learners });
     }
 
-    /// What was not answered is asked again.
+    /// Repeats unanswered messages, and times out reads.
     fn tick(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.probe(now, out);
         self.call_roll(now, out);

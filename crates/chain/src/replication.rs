@@ -1,7 +1,7 @@
-//! Entries go down the chain, positions come back up, and the tail decides what is committed.
+//! Entries go down the chain, acknowledgements come back up, and the tail commits.
 //!
-//! A replica forwards entries before it has synced them, and tells with them how far everybody before it has synced. So the disks work at
-//! the same time, and the tail commits only what all of them have.
+//! A replica forwards entries before syncing them, along with the index that it and all its predecessors have synced.
+//! The disks therefore work in parallel, and the tail commits only what all of them have.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,32 +11,32 @@ use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Output, Service, Time,
 use crate::link::{Have, Link};
 use crate::{Body, Replica};
 
-/// Messages overtake each other: entries may be missing for so long before they are asked for.
+/// How long to wait for reordered entries before requesting them again.
 const OVERTAKEN: Duration = Duration::from_millis(5);
 
-/// Entries that are kept until those before them arrive.
+/// The maximum number of buffered out-of-order entries.
 const EARLY_MAX: usize = 10_000;
 
-/// What the replica above said in this epoch.
+/// The predecessor's progress in this epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Above {
-    /// Everybody from the head to there has synced up to here.
+    /// All predecessors have synced up to here.
     pub(crate) synced: LogIndex,
-    /// The last entry that it was heard to have.
+    /// The last index that it has sent.
     seen: LogIndex,
     /// When to ask for entries that are missing.
     pub(crate) ask_at: Option<Time>,
-    /// Entries that have overtaken others.
+    /// Entries that arrived out of order.
     early: BTreeMap<LogIndex, Entry>,
 }
 
 impl Above {
-    /// There is none: this replica is the head.
+    /// The value for the head, which has no predecessor.
     pub(crate) fn nobody() -> Self {
         Self { synced: LogIndex(u64::MAX), ..Self::default() }
     }
 
-    /// Takes entries in, and gives back those that follow `last` without a gap.
+    /// Buffers entries, and returns those that follow `last` without a gap.
     fn in_order(&mut self, last: LogIndex, entries: Vec<Entry>) -> Vec<Entry> {
         let new = entries.into_iter().filter(|entry| entry.id.index > last);
         self.early.extend(new.map(|entry| (entry.id.index, entry)));
@@ -53,12 +53,12 @@ impl Above {
 }
 
 impl<S: Service> Replica<S> {
-    /// Everybody from the head to this replica has synced up to here.
+    /// The index that this replica and all its predecessors have synced.
     fn synced(&self) -> LogIndex {
         self.above.synced.min(self.log.durable())
     }
 
-    /// Takes entries of the replica above. Those that it has are dropped, and those behind a gap wait.
+    /// Appends the predecessor's entries. Duplicates are dropped, and entries after a gap wait.
     pub(crate) fn append(
         &mut self,
         now: Time,
@@ -86,7 +86,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// What both have is the same.
+    /// Asserts that the two logs agree where they overlap.
     fn check_prefix(&self, prev: EntryId, entries: &[Entry]) {
         for id in [prev].into_iter().chain(entries.iter().map(|entry| entry.id)) {
             let known = self.log.id_at(id.index).unwrap_or(id);
@@ -94,7 +94,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Tells the replica above how far this one is.
+    /// Reports progress to the predecessor.
     pub(crate) fn acknowledge(&self, resend: bool, out: &mut Vec<Output<Self>>) {
         if let (Some(to), true) = (self.place.above, self.is_in_line()) {
             let (last, synced) = (self.log.last().index, self.log.durable());
@@ -102,7 +102,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// The replica below tells how far it is.
+    /// Handles the successor's acknowledgement.
     pub(crate) fn acknowledged(
         &mut self,
         now: Time,
@@ -115,13 +115,13 @@ impl<S: Service> Replica<S> {
         let Some(link) = self.below.as_mut().filter(|link| link.to == from) else { return };
         link.acknowledged_at = now;
         if link.joins && last < base {
-            // It lacks entries that are gone, unless this is late.
+            // The newcomer needs discarded entries, unless this acknowledgement is outdated.
             if link.have.is_none_or(|have| have.last < base) {
                 self.send(from, Body::CopyAgain { last }, out);
             }
             return;
         }
-        // Every replica of the view has what is committed: an answer that says less is late.
+        // Every member has all committed entries, so a lower index is outdated.
         let last = if link.joins { last } else { last.max(self.commit) };
         assert!(
             last <= own,
@@ -141,7 +141,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Everything that all replicas have synced is committed, as long as nobody can answer reads by an older view.
+    /// Commits what all replicas have synced, once no replica can read under an older view.
     pub(crate) fn commit_at_tail(&mut self, now: Time) {
         let may_commit = self.has_lease(now) && self.outlook.view.is_settled();
         if !self.is_tail() || !may_commit {
@@ -154,14 +154,14 @@ impl<S: Service> Replica<S> {
         self.knows_commits |= self.commit >= self.inherited;
     }
 
-    /// The newcomer that can take this tail's place: it has everything that is committed, and nothing commits without it any more. The
-    /// old tail need not stop before the view changes: the new one commits nothing that this replica has not passed on in the new view.
+    /// The newcomer, if it has all committed entries and commits wait for it. The old tail can continue until the view
+    /// changes, because the new tail commits only what this replica passes on in the new view.
     pub(crate) fn heir(&self) -> Option<NodeId> {
         let newcomer = self.below.as_ref().filter(|link| link.is_close)?;
         (self.knows_commits && newcomer.synced() >= self.commit).then_some(newcomer.to)
     }
 
-    /// Sends what the replica below lacks, and how far everybody is.
+    /// Sends new entries and positions to the successor.
     pub(crate) fn send_down(&mut self, out: &mut Vec<Output<Self>>) {
         let Some(mut link) = self.below.take() else { return };
         let mut told = (self.synced(), self.commit);
@@ -188,7 +188,7 @@ impl<S: Service> Replica<S> {
         self.below = Some(link);
     }
 
-    /// Asks the replica below how far it is, if it owes an answer.
+    /// Probes the successor if an acknowledgement is overdue.
     pub(crate) fn probe(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let (owes, again) = (self.commit < self.log.last().index, self.config.again);
         let Some(link) = &mut self.below else { return };

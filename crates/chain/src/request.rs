@@ -1,4 +1,4 @@
-//! What is asked of a replica, and what it says to others than replicas.
+//! The interface between a replica and its driver.
 
 use std::collections::BTreeSet;
 
@@ -16,43 +16,43 @@ pub struct Outlook {
     pub lease_until: Time,
 }
 
-/// What is asked of a replica.
+/// A request to a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChainRequest<R> {
-    /// A client of the service asks.
+    /// A client request.
     Client(R),
-    /// News of the view or the lease. The node tells the configuration service that it knows of a view only after this.
+    /// A new view or lease. The node must deliver this before it acknowledges the view.
     Outlook(Outlook),
 }
 
-/// What a replica says.
+/// An output of a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChainReply<R> {
     /// To a client of the service.
     Client(R),
-    /// To the configuration service: the members should be these, if the view still has that epoch.
+    /// To the configuration service: sets the members if the epoch is unchanged.
     Change {
         /// The view to replace.
         from: Epoch,
         /// The members, from head to tail; newcomers last.
         members: Vec<Member>,
     },
-    /// To the configuration service: there is a newer view.
+    /// To the configuration service: requests the current view.
     AskView,
 }
 
-/// What a replica looks like from outside.
+/// A replica's observable state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// The view in which it acts.
+    /// The epoch of its view.
     pub epoch: Epoch,
-    /// Whether it holds everything that was acknowledged, and counts.
+    /// Whether it is a full member with all acknowledged writes.
     pub serving: bool,
     /// Whether writes enter here.
     pub head: bool,
     /// Whether writes commit here.
     pub tail: bool,
-    /// The replica below, also if it is a newcomer.
+    /// The successor, which may be a newcomer.
     pub successor: Option<NodeId>,
     /// The last entry of its log.
     pub last: EntryId,

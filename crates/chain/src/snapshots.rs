@@ -1,4 +1,4 @@
-//! Snapshot files: taken here so that the log can be cut, read for newcomers, loaded after a restart or a copy.
+//! Takes snapshots to shorten the log, reads them for newcomers, and loads them after a restart or transfer.
 
 use std::io::Read;
 
@@ -9,11 +9,11 @@ use quorate_contracts::{
 
 use crate::{Body, Replica};
 
-/// Bytes of a snapshot that one step reads: others are heard in between.
+/// The bytes loaded per step, so that messages are handled in between.
 const LOAD_BYTES: usize = 1 << 20;
 
 pub(crate) struct Files<M> {
-    /// The newest finished file covers this much.
+    /// The last entry in the newest snapshot.
     newest: Option<EntryId>,
     /// A snapshot is wanted, however short the log is.
     wanted: bool,
@@ -24,7 +24,7 @@ pub(crate) struct Files<M> {
     reading: bool,
 }
 
-/// From a file to the state.
+/// The stages of loading a snapshot.
 enum Loading<M> {
     No,
     Wanted,
@@ -62,7 +62,7 @@ impl<M> Files<M> {
 }
 
 impl<S: Service> Replica<S> {
-    /// Begins a snapshot if one is due. While somebody joins, the log keeps what the newcomer needs.
+    /// Starts a snapshot if one is due. While a newcomer joins, the log keeps the entries that it needs.
     pub(crate) fn take_snapshot(&mut self, out: &mut Vec<Output<Self>>) {
         let joins = self.below.as_ref().is_some_and(|link| link.joins);
         let estimate = self.machine.snapshot_bytes_estimate();
@@ -126,7 +126,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Reads a piece for a newcomer, one at a time: it asks again if that takes long.
+    /// Reads a piece for a newcomer. Repeated requests are ignored while a read is pending.
     pub(crate) fn read_piece(&mut self, offset: u64, to: NodeId, out: &mut Vec<Output<Self>>) {
         if !std::mem::replace(&mut self.files.reading, true) {
             let bytes_max = self.config.piece_bytes;
@@ -144,7 +144,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Goes on with loading the newest file.
+    /// Continues loading the newest snapshot.
     pub(crate) fn load_more(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         match &mut self.files.loading {
             Loading::No | Loading::Asked => {}
