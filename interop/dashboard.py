@@ -37,7 +37,7 @@ PAGES = {
     "figures": "document.querySelectorAll('#plots .curve').length >= 3 && document.querySelector('#plots .curve[d^=M]')",
     "znodes": "document.querySelectorAll('#znode-tree [role=treeitem]').length > 2",
     "keys": "document.querySelectorAll('#keys tbody button').length > 0",
-    "redis": "document.querySelectorAll('#redis-replicas tbody .pill').length === 3",
+    "redis": "document.querySelector('#redis-replicas .pill')?.textContent === 'unused'",
     "clients": "document.querySelectorAll('#clients tbody code').length > 0",
 }
 BAD_NAME, BAD_DATA = "<img src=x onerror=window.bad=1>", b"</pre><script>window.bad=1</script>"

@@ -29,7 +29,7 @@ const FIGURES: usize = 15;
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
 /// The status fields that pages use. Only these are streamed.
-const USED: [&str; 14] = [
+const USED: [&str; 15] = [
     "id",
     "version",
     "rejections",
@@ -44,8 +44,9 @@ const USED: [&str; 14] = [
     "disk_free_bytes",
     "certificates",
     "groups",
+    "views",
 ];
-/// The fields that pages use from each service's status.
+/// The fields that pages use from a service's status with `serving`. Other services' status is streamed whole.
 const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
 
 /// The newest point of a node that the caller already has.
@@ -247,11 +248,15 @@ impl Teller {
 /// Reduces a status to the fields that pages use.
 fn used(status: &NodeStatus) -> Value {
     let is_used = |key: &str| USED_OF_SERVICES.contains(&key);
+    let is_service = |key: &str| services::ALL.iter().any(|service| service.name() == key);
     let mut value = serde_json::to_value(status).unwrap_or_default();
     if let Some(status) = value.as_object_mut() {
         // A service's status is either a nested object or flattened into the node's.
         status.retain(|key, part| {
-            USED.contains(&&**key) || is_used(key) || part["serving"].is_boolean()
+            USED.contains(&&**key)
+                || is_used(key)
+                || is_service(key)
+                || part["serving"].is_boolean()
         });
         for service in status.values_mut().filter(|part| part["serving"].is_boolean()) {
             service.as_object_mut().into_iter().for_each(|part| part.retain(|key, _| is_used(key)));
@@ -329,5 +334,6 @@ mod tests {
         assert!(told["answers_us"].is_null() && told["zxid"].is_null(), "{told}");
         assert_eq!((&told["serving"], &told["connections"]), (&json!(false), &json!(0)));
         assert_eq!(told["kv"], json!({ "serving": false, "connections": 0, "alarms": [] }));
+        assert_eq!(told["redis"]["state"], "off");
     }
 }
