@@ -5,7 +5,6 @@ mod announce;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -22,6 +21,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::admin;
+use crate::backup::create_private;
 use crate::cluster::ports::{Layout, Shape};
 use crate::cluster::{
     ClusterFile, DEFAULT_DIRECTORY, ask_status, is_alive, local_config, node_config, node_directory,
@@ -46,9 +46,9 @@ pub(crate) struct Up {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     nodes: u16,
 
-    /// Add this to every port; a port that is in use moves to a free one
-    #[arg(long, value_name = "K", default_value_t = 0)]
-    port_offset: u16,
+    /// Add this to every port. Without it, ports that are in use move to free ones; with it, only those of Redis do
+    #[arg(long, value_name = "K")]
+    port_offset: Option<u16>,
 
     /// Settings for every node (TOML, with the keys of `serve --config`)
     #[arg(long, value_name = "FILE")]
@@ -90,6 +90,15 @@ impl Up {
         require_admin_credentials(&base)?;
         let layout = self.choose_ports(&directory, &base)?;
         let mut cluster = self.prepare(&directory, &base, &layout)?;
+        if let Some(address) = layout.conflict {
+            let help = "choose another --port-offset, or leave it out to get free ports";
+            return Err(Failure::new(
+                Kind::Unreachable,
+                format!("listen on {address}"),
+                "the port is in use",
+                help,
+            ));
+        }
         layout.moves.iter().for_each(|moved| say(moved));
         let mut playground = self.open_playground(&directory, &cluster, &layout)?;
         let stop = Stop::heed()?;
@@ -168,7 +177,8 @@ impl Up {
         };
         Layout::choose(&shape).ok_or_else(|| {
             let what = format!("make a cluster in {}", directory.display());
-            let cause = format!("--port-offset {} leads beyond port 65535", self.port_offset);
+            let cause =
+                format!("--port-offset {} leads beyond port 65535", self.port_offset.unwrap_or(0));
             Failure::new(Kind::Usage, what, cause, "choose a smaller offset")
         })
     }
@@ -231,9 +241,7 @@ fn stored_member_port(directory: &Path) -> Option<u16> {
 
 /// Writes a file that only its owner can read: the settings from --config may contain passwords.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes())
+    create_private(path)?.write_all(text.as_bytes())
 }
 
 /// Ensures that only one `up` runs in a directory.

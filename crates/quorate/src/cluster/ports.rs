@@ -1,4 +1,4 @@
-//! The ports of a local cluster. Each kind of port is one row of [`PORTS`], and moves if it is in use.
+//! The ports of a local cluster. Each kind of port is one row of [`PORTS`].
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -12,6 +12,8 @@ pub(crate) struct Port {
     /// The default for node 1. Node i adds i - 1, and `--port-offset` is added to all.
     first: u16,
     is_used: fn(&Shape) -> bool,
+    /// Whether it moves despite `--port-offset`. A command line that is older than the port must keep working.
+    always_moves: bool,
     /// Records the address in the node's entry of `cluster.json`.
     set: fn(&mut NodeEntry, SocketAddr),
     /// For a client port: a command to try, given the addresses of all nodes.
@@ -20,11 +22,15 @@ pub(crate) struct Port {
 
 impl Port {
     const fn new(name: &'static str, first: u16, set: fn(&mut NodeEntry, SocketAddr)) -> Self {
-        Self { name, first, is_used: |_| true, set, example: None }
+        Self { name, first, is_used: |_| true, always_moves: false, set, example: None }
     }
 
     const fn only_if(self, is_used: fn(&Shape) -> bool) -> Self {
         Self { is_used, ..self }
+    }
+
+    const fn always_moving(self) -> Self {
+        Self { always_moves: true, ..self }
     }
 
     const fn for_clients(self, example: fn(&[SocketAddr]) -> String) -> Self {
@@ -49,9 +55,11 @@ const PORTS: &[Port] = &[
     Port::new("etcd", 2379, |node, at| node.etcd = Some(at))
         .for_clients(|all| format!("quorate kv --servers {} put greeting hello", joined(all))),
     Port::new("Redis", 6379, |node, at| node.redis = Some(at))
+        .always_moving()
         .for_clients(|all| format!("redis-cli -p {} set greeting hello", all[0].port())),
     Port::new("Sentinel", SENTINEL_PORT, |node, at| node.sentinel = Some(at))
-        .only_if(|shape| shape.offset < u16::MAX - SENTINEL_PORT - STEP as u16),
+        .always_moving()
+        .only_if(|shape| shape.offset.unwrap_or(0) < u16::MAX - SENTINEL_PORT - STEP),
     Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
     Port::new(MEMBER, 7400, |node, at| node.member = at),
     // In the playground, a relay listens on the member port and forwards to this one.
@@ -64,7 +72,8 @@ const PORTS: &[Port] = &[
 #[derive(Default)]
 pub(crate) struct Shape {
     pub(crate) nodes: u16,
-    pub(crate) offset: u16,
+    /// Without an offset, ports that are in use move.
+    pub(crate) offset: Option<u16>,
     pub(crate) zookeeper_tls: bool,
     pub(crate) playground: bool,
     /// The member port of node 1, if it must not change.
@@ -78,6 +87,8 @@ pub(crate) struct Layout {
     ports: Vec<(&'static Port, u16)>,
     /// One message for each kind of port that had to move.
     pub(crate) moves: Vec<String>,
+    /// The first port that is in use and must not move.
+    pub(crate) conflict: Option<SocketAddr>,
 }
 
 impl Layout {
@@ -93,14 +104,18 @@ impl Layout {
         let (nodes, highest) = (shape.nodes, u16::MAX - (shape.nodes - 1));
         let fixed = |port: &Port| shape.member_port.filter(|_| port.name == MEMBER);
         let taken = |first: u16| (first..=first + (nodes - 1)).find(|port| is_taken(*port));
-        let (mut ports, mut moves) = (Vec::new(), Vec::new());
+        let (mut ports, mut moves, mut conflict) = (Vec::new(), Vec::new(), None);
         for port in PORTS.iter().filter(|port| (port.is_used)(shape)) {
-            let first = fixed(port).or(port.first.checked_add(shape.offset));
+            let first = fixed(port).or(port.first.checked_add(shape.offset.unwrap_or(0)));
             ports.push((port, first.filter(|first| *first <= highest)?));
         }
         for row in 0..ports.len() {
             let (port, wanted) = ports[row];
             let Some(busy) = taken(wanted).filter(|_| fixed(port).is_none()) else { continue };
+            if shape.offset.is_some() && !port.always_moves {
+                conflict.get_or_insert(loopback(busy));
+                continue;
+            }
             let free = (wanted..=highest).step_by(STEP.into()).find(|first| {
                 ports.iter().all(|(_, own)| own.abs_diff(*first) >= nodes)
                     && taken(*first).is_none()
@@ -111,7 +126,7 @@ impl Layout {
                 port.name
             ));
         }
-        Some(Self { nodes, ports, moves })
+        Some(Self { nodes, ports, moves, conflict })
     }
 
     /// The nodes' entries for `cluster.json`.
@@ -178,6 +193,17 @@ mod tests {
     }
 
     #[test]
+    fn with_an_offset_only_the_ports_of_redis_move() {
+        let shape = Shape { offset: Some(0), ..three() };
+        for busy in [2182, 2379, 8080, 7402, 6379, 26381] {
+            let layout = Layout::avoiding(&shape, |port| port == busy).unwrap();
+            let expected =
+                if [6379, 26381].contains(&busy) { (1, None) } else { (0, Some(loopback(busy))) };
+            assert_eq!((layout.moves.len(), layout.conflict), expected);
+        }
+    }
+
+    #[test]
     fn a_fixed_member_port_stays() {
         let shape = Shape { member_port: Some(7410), ..three() };
         let layout = Layout::avoiding(&shape, |port| port == 7410).unwrap();
@@ -186,7 +212,7 @@ mod tests {
 
     #[test]
     fn ports_end_at_65535() {
-        let shape = Shape { offset: u16::MAX - ADMIN_PORT - 1, ..three() };
+        let shape = Shape { offset: Some(u16::MAX - ADMIN_PORT - 1), ..three() };
         assert!(Layout::avoiding(&shape, |_| false).is_none());
         assert!(Layout::avoiding(&three(), |_| true).is_none());
     }
