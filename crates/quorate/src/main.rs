@@ -112,7 +112,7 @@ enum Verb {
     Restore(backup::Restore),
     /// Recover a cluster from one surviving member after permanent loss of quorum
     Recover(recover::Recover),
-    /// Make a new cluster with the data of ZooKeeper, etcd or Redis
+    /// Create a cluster from the data of ZooKeeper, etcd or Redis
     #[command(subcommand)]
     Import(import::Import),
     /// Write a cluster's data in the format of another system

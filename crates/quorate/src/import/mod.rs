@@ -30,14 +30,14 @@ pub(crate) use redis::count_keys;
 pub(crate) use report::Founded;
 use report::Report;
 
-/// Make a new cluster with the data of ZooKeeper, etcd or Redis
+/// Create a cluster from the data of ZooKeeper, etcd or Redis
 #[derive(Subcommand)]
 pub(crate) enum Import {
     /// Import ZooKeeper data files or a running ensemble into a new cluster
     Zookeeper(Zookeeper),
     /// Import an etcd or Quorate snapshot into a new cluster
     Etcd(etcd::Etcd),
-    /// Make the data directories of a new cluster from an RDB file or a running Redis
+    /// Create a cluster from an RDB file or a running Redis
     Redis(redis::Redis),
     /// Show the differences between two running ensembles
     Compare(Compare),

@@ -18,7 +18,7 @@ use crate::admin;
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::servers::{Endpoints, address, next_step};
 
-/// Make the data directories of a new cluster from an RDB file or a running Redis
+/// Create a cluster from an RDB file or a running Redis
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate import redis --from /var/lib/redis/dump.rdb --to quorate-data/n1 quorate-data/n2 quorate-data/n3
