@@ -21,6 +21,8 @@ mod locks;
 mod operations;
 #[path = "up/own_address.rs"]
 mod own_address;
+#[path = "up/redis.rs"]
+mod redis;
 #[path = "up/released.rs"]
 mod released;
 #[path = "up/served.rs"]
@@ -175,18 +177,29 @@ fn a_nodes_own_directory_is_refused() {
     assert!(!own.join("n1").exists());
 }
 
-/// A second cluster with the same port offset moves to free ports, and says so.
+/// Scripts compute their addresses from `--port-offset`, so with it a port that is in use is an error.
 #[test]
-fn ports_in_use_are_avoided() {
-    let first = Cluster::start(1);
-    let second = Cluster::start_at(Directory::new(), first.offset);
-    let moved = format!("port {} is in use: the ZooKeeper ports start at", 2181 + first.offset);
-    assert!(second.stderr().contains(&moved), "{}", second.stderr());
-    for cluster in [&first, &second] {
-        let made =
-            cluster.directory.run(&["zk", "--servers", &cluster.servers(), "create", "/own"]);
-        assert_eq!(made.code, 0, "{made:?}");
-    }
+fn a_port_in_use_is_an_error_with_an_explicit_offset() {
+    let (first, second) = (Cluster::start(1), Directory::new());
+    let up = second.up(1, first.offset).wait();
+    assert_eq!((up.code, up.stdout.as_str()), (69, ""), "{up:?}");
+    assert!(up.stderr.contains(&format!("cannot listen on {}", first.servers())), "{up:?}");
+    assert!(up.stderr.contains("--port-offset"), "no next step: {up:?}");
+}
+
+#[test]
+fn a_redis_port_in_use_moves_even_with_an_explicit_offset() {
+    let mut cluster = Cluster::start(1);
+    assert_eq!(cluster.interrupt(), Some(0));
+    let _taken =
+        std::net::TcpListener::bind(cluster.nodes()[0]["redis"].as_str().unwrap()).unwrap();
+    let cluster = cluster.start_again();
+    assert!(
+        cluster.stderr().contains("is in use: the Redis ports start at"),
+        "{}",
+        cluster.stderr()
+    );
+    assert_eq!(redis::send(&cluster, 1, "PING"), "+PONG\r\n");
 }
 
 /// A damaged log is refused with file and byte, exit code 74, and its bytes stay as they are.

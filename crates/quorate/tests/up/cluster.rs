@@ -143,7 +143,7 @@ impl Cluster {
             let (directory, offset) = (Directory::new(), free_offset(size));
             let up = directory.up_with(size, offset, more);
             let mut cluster = Self { up, directory, offset, size };
-            if cluster.comes_up() && !cluster.stderr().contains("is in use") {
+            if cluster.comes_up() {
                 return cluster;
             }
         }
@@ -152,13 +152,14 @@ impl Cluster {
 
     /// Starts one node on the data that is in a directory.
     pub(crate) fn start_on(directory: Directory) -> Self {
-        Self::start_at(directory, free_offset(1))
+        Self::start_nodes_on(directory, 1)
     }
 
-    /// Starts one node with this port offset.
-    pub(crate) fn start_at(directory: Directory, offset: u16) -> Self {
-        let up = directory.up(1, offset);
-        let mut cluster = Self { up, directory, offset, size: 1 };
+    /// Like `start_on`, for several nodes.
+    pub(crate) fn start_nodes_on(directory: Directory, size: u64) -> Self {
+        let offset = free_offset(size);
+        let up = directory.up(size, offset);
+        let mut cluster = Self { up, directory, offset, size };
         assert!(cluster.comes_up(), "{}", cluster.stderr());
         cluster
     }

@@ -10,6 +10,7 @@ use quorate_client::{Acl, Client, CreateMode, Options};
 use serde_json::Value;
 
 use super::cluster::{Cluster, Directory};
+use super::redis;
 
 /// A directory with the files of one format, decompressed.
 struct Format {
@@ -18,7 +19,11 @@ struct Format {
 }
 
 fn formats() -> Vec<Format> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats");
+    formats_in("tests/formats")
+}
+
+fn formats_in(folder: &str) -> Vec<Format> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let formats = std::fs::read_dir(folder).unwrap().map(|entry| {
         let (entry, files) = (entry.unwrap(), Directory::new());
         unpack(&entry.path(), &files.path);
@@ -146,6 +151,24 @@ fn a_cluster_begins_with_the_backups_of_each_format() {
         run(znodes(&znodes_alone, 0));
         let keys_alone = format.restored("keys.db", &["import", "etcd"]);
         run(keys(&keys_alone));
+    }
+}
+
+/// `interop/redis/fixture.py` made and describes these files.
+#[test]
+fn the_redis_data_of_each_format_is_read() {
+    for format in formats_in("tests/redis-formats") {
+        let [reads, replies] =
+            ["reads", "replies"].map(|name| std::fs::read_to_string(format.file(name)).unwrap());
+        let verified = format.files.run(&["log", "verify", &format.file("n1")]);
+        assert_eq!(verified.code, 0, "format {}: {verified:?}", format.name);
+        for cluster in
+            [Cluster::start_on(format.node("n1").0), format.restored("whole.backup", &["restore"])]
+        {
+            redis::chain(&cluster, 1);
+            assert_eq!(redis::send(&cluster, 1, &reads), replies, "format {}", format.name);
+            assert_eq!(redis::send(&cluster, 1, "INCR log_queued"), ":2\r\n");
+        }
     }
 }
 

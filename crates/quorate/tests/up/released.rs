@@ -9,6 +9,7 @@ use quorate_server::ServeConfig;
 use serde_json::Value;
 
 use super::cluster::{Cluster, Directory, until};
+use super::redis;
 
 #[path = "../released/list.rs"]
 mod list;
@@ -77,6 +78,8 @@ fn fields_and_metrics_are_kept() {
     let cluster = Cluster::start_with(1, &["--config", &config.display().to_string()]);
     let directory = cluster.directory.path.display().to_string();
     let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
+    assert_eq!(redis::send(&cluster, 1, "SET greeting hello"), "+OK\r\n");
+    until("the key is counted", || get(&admin, "/metrics").contains("redis_db_keys"));
     until("every group has a leader", || {
         let status: Value = serde_json::from_str(&get(&admin, "/status")).unwrap();
         status["groups"].as_array().unwrap().iter().all(|group| !group["leader"].is_null())
