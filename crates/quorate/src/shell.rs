@@ -96,7 +96,7 @@ mod tests {
             assert!(page.contains(".SH SYNOPSIS"), "{name}: {page}");
         }
         let up = std::fs::read_to_string(directory.join("quorate-up.1")).unwrap();
-        assert!(up.contains("Start a cluster on this machine"), "{up}");
+        assert!(up.contains("Run a local cluster"), "{up}");
         std::fs::remove_dir_all(&directory).unwrap();
     }
 
