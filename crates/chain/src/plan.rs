@@ -55,6 +55,10 @@ impl<S: Service> Replica<S> {
             }
             Standing::Outside { join_at } => self.joined(now, *join_at),
             Standing::Serving if self.has_lease(now) => self.repaired(now),
+            // A stuck newcomer would block other joins, and make the tail keep its whole log.
+            Standing::Copying(_) if self.disk_failed || self.room < Room::Enough => {
+                Some(without(view, |member| member == node))
+            }
             Standing::Serving | Standing::Copying(_) | Standing::Following => None,
         }
     }
