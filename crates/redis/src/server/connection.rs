@@ -70,6 +70,8 @@ pub(super) struct Connection {
     pub(super) unconfirmed: usize,
     /// Reads up to this stream offset have passed a barrier.
     pub(super) fresh_until: u64,
+    /// The stream offset of the last `AUTH` or `HELLO` that started a barrier.
+    pub(super) login_end: u64,
     /// Reads and writes up to these stream offsets have waited too long.
     pub(super) reads_refused_until: u64,
     pub(super) writes_refused_until: u64,
@@ -107,6 +109,7 @@ impl Connection {
             in_flight: 0,
             unconfirmed: 0,
             fresh_until: 0,
+            login_end: 0,
             reads_refused_until: 0,
             writes_refused_until: 0,
             reads_after_batch: None,

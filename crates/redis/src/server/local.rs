@@ -36,8 +36,9 @@ impl Turn<'_> {
     ) -> Result<(), Stop> {
         self.require_answered()?;
         match command.name {
+            "auth" | "hello" => self.require_fresh_users()?,
             // `PING` is the health check: a node that cannot read must fail it.
-            "auth" | "hello" | "ping" => self.require_fresh(|| Some(USERS))?,
+            "ping" => self.require_fresh(|| Some(USERS))?,
             "exec" | "watch" | "subscribe" | "psubscribe" | "ssubscribe"
                 if self.connection.peer.port == Port::Data =>
             {

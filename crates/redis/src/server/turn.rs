@@ -110,6 +110,9 @@ impl Turn<'_> {
             self.admit()?;
         }
         let is_anonymous = self.connection.access == Access::Anonymous;
+        if is_anonymous {
+            self.check_protected_mode()?;
+        }
         let limits = Limits { bulk_bytes: self.server.settings.bulk_bytes_max, is_anonymous };
         if !requests.parse(limits).map_err(|error| format!("ERR Protocol error: {error}"))? {
             return Ok(false);
@@ -124,8 +127,12 @@ impl Turn<'_> {
         self.request_end = 1;
         self.pass_barrier(1, ReadOptions { object: Some(USERS), ..ReadOptions::default() })?;
         self.connection.access = self.default_access();
+        self.check_protected_mode()
+    }
+
+    fn check_protected_mode(&self) -> Result<(), Stop> {
         let is_local = self.connection.peer.remote.ip().to_canonical().is_loopback();
-        let is_open = self.connection.access == Access::Authenticated;
+        let is_open = self.default_access() == Access::Authenticated;
         if is_open && !is_local && !self.server.config.allows_anonymous {
             return Err(PROTECTED.into());
         }
@@ -144,6 +151,15 @@ impl Turn<'_> {
         let object = if self.request_end == self.input_end { object() } else { None };
         let staleness_max = self.connection.staleness_max;
         self.pass_barrier(self.input_end, ReadOptions { object, staleness_max })
+    }
+
+    /// Succeeds once the passwords are up to date. A barrier that allowed staleness does not count.
+    pub(super) fn require_fresh_users(&mut self) -> Result<(), Stop> {
+        let end = self.request_end;
+        if std::mem::replace(&mut self.connection.login_end, end) != end {
+            self.connection.fresh_until = 0;
+        }
+        self.pass_barrier(end, ReadOptions { object: Some(USERS), ..ReadOptions::default() })
     }
 
     fn pass_barrier(&mut self, until: u64, options: ReadOptions) -> Result<(), Stop> {
