@@ -56,7 +56,7 @@ pub fn compare(seed: u64) -> Comparison {
 pub fn trace_raft(seed: u64) -> Vec<TraceEvent> {
     let mut client = Client::new(OnRaft::new(seed));
     let notes = client.demonstrate();
-    merge(client.carrier.0.trace(), &notes)
+    merge(&notes, client.carrier.0.trace())
 }
 
 /// Traces the same calls on a chain, before and after the head's machine dies.
@@ -65,7 +65,7 @@ pub fn trace_chain(seed: u64) -> Vec<TraceEvent> {
     chain.0.start_trace();
     let mut client = Client::new(chain);
     let notes = client.demonstrate();
-    merge(&client.carrier.0.trace(), &notes)
+    merge(&notes, &client.carrier.0.trace())
 }
 
 /// A protocol that replicates the registers.
