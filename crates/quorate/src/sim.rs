@@ -39,7 +39,7 @@ pub(crate) enum Sim {
     Views(Storm),
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual repair
     Chain(Recorded),
-    /// Redis on a chain: pipelines, transactions, retries, blocking pops and Pub/Sub
+    /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
     Together(Storm),
