@@ -56,16 +56,32 @@ fn nothing_escapes_the_budget() {
 #[test]
 fn a_script_that_outgrows_the_shared_interpreter_writes_once() {
     let code = "local big, sum = ('x'):rep(2^20), 0
-        for i = 1, 80 do sum = sum + redis.call('incr', 'n') pcall(function() return big .. i end) end
+        for i = 1, 30 do sum = sum + redis.call('incr', 'n') pcall(function() return big .. i end) end
         return sum";
-    assert_eq!(on_two_replicas(50_000_000, code), ("3240".to_owned(), quote(b"80")));
+    assert_eq!(on_two_replicas(50_000_000, code), ("465".to_owned(), quote(b"30")));
+}
+
+#[test]
+fn a_long_script_has_its_garbage_collected_at_the_same_point_on_all_replicas() {
+    let code = "local weak, big = setmetatable({{}}, {__mode = 'v'}), ('x'):rep(2^16)
+        while weak[1] do local garbage = big .. ('-'):rep(redis.call('incr', 'n')) end
+        return 1";
+    assert_eq!(on_two_replicas(50_000_000, code).0, "1");
+}
+
+#[test]
+fn the_default_budget_covers_tables_with_a_hundred_thousand_entries() {
+    let code = "local array, map = {}, {} for i = 1, 1e5 do array[i], map[tostring(i)] = i, i end
+        local packed = cmsgpack.pack({array, map})
+        return #cmsgpack.unpack(packed)[1] + cmsgpack.unpack(packed)[2]['7']";
+    assert_eq!(eval(&mut Session::new(), code), "100007");
 }
 
 #[test]
 fn the_memory_limit_stops_all_replicas_at_the_same_write() {
-    let code = "local big = ('x'):rep(2^16)
-        while true do pcall(function() return big .. ('-'):rep(redis.call('incr', 'n')) end) end";
-    let (reply, _) = on_two_replicas(50_000_000, code);
+    let code = "local big, kept = ('x'):rep(2^16), {}
+        while true do pcall(function() kept[#kept + 1] = big .. ('-'):rep(redis.call('incr', 'n')) end) end";
+    let (reply, _) = on_two_replicas(500_000_000, code);
     assert!(reply.contains("allocated more than 256 MiB"), "{reply}");
 }
 

@@ -4,7 +4,7 @@
 
 use mlua::{Error, Lua, Result, Value};
 
-use super::SHARED_BYTES_MAX;
+use super::limits::SHARED_BYTES_MAX;
 use super::run::Run;
 
 /// What Lua raises when an allocation fails.

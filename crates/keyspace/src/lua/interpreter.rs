@@ -4,21 +4,17 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use mlua::chunk::ChunkMode;
-use mlua::{
-    Function, HookTriggers, IntoLuaMulti, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState,
-};
+use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 
 use super::api::{self, Journal};
+use super::limits::{self, HOOK_INSTRUCTIONS, collect};
 use super::native::{Call, Library, RESULTS_MAX};
 use super::run::Run;
 use super::{
-    Failure, Job, Registration, SCRIPT_BYTES_MAX, SHARED_BYTES_MAX, Source, bit, convert, failure,
-    json, math, msgpack, order, strings, structs,
+    Failure, Job, Registration, Source, bit, convert, failure, json, math, msgpack, order, strings,
+    structs,
 };
 use crate::{Args, Reply};
-
-/// Instructions are charged in batches of this size.
-const HOOK_INSTRUCTIONS: u32 = 1000;
 
 /// The budget for loading a library. It is not a setting: a stored library must always load again.
 const LOAD_STEPS_MAX: i64 = 5_000_000;
@@ -68,7 +64,7 @@ impl Interpreter {
             lua.load(SANDBOX).set_name("=sandbox").call(())?;
         let scripts = Chunks { name: "@user_script", by_sha: lua.create_table()? };
         let libraries = Chunks { name: "@user_function", by_sha: lua.create_table()? };
-        set_limits(&lua, Rc::clone(&run))?;
+        limits::enforce(&lua, Rc::clone(&run))?;
         let live_bytes = lua.used_memory();
         Ok(Self {
             run,
@@ -140,6 +136,10 @@ impl Interpreter {
         let chunk = self.lua.load(source.code).set_name(chunks.name).set_mode(ChunkMode::Text);
         let compiled = chunk.set_environment(self.environment.clone()).into_function()?;
         chunks.by_sha.raw_set(source.sha, &compiled)?;
+        if !self.run.is_shared {
+            // The compiler's garbage must not count: a shared interpreter may have had the chunk already.
+            collect(&self.lua)?;
+        }
         Ok(compiled)
     }
 
@@ -176,24 +176,6 @@ fn install_libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<()> {
         lua.globals().raw_set(name, &table)?;
         install(&Library { lua, run, table })?;
     }
-    Ok(())
-}
-
-fn set_limits(lua: &Lua, run: Rc<Run>) -> mlua::Result<()> {
-    collect(lua)?;
-    lua.set_memory_limit(if run.is_shared { SHARED_BYTES_MAX } else { SCRIPT_BYTES_MAX })?;
-    let triggers = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
-    lua.set_global_hook(triggers, move |_, _| {
-        run.spend(HOOK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
-    })
-}
-
-/// Frees all garbage and leaves the collector stopped.
-fn collect(lua: &Lua) -> mlua::Result<()> {
-    // Userdata is finalized by the first cycle and freed by the second.
-    lua.gc_collect()?;
-    lua.gc_collect()?;
-    lua.gc_stop();
     Ok(())
 }
 

@@ -10,7 +10,7 @@
 //! | `cjson` settings, `math.random` | reset and seeded for each run (`run.rs`) |
 //! | addresses in `tostring` | objects are numbered in each run |
 //! | iteration order | depends only on the set of keys (`order.rs`) |
-//! | garbage collection, weak tables | the collector runs only between scripts |
+//! | garbage collection, weak tables | the collector runs at the same instructions everywhere (`limits.rs`) |
 //! | the platform's `libm` | the `libm` crate (`math.rs`) |
 //! | time limit | a budget of steps, which `pcall` cannot catch (`run.rs`) |
 //! | memory limit | decided in a new interpreter (`Engine::attempt`) |
@@ -18,14 +18,15 @@
 //! These limits remain:
 //!
 //! - A script that exceeds a limit keeps the writes that it has made, as after any other error.
-//! - The memory limit counts garbage too.
+//! - The memory limit counts garbage until it is collected.
 //! - `next(t)` reads the whole table, so emptying a large table with it exhausts the budget. `pairs` is linear.
 //! - A table that has tables, functions or coroutines as keys can be indexed but not iterated. If such a table also
 //!   has holes in its array part, `#` may choose a different border on each replica.
 //! - The `^` operator and the sign of a NaN come from the platform, and the point at which a script exceeds a limit
 //!   depends on the build. Replicas on different platforms or versions may disagree on such scripts.
 //! - Comparing, joining or converting long strings counts as one instruction, and a command is charged only for its
-//!   arguments and its reply. A loop of these can take much longer than the budget suggests.
+//!   arguments and its reply. A loop of these can take much longer than the budget suggests. So can holding
+//!   very many similar strings, which collide in Lua 5.1's hash function.
 //! - The interpreter is C code. Deny `@scripting` to users that you do not trust.
 
 mod api;
@@ -34,6 +35,7 @@ mod convert;
 mod failure;
 mod interpreter;
 mod json;
+mod limits;
 mod math;
 mod msgpack;
 mod native;
@@ -49,14 +51,10 @@ use api::Journal;
 pub(crate) use api::{Host, sha1_hex};
 pub(crate) use failure::Failure;
 use interpreter::Interpreter;
+pub(crate) use limits::SCRIPT_BYTES_MAX;
+use limits::SHARED_BYTES_MAX;
 
 use crate::{Args, Reply};
-
-/// The heap limit of the interpreter that is kept between scripts.
-const SHARED_BYTES_MAX: usize = 64 << 20;
-
-/// The most that one script may allocate.
-pub(crate) const SCRIPT_BYTES_MAX: usize = 256 << 20;
 
 /// The text of a script or of a function library.
 #[derive(Clone, Copy)]

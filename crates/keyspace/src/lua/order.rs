@@ -8,8 +8,12 @@ use mlua::{Error, Result, Table, Value};
 use super::native::{Call, as_number};
 use super::run::STEPS_PER_VALUE;
 
+/// The cost of ordering a table, apart from its keys.
+const STEPS_PER_TABLE: usize = 200;
+
 /// Returns a table that has the keys of `table` in the canonical order.
 pub(super) fn keys(call: &Call, table: &Table) -> Result<Table> {
+    call.run.spend(STEPS_PER_TABLE)?;
     let (mut numbers, mut strings, mut booleans) = (Vec::new(), Vec::new(), Vec::new());
     let mut unordered = false;
     // Visits every key before it fails, so that the charge does not depend on Lua's order.

@@ -6,7 +6,7 @@ local type, next, rawget, select, unpack, error = type, next, rawget, select, un
 local spend, spend_bytes, explain = native.spend, native.spend_bytes, native.explain
 
 -- The cost of raising and catching an error.
-local STEPS_PER_ERROR = 2000
+local STEPS_PER_ERROR = 4000
 local READ_ONLY = "Attempt to modify a readonly table"
 
 local globals = {

@@ -63,7 +63,6 @@ const PARAMETERS: &[Parameter] = &[
     row("requirepass", "", Kind::Text),
     row("script-max-steps", "50000000", Kind::Integer(10_000, INT_MAX)),
     // The connection layer acts on these.
-    row("acllog-max-len", "128", COUNT),
     row("slowlog-log-slower-than", "10000", Kind::Integer(-1, i64::MAX)),
     row("slowlog-max-len", "128", COUNT),
     row("timeout", "0", SMALL_COUNT),

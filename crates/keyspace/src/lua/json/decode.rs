@@ -93,6 +93,7 @@ impl Decoder<'_> {
                 self.at
             )));
         }
+        self.call.run.spend(4 * STEPS_PER_VALUE)?;
         self.call.lua.create_table()
     }
 

@@ -82,6 +82,7 @@ impl Encoder<'_> {
     }
 
     fn number(&self, number: f64) -> Result<String> {
+        self.call.run.spend(4 * STEPS_PER_VALUE)?;
         match self.settings {
             Settings { precision, .. } if number.is_finite() => {
                 Ok(format_general(number, precision))

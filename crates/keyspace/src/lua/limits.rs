@@ -1,0 +1,46 @@
+//! The hook that counts instructions, the memory limits, and when the collector runs during a script.
+//!
+//! The shared interpreter never collects during a script, because its heap differs between replicas. Once a script
+//! has outgrown it, all replicas run that script in a new interpreter. Their heaps are then equal, so the size of the
+//! heap can trigger collections and be charged to the budget.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use mlua::{HookTriggers, Lua, Result, VmState};
+
+use super::run::Run;
+
+/// Instructions are charged in batches of this size.
+pub(super) const HOOK_INSTRUCTIONS: u32 = 1000;
+
+/// The heap limit of the interpreter that is kept between scripts.
+pub(super) const SHARED_BYTES_MAX: usize = 16 << 20;
+
+/// The heap limit of a new interpreter, and so of a script.
+pub(crate) const SCRIPT_BYTES_MAX: usize = 256 << 20;
+
+/// A script with a heap of this size cannot fit into any shared interpreter.
+const FIRST_COLLECTION_BYTES: usize = SHARED_BYTES_MAX + (4 << 20);
+
+pub(super) fn enforce(lua: &Lua, run: Rc<Run>) -> Result<()> {
+    collect(lua)?;
+    lua.set_memory_limit(if run.is_shared { SHARED_BYTES_MAX } else { SCRIPT_BYTES_MAX })?;
+    let threshold = Cell::new(FIRST_COLLECTION_BYTES);
+    let triggers = HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS);
+    lua.set_global_hook(triggers, move |lua, _| {
+        if lua.used_memory() > threshold.get() {
+            run.spend_bytes(lua.used_memory())?;
+            collect(lua)?;
+            threshold.set(2 * lua.used_memory());
+        }
+        run.spend(HOOK_INSTRUCTIONS as usize).map(|()| VmState::Continue)
+    })
+}
+
+/// Runs a full cycle and leaves the collector stopped.
+pub(super) fn collect(lua: &Lua) -> Result<()> {
+    lua.gc_collect()?;
+    lua.gc_stop();
+    Ok(())
+}
