@@ -71,7 +71,7 @@ const EXAMPLES: &str = "Examples:
 const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
   --servers   client ports of the nodes (zk, kv, member, bench, verify)
   --admin     admin ports of the nodes (status, top, view, backup, export)
-  --via       admin port of one node, which asks the others (status)";
+  --via       admin port of one node, used to query the others (status)";
 
 #[derive(Subcommand)]
 enum Verb {
@@ -118,7 +118,7 @@ enum Verb {
     /// Write a cluster's data in the format of another system
     #[command(subcommand)]
     Export(export::Export),
-    /// Measure a running cluster
+    /// Benchmark a running cluster
     #[command(subcommand)]
     Bench(bench::Bench),
     /// Run a scenario in the simulator

@@ -25,16 +25,16 @@ use crate::servers::next_step;
 
 pub(crate) use load::cpu_seconds;
 
-/// Measure a running cluster
+/// Benchmark a running cluster
 #[derive(Subcommand)]
 pub(crate) enum Bench {
     /// Benchmark setData and getData on any ZooKeeper-compatible server
     Zk(zk::Zk),
     /// Benchmark Put and Range on any etcd-compatible server
     Kv(kv::Kv),
-    /// Measure SET and GET, on any server that speaks Redis' protocol
+    /// Benchmark SET and GET on any Redis-compatible server
     Redis(redis::Redis),
-    /// Measure watch latency with thousands of watchers, on any server that speaks etcd's API
+    /// Measure watch latency on any etcd-compatible server
     Watch(watch::Watch),
     /// Create znodes or keys in bulk and report throughput and memory per item
     #[command(subcommand)]

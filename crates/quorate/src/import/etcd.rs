@@ -35,11 +35,11 @@ pub(crate) struct Etcd {
     #[command(flatten)]
     completeness: Completeness,
 
-    /// RDB file, to import its keys into the same cluster (see `quorate import redis --help`)
+    /// Also import this RDB file (see `quorate import redis --help`)
     #[arg(long, value_name = "FILE")]
     redis: Option<PathBuf>,
 
-    /// Data directories of the new nodes: node 1's, node 2's and so on
+    /// Data directories to create, in node ID order
     #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
     to: Vec<PathBuf>,
 

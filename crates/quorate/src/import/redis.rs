@@ -41,7 +41,7 @@ pub(crate) struct Redis {
     #[arg(long)]
     tls: bool,
 
-    /// Data directories of the new nodes: node 1's, node 2's and so on
+    /// Data directories to create, in node ID order
     #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
     to: Vec<PathBuf>,
 

@@ -27,16 +27,16 @@ use workload::Workload;
   quorate verify --seconds 60 --faults local      kill and pause nodes during the test
   quorate verify --servers zk1:2181,zk2:2181      test any ZooKeeper (writes only under /quorate-verify-*)
   quorate verify --api etcd                       test the local cluster's etcd API
-  quorate verify --api etcd --servers e1:2379     any etcd; it writes keys that begin with quorate-verify- only
-  quorate verify --api redis                      Redis' protocol, likewise; a password is taken from REDISCLI_AUTH
-  quorate verify --servers zk1:2281 --tls         through TLS; see `quorate --help` for certificates
+  quorate verify --api etcd --servers e1:2379     test any etcd (writes only quorate-verify-* keys)
+  quorate verify --api redis                      test the Redis API (reads the password from REDISCLI_AUTH)
+  quorate verify --servers zk1:2281 --tls         see `quorate --help` for certificates
 
 Checks for ZooKeeper: reads after `sync`, writes and conditional writes are linearizable; sequential znode numbers increase; plain
 reads meet ZooKeeper's guarantees (FIFO order, read your writes, monotonic reads), even when a client switches servers.
 Checks for etcd: reads, puts and compare-and-swap are linearizable; each response matches the state at its revision; transactions on several
-keys are strictly serializable; serializable reads may be old, but never wrong.
+keys are strictly serializable; serializable reads return valid but possibly stale data.
 Checks for Redis: GET, SET and compare-and-swap with WATCH are linearizable; MULTI/EXEC is strictly serializable.
-Exit codes: 0 all kept, 1 a promise was broken, 2 undecided, 69 no server answers.")]
+Exit codes: 0 passed, 1 consistency violation, 2 undecided, 69 no server reachable.")]
 pub(crate) struct Verify {
     #[command(flatten)]
     servers: Servers,
