@@ -75,6 +75,10 @@ impl Log {
         self.bytes + self.released_bytes
     }
 
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// When the oldest unsynced write started.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         self.writing.front().map(|write| write.since)

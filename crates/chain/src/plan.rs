@@ -1,6 +1,6 @@
 //! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one wins.
 
-use quorate_contracts::{LogIndex, NodeId, Output, Room, Service, Time};
+use quorate_contracts::{LogIndex, NodeId, Output, Room, Service, StateMachine, Time};
 use quorate_views::{Epoch, Member, Role, View};
 
 use crate::adopting::Standing;
@@ -69,6 +69,12 @@ impl<S: Service> Replica<S> {
         may_found.then(|| self.as_member(Role::Serving))
     }
 
+    /// The tail keeps every entry in memory while a newcomer copies. One that is stuck must not exhaust it.
+    fn holds_too_much(&self) -> bool {
+        let least = 16 * self.config.in_flight_bytes_max as u64;
+        self.log.memory_bytes() as u64 > least.max(self.machine.snapshot_bytes_estimate())
+    }
+
     fn as_member(&self, role: Role) -> Member {
         Member { node: self.config.node, life: self.config.life, role }
     }
@@ -92,7 +98,9 @@ impl<S: Service> Replica<S> {
     /// Removes failed or slow members, or promotes the newcomer to tail.
     fn repaired(&self, now: Time) -> Option<Vec<Member>> {
         let (view, node) = (&self.outlook.view, self.config.node);
-        let mute = self.below.as_ref().filter(|link| link.is_mute(now, self.config.patience));
+        let mute = self.below.as_ref().filter(|link| {
+            link.is_mute(now, self.config.patience) || (link.joins && self.holds_too_much())
+        });
         let mute = mute.map(|link| link.to);
         let is_gone = |member: NodeId| {
             member != node && (self.outlook.silent.contains(&member) || mute == Some(member))
