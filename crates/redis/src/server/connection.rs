@@ -146,7 +146,12 @@ impl Connection {
 
     /// Whether it would miss a result, a message or a change if the node's session ended.
     pub(super) fn depends_on_session(&self) -> bool {
-        self.in_flight > 0 || self.is_watching || self.is_subscribed() || self.wait == Wait::Blocked
+        self.in_flight > 0 || self.is_watching || self.is_listening()
+    }
+
+    /// Whether it waits for what other clients do.
+    pub(super) fn is_listening(&self) -> bool {
+        self.is_subscribed() || self.wait == Wait::Blocked
     }
 
     pub(super) fn resume(&mut self, from: Wait) {

@@ -90,6 +90,8 @@ enum Reader {
     /// The connection's requests up to this offset in its stream.
     Connection(ConnectionId, u64),
     Driver(u64),
+    /// Subscribers and blocked clients, who would not notice that their node is cut off.
+    Listeners,
 }
 
 impl Server {
@@ -197,24 +199,30 @@ impl Server {
             Some((Reader::Driver(number), _)) => {
                 out.push(ServiceOutput::Reply(Response::CaughtUp(number, has_passed)));
             }
-            None => {}
+            Some((Reader::Listeners, _)) if !has_passed => {
+                self.close_where(Connection::is_listening)
+            }
+            Some((Reader::Listeners, _)) | None => {}
         }
     }
 
     fn wake(&mut self, store: &Store, out: &mut Outputs) {
         self.time_out_waiters();
         if self.sweep_at <= self.now {
-            self.sweep();
+            self.sweep(out);
         }
         self.run_chain_timers(store, out);
         self.pipeline.propose(self.now, out);
     }
 
     /// Gives up on writes that have waited too long, and closes idle connections.
-    fn sweep(&mut self) {
+    fn sweep(&mut self, out: &mut Outputs) {
         let (now, idle_max) = (self.now, self.settings.idle_max);
         self.sweep_at = now + SWEEP_EVERY;
         self.statistics.sample_rate(now);
+        if self.connections.values().any(|it| it.is_listening()) {
+            self.start_barrier(Reader::Listeners, ReadOptions::default(), out);
+        }
         let is_late = |it: &Connection| now.since(it.active_at) >= WRITE_PATIENCE;
         self.close_where(|it| (it.in_flight > 0 && is_late(it)) || it.is_idle_for(now, idle_max));
         for id in self.select(|it| it.wait == Wait::Pipeline && is_late(it)) {
@@ -292,7 +300,13 @@ impl Service for Server {
             ServiceInput::Requested(all) => all.into_iter().for_each(|it| self.handle(it, out)),
             ServiceInput::Applied { id, outcome, events, .. } => {
                 match outcome {
-                    Applied::Batch(results) => self.deliver(id, results, store, out),
+                    Applied::Batch(mut results) => {
+                        let deleted_users = std::mem::take(&mut results.deleted_users);
+                        self.deliver(id, results, store, out);
+                        deleted_users
+                            .iter()
+                            .for_each(|name| self.close_where(|it| it.user.as_bytes() == name));
+                    }
                     Applied::Session => self.check_session(store),
                     Applied::Expiry => self.chain.allow_expiry(now),
                     Applied::Skipped => {}
@@ -309,6 +323,7 @@ impl Service for Server {
             ServiceInput::Restored => {
                 self.settings = Default::default();
                 self.settings.refresh(store.keyspace());
+                self.close_where(|it| !store.keyspace().users().exists(&it.user));
                 self.end_session();
             }
         }

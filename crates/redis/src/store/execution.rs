@@ -22,6 +22,8 @@ pub struct Results {
     pub(crate) replies: Vec<u8>,
     /// The length of each reply, and how its operation ended.
     pub(crate) endings: Vec<(usize, Ending)>,
+    /// Every node closes the connections of these users.
+    pub(crate) deleted_users: Vec<Vec<u8>>,
 }
 
 pub(crate) enum Ending {
@@ -53,6 +55,7 @@ pub(super) struct Execution<'a> {
     stamp: Stamp,
     origin: Origin<'a>,
     reply: Reply,
+    deleted_users: Vec<Vec<u8>>,
 }
 
 impl<'a> Execution<'a> {
@@ -64,8 +67,8 @@ impl<'a> Execution<'a> {
     ) -> Result<Results, Malformed> {
         let stamp = Stamp { evicts: stamp.evicts || batch.touches_any, ..stamp };
         let (input, node) = (WireReader::from_slice(batch.operations), batch.node);
-        let (origin, reply) = Default::default();
-        Self { store, events, input, node, stamp, origin, reply }.run_all()
+        let (origin, reply, deleted_users) = Default::default();
+        Self { store, events, input, node, stamp, origin, reply, deleted_users }.run_all()
     }
 
     fn run_all(mut self) -> Result<Results, Malformed> {
@@ -83,7 +86,7 @@ impl<'a> Execution<'a> {
             endings.push((self.reply.bytes.len() - start, ending));
         }
         self.evict();
-        Ok(Results { replies: self.reply.bytes, endings })
+        Ok(Results { replies: self.reply.bytes, endings, deleted_users: self.deleted_users })
     }
 
     fn evict(&mut self) {
@@ -146,6 +149,9 @@ impl<'a> Execution<'a> {
         let run = if mode == Mode::InTransaction { Keyspace::run } else { Keyspace::execute };
         let outcome = run(&mut store.keyspace, &mut caller, command, args, reply, events);
         origin.db = caller.db;
+        if command.name == "acl|deluser" && reply.bytes[start..].starts_with(b":") {
+            self.deleted_users.extend(args[2..].iter().map(|name| name.to_vec()));
+        }
         if start > REPLY_BYTES_MAX && reply.bytes.len() - start > SMALL_REPLY_BYTES {
             reply.bytes.truncate(start);
             reply.error("ERR the command has run, but the replies of this pipeline are too large");

@@ -231,3 +231,22 @@ fn a_waiting_client_that_sends_too_much_is_throttled() {
          1a< {replies}(throttle false)"
     ));
 }
+
+#[test]
+fn a_deleted_user_is_disconnected_on_every_node() {
+    run("1a> ACL SETUSER ann on nopass +@all
+         2b> AUTH ann x
+         2b< +OK
+         1a> ACL DELUSER ann; ACL SETUSER ann on nopass +@all
+         1a< +OK :1 +OK
+         2b< (closed)");
+}
+
+#[test]
+fn a_node_that_is_cut_off_disconnects_its_blocked_clients() {
+    run("1a> BLPOP jobs 0
+         hold
+         wait 1500
+         refuse
+         1a< (closed)");
+}
