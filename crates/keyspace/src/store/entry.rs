@@ -9,7 +9,7 @@ use crate::eviction::Usage;
 use crate::number::parse_integer;
 use crate::value::{Value, ValueRef};
 
-/// Longer strings are reference-counted, so that copying a chunk during a snapshot stays cheap.
+/// Longer strings get a buffer of their own.
 const INLINE_BYTES_MAX: usize = 1024;
 /// What Redis calls `embstr`.
 const EMBEDDED_BYTES_MAX: usize = 44;
@@ -30,8 +30,8 @@ const _: () = assert!(size_of::<Entry>() <= 24);
 
 #[derive(Clone)]
 enum Data {
-    /// One byte for the length of the key, the key, the string.
-    Inline(Box<[u8]>),
+    /// One byte for the length of the key, the key, the string. Copying a chunk during a snapshot shares them.
+    Inline(triomphe::Arc<[u8]>),
     /// Shared with a running snapshot until the first change.
     Shared(Rc<(Box<[u8]>, Value)>),
 }
@@ -53,7 +53,7 @@ impl Entry {
     pub(crate) fn string(key: &[u8], bytes: &[u8]) -> Self {
         Self::holding(match u8::try_from(key.len()) {
             Ok(length) if bytes.len() <= INLINE_BYTES_MAX => {
-                Data::Inline([&[length], key, bytes].concat().into())
+                Data::Inline([&[length], key, bytes].concat().as_slice().into())
             }
             _ => Data::shared(key, Value::String(bytes.to_vec())),
         })
