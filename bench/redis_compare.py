@@ -44,7 +44,7 @@ class Servers:
         return float(finish(load)["operations_per_second"])
 
     def fill(self, keys: int) -> None:
-        finish(self.start_load(self.addresses[:1], f"--clients 50 --pipeline 32 --keys {keys} --fill {self.write_flags}"))
+        finish(self.start_load(self.addresses[:1], f"--clients 50 --pipeline 32 --keys {keys} --fill --reads 100"))
 
     def cpu_seconds(self) -> list[float]:
         fields = (Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in self.pids)

@@ -24,7 +24,7 @@ def row(rounds: Rounds, title: str, first: str, second: str) -> str:
 def page(rounds: Rounds, version: str, options: argparse.Namespace) -> str:
     loads = (("SET/s, `always`", "always"), ("SET/s, `memory`", "memory"), ("GET/s at one node", "get"))
     titles = [(f"{title}, pipeline {depth}", f"{name} {depth}") for title, name in loads for depth in (1, 32)]
-    titles.append((f"MiB of the largest process, {options.entries:,} keys", "resident"))
+    titles.append((f"MiB of the largest process after loading {options.entries:,} keys", "resident"))
     rows = "\n".join(row(rounds, title, f"quorate {name}", f"redis {name}") for title, name in titles)
     return f"""# Compared with Redis
 

@@ -1,4 +1,4 @@
-"""Connects thousands of TLS clients (RSA-2048) to the leader at once, while other clients write.
+"""Connects thousands of TLS clients (2048-bit RSA) to the leader at once, while other clients write.
 
     tls_storm.py --quorate target/release/quorate --clients 3000
 
@@ -7,10 +7,11 @@ It ends with `N passed, M failed`.
 """
 
 import argparse
-import asyncio
+import contextlib
 import json
 import os
 import resource
+import socket
 import ssl
 import subprocess
 import sys
@@ -22,21 +23,24 @@ from pathlib import Path
 from cluster import QuorateCluster, Record
 
 
-async def connect_all(address: str, clients: int, context: ssl.SSLContext) -> float:
-    """Opens all connections, then starts all handshakes. Returns the seconds until the last answer."""
+def connect_all(address: str, clients: int, context: ssl.SSLContext) -> float:
+    """Sends the first handshake message of all clients, then finishes each. Returns the seconds until the last answer."""
     # Real clients have processors of their own. On Linux this lowers only this thread's priority.
     os.nice(19)
     host, port = address.split(":")
-    streams = [await asyncio.open_connection(host, port) for _ in range(clients)]
-
-    async def ask(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await writer.start_tls(context, server_hostname="localhost")
-        writer.write(b"ruok")
-        assert await reader.readexactly(4) == b"imok"
-        writer.transport.abort()
-
-    began = time.monotonic()
-    await asyncio.wait_for(asyncio.gather(*(ask(*stream) for stream in streams)), 120)
+    began, streams = time.monotonic(), []
+    for _ in range(clients):
+        plain = socket.create_connection((host, int(port)))
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        plain.setblocking(False)
+        streams.append(context.wrap_socket(plain, server_hostname="localhost", do_handshake_on_connect=False))
+        with contextlib.suppress(ssl.SSLWantReadError):
+            streams[-1].do_handshake()
+    for stream in streams:
+        stream.settimeout(60)
+        stream.do_handshake()
+        stream.sendall(b"ruok")
+    assert all(stream.recv(4) == b"imok" for stream in streams)
     return time.monotonic() - began
 
 
@@ -53,7 +57,7 @@ def storm(cluster: QuorateCluster, clients: int, context: ssl.SSLContext) -> str
 
     alone, before = write(), terms()
     with ThreadPoolExecutor() as pool:
-        seconds = pool.submit(asyncio.run, connect_all(leader["zookeeper_tls"], clients, context))
+        seconds = pool.submit(connect_all, leader["zookeeper_tls"], clients, context)
         during = write()
     report = f"served in {seconds.result():.1f} s; writes before: {alone}; during: {during}"
     assert terms() == before, f"there was an election; {report}"

@@ -83,7 +83,7 @@ fn server(turn: &Turn<'_>, fields: &mut Fields) {
     fields.add("redis_version", REDIS_VERSION);
     fields.add("quorate_version", env!("CARGO_PKG_VERSION"));
     fields.add("redis_mode", turn.mode());
-    fields.add("os", std::env::consts::OS);
+    fields.add("os", "Linux");
     fields.add("arch_bits", usize::BITS);
     fields.add("process_id", turn.server.config.process_id);
     fields.add("run_id", format_args!("{:040x}", turn.server.config.node.0));
