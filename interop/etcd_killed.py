@@ -62,7 +62,7 @@ def run(judge: Judge, args: argparse.Namespace, place: str) -> None:
         write(ready(Ctl(etcd, args.etcdctl)))
         database = os.path.join(member, "member", "snap", "db")
         busy = imported(args.quorate, "--from", member)
-        judge.tell("the files of an etcd that runs are refused", busy.returncode == 65 and "runs" in busy.stderr, busy.stderr)
+        judge.tell("the files of an etcd that runs are refused", busy.returncode == 65 and "a running etcd" in busy.stderr, busy.stderr)
         etcd.member.kill()
         etcd.member.wait()
     alone = os.path.join(place, "alone.db")
