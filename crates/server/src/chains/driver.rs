@@ -32,6 +32,8 @@ use crate::views::ViewStatus;
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// How long a graceful shutdown may take.
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
+/// A round with this many replies counts as busy.
+const BUSY_REPLIES: usize = 4;
 /// Wake-ups in one round, after which the sockets get their turn.
 const WAKES_MAX: usize = 4;
 /// A connection that is silent for this long is closed. Leases detect failures; this only frees the socket.
@@ -115,6 +117,8 @@ struct Outlets<'a, F> {
     log: Log,
     members: &'a Members,
     front: &'a mut F,
+    /// Replies to clients in this round.
+    replies: usize,
 }
 
 impl<'a, F: Front> Driver<'a, F> {
@@ -140,7 +144,7 @@ impl<'a, F: Front> Driver<'a, F> {
         );
         Ok(Self {
             process: Gated::new(leased, durable),
-            outlets: Outlets { setup, log, members, front },
+            outlets: Outlets { setup, log, members, front, replies: 0 },
             inbox,
             started: since_boot(),
             now: Time::ZERO,
@@ -154,6 +158,10 @@ impl<'a, F: Front> Driver<'a, F> {
     async fn run(mut self, orders: &mut Orders) -> io::Result<End> {
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
+            // Where cores are short, clients and other replicas run first, and the next round has a larger batch.
+            if std::mem::take(&mut self.outlets.replies) >= BUSY_REPLIES {
+                std::thread::yield_now();
+            }
             // The sockets are read before any timer fires.
             tokio::task::yield_now().await;
             self.round(orders)?;
@@ -374,7 +382,10 @@ impl<S: Service, F: Front<Service = S>> Outlet<Leased<S>> for Outlets<'_, F> {
 
     fn reply(&mut self, _: When, reply: LeasedReply<S::Reply>) {
         let request = match reply {
-            LeasedReply::Client(reply) => return self.front.reply(reply),
+            LeasedReply::Client(reply) => {
+                self.replies += 1;
+                return self.front.reply(reply);
+            }
             LeasedReply::Views(ViewsMessage::Ask(ask)) => KeeperRequest::Ask(ask),
             LeasedReply::Views(ViewsMessage::Change(change)) => KeeperRequest::Change(change),
             LeasedReply::Views(ViewsMessage::News(_)) => return,
