@@ -276,7 +276,7 @@ fn read(path: &Path) -> String {
 /// An offset at which all ports of a cluster are currently free. Tests in one process get different offsets.
 pub(crate) fn free_offset(size: u64) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = 10_000 + (std::process::id() % 1_000) as u16 * 30;
+    let start = 10_000 + (std::process::id() % 1_000) as u16 * 10;
     for _ in 0..1_000 {
         let offset = start + NEXT.fetch_add(10, Ordering::Relaxed) % 12_000;
         let ports =
