@@ -139,6 +139,7 @@ fn host_groups(
         views: ViewService::new(&inbox),
         lanes: Lanes::default(),
         trust: &trust,
+        file_system: None,
     };
     let services = Services::start(opened, &mut starting)?;
     let Starting { mut groups, views, lanes, .. } = starting;

@@ -297,8 +297,7 @@ impl Dialler {
         let mut said = None;
         let mut refused = 0;
         loop {
-            let dialled = tokio::time::timeout(HELLO_PATIENCE, self.dial()).await;
-            match dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            match dial(self.own, &self.trust, self.to, &self.address).await {
                 Ok(channel) => {
                     said = None;
                     let begun = Instant::now();
@@ -329,22 +328,31 @@ impl Dialler {
         }
         way.rejection.record(reason);
     }
+}
 
-    async fn dial(&self) -> io::Result<Channel> {
-        let stream = TcpStream::connect(&self.address).await?;
+/// Opens an authenticated connection to a member, on the lane that `own` names.
+pub(crate) async fn dial(
+    own: Introduction,
+    trust: &Trust,
+    to: NodeId,
+    address: &str,
+) -> io::Result<Channel> {
+    let handshakes = async {
+        let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let channel = match &self.trust.tls {
+        let channel = match &trust.tls {
             None => Channel::plain(stream),
             Some((_, config)) => {
-                let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
+                let host = address.rsplit_once(':').map_or("", |(host, _)| host);
                 let name = host.trim_start_matches('[').trim_end_matches(']').to_string();
                 let name = ServerName::try_from(name).map_err(io::Error::other)?;
                 Channel::connect(stream, config.current(), name).await?
             }
         };
-        hello::say(&channel, self.own, self.to, self.trust.secret.as_ref()).await?;
+        hello::say(&channel, own, to, trust.secret.as_ref()).await?;
         Ok(channel)
-    }
+    };
+    tokio::time::timeout(HELLO_PATIENCE, handshakes).await?
 }
 
 /// Sends on a connection until it ends. Returns the member's reason if it rejected this node.

@@ -2,6 +2,7 @@
 //! in `service`.
 
 pub(crate) mod etcd;
+pub(crate) mod file_system;
 mod published;
 pub(crate) mod redis;
 mod service;

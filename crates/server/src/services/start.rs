@@ -4,6 +4,7 @@
 use quorate_contracts::NodeId;
 
 use super::Running;
+use super::file_system::FileSystem;
 use crate::config::{MemberAddress, ServeConfig};
 use crate::data_dir::DataDir;
 use crate::disk::DiskGauge;
@@ -44,6 +45,9 @@ pub(crate) struct Starting<'a> {
     /// Such a service's own connections to the members, and how they are secured.
     pub(crate) lanes: Lanes,
     pub(crate) trust: &'a Trust,
+    /// The file system, for the services that start after it. `None` if it is off.
+    #[allow(dead_code, reason = "its users follow")]
+    pub(crate) file_system: Option<FileSystem>,
 }
 
 impl Starting<'_> {
