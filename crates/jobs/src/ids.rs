@@ -1,0 +1,90 @@
+//! Names of jobs, tasks and attempts.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// A job's number. The first job of a cluster has number 1.
+pub type JobId = u64;
+
+/// What a task does.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    /// Processes one split of the input.
+    Map,
+    /// Processes one partition of the output of all maps.
+    Reduce,
+    /// Publishes the files of the winning attempts under the output's name.
+    Commit,
+    /// Removes the temporary files of a job that failed or was killed.
+    Cleanup,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 4] = [Self::Map, Self::Reduce, Self::Commit, Self::Cleanup];
+
+    /// The kind in lower case.
+    pub fn name(self) -> &'static str {
+        ["map", "reduce", "commit", "cleanup"][self as usize]
+    }
+}
+
+/// One run of a task, written as `7-map-12.0`: job 7, map 12, first attempt.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct AttemptId {
+    /// The job.
+    pub job: JobId,
+    /// The task's kind.
+    pub kind: Kind,
+    /// The task's split or partition, from 0.
+    pub task: u32,
+    /// Counts the task's attempts, from 0.
+    pub number: u32,
+}
+
+impl fmt::Display for AttemptId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}.{}", self.job, self.kind.name(), self.task, self.number)
+    }
+}
+
+impl fmt::Debug for AttemptId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl FromStr for AttemptId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let (job, rest) = text.split_once('-')?;
+            let (kind, rest) = rest.split_once('-')?;
+            let (task, number) = rest.split_once('.')?;
+            Some(Self {
+                job: job.parse().ok()?,
+                kind: Kind::ALL.into_iter().find(|it| it.name() == kind)?,
+                task: task.parse().ok()?,
+                number: number.parse().ok()?,
+            })
+        };
+        parse().ok_or_else(|| format!("`{text}` is not the name of an attempt, such as 7-map-12.0"))
+    }
+}
+
+impl From<AttemptId> for String {
+    fn from(id: AttemptId) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for AttemptId {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
