@@ -28,6 +28,7 @@ PLAYGROUND_BASES = (7450, 8070)
 # Where tests that want it have nodes listen for scrapers of metrics.
 METRICS_BASE = 7000
 REDIS_BASE = 6379
+WEBHDFS_BASE = 9870
 
 
 def free_offset(nodes):
@@ -35,7 +36,7 @@ def free_offset(nodes):
     # Mostly below 32768, where the system takes ports for outgoing connections of everybody.
     start = 10000 + (os.getpid() * 97) % 12000
     for offset in range(start, start + 10000, 10):
-        if all(is_free(base + offset + i) for base in PORT_BASES + PLAYGROUND_BASES + (METRICS_BASE, REDIS_BASE) for i in range(nodes)):
+        if all(is_free(base + offset + i) for base in PORT_BASES + PLAYGROUND_BASES + (METRICS_BASE, REDIS_BASE, WEBHDFS_BASE) for i in range(nodes)):
             return offset
     raise RuntimeError("no free range of ports found from offset %d on" % start)
 
