@@ -84,7 +84,10 @@ impl Holder {
         // Measure the lease from the time of the request, because the reply may have been delayed.
         let asked = news.granted.and_then(|nonce| self.asked.remove(&nonce));
         self.until = self.until.max(asked.map_or(Time::ZERO, |at| at + self.terms.length));
-        if news.as_of < self.news.as_of {
+        // An update that was sent before a restart can be older than the views that this node acted on then. Only a
+        // reply to one of this holder's requests is certain not to be.
+        let never_granted = self.until == Time::ZERO;
+        if never_granted || news.as_of < self.news.as_of {
             return;
         }
         if news.as_of > self.news.as_of {
@@ -126,9 +129,21 @@ mod tests {
     }
 
     #[test]
+    fn updates_from_before_a_restart_are_ignored() {
+        let mut holder = Holder::new(TERMS, Nonce(70));
+        let ask = holder.wake(Time::from_millis(100)).expect("it holds nothing");
+        holder.hear(news(None, 5));
+        holder.hear(news(Some(Nonce(7)), 6));
+        assert_eq!(holder.as_of(), LogIndex(0));
+        holder.hear(news(Some(ask.nonce), 7));
+        assert_eq!(holder.as_of(), LogIndex(7));
+    }
+
+    #[test]
     fn a_change_is_confirmed_at_once_and_older_news_are_ignored() {
         let mut holder = Holder::new(TERMS, Nonce(0));
         holder.wake(Time::from_millis(100));
+        holder.hear(news(Some(Nonce(0)), 0));
         holder.hear(news(None, 5));
         let ask = holder.wake(Time::from_millis(101)).expect("there was news");
         assert_eq!(ask.seen, LogIndex(5));

@@ -31,6 +31,8 @@ pub(super) struct Run<W: Workload = Clients> {
     random: Random,
     /// The entry at each position that some replica applied.
     applied: BTreeMap<LogIndex, EntryId>,
+    /// The newest epoch that each node has adopted. It is kept across restarts.
+    adopted: BTreeMap<NodeId, Epoch>,
     pub(super) hash: TraceHash,
     pub(super) epochs: Epoch,
     down_since: BTreeMap<NodeId, Time>,
@@ -59,6 +61,7 @@ impl<W: Workload> Run<W> {
             replies: Vec::new(),
             random: random.derive("faults"),
             applied: BTreeMap::new(),
+            adopted: BTreeMap::new(),
             hash: TraceHash::default(),
             epochs: Epoch(0),
             down_since: BTreeMap::new(),
@@ -143,8 +146,23 @@ impl<W: Workload> Run<W> {
                 return Err(Failure::safety("one history", what));
             }
             self.compare_with_successor(id, &status)?;
+            self.record_epoch(id, status.epoch)?;
         }
         Ok(())
+    }
+
+    /// A restarted replica relies on the first epoch that it sees to tell which later ones it has never acted in.
+    fn record_epoch(&mut self, id: NodeId, epoch: Epoch) -> Result<(), Failure> {
+        if epoch == Epoch(0) {
+            return Ok(());
+        }
+        match self.adopted.insert(id, epoch).filter(|before| *before > epoch) {
+            Some(before) => {
+                let what = format!("{id} adopted {epoch} after {before}");
+                Err(Failure::safety("epochs never go back", what))
+            }
+            None => Ok(()),
+        }
     }
 
     fn compare_with_successor(&self, id: NodeId, status: &Status) -> Result<(), Failure> {
