@@ -23,7 +23,8 @@ pub(crate) struct Page {
     /// Its initial HTML.
     pub(crate) html: &'static str,
     /// A module that exports `openPage`, which runs each time the user opens the page, or `updatePage`, which
-    /// gets each new state of the cluster while the page is open.
+    /// gets each new state of the cluster while the page is open. It also exports `summarize` for the first page
+    /// (`pages/services.js`).
     pub(crate) script: &'static str,
 }
 
@@ -77,6 +78,7 @@ const ASSETS: &[Asset] = &[
     asset!("dom.js", "text/javascript"),
     asset!("figures.js", "text/javascript"),
     asset!("health.js", "text/javascript"),
+    asset!("services.js", "text/javascript"),
     asset!("news.js", "text/javascript"),
     asset!("cluster.js", "text/javascript"),
     asset!("events.js", "text/javascript"),
@@ -181,6 +183,7 @@ mod tests {
             assert!(index().contains(&format!("id=\"page-{}\"", page.name)), "{}", page.name);
             let exports = |name| page.script.contains(&format!("export function {name}("));
             assert!(exports("openPage") || exports("updatePage"), "{}", page.name);
+            assert!(exports("summarize"), "{}", page.name);
         }
         assert!(!index().contains("of services -->"));
     }

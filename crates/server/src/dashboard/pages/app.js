@@ -8,6 +8,7 @@ import { listed, troubles } from "./health.js";
 import { groupNames, leading, membersOf } from "./members.js";
 import { patched } from "./news.js";
 import { showPlots, showTiles } from "./plots.js";
+import { loadServices, showServices, summarizeAll, withServices } from "./services.js";
 import { openClients, closeClients } from "./clients.js";
 
 /** The links to the pages, by name. A service's link names its script, a module that exports `openPage` or `updatePage`. */
@@ -18,6 +19,7 @@ const RETRY_MS = 1000;
 /** A page that is hidden for this long closes its stream. That frees a browser connection and saves the node work. */
 const HIDDEN_MS = 5 * 60_000;
 
+const services = await loadServices([...LINKS.values()]);
 const history = new History();
 const events = new Events();
 let latest = null;
@@ -56,7 +58,7 @@ function take({ at, whole, step, points }) {
   if (whole) offset = Date.now() - at;
   latest = whole ?? patched(latest, step);
   history.add(points, offset);
-  events.update(latest.nodes, troubles(latest), Date.now());
+  events.update(latest.nodes, problems(latest), Date.now());
   byId("trouble").hidden = true;
   render();
 }
@@ -92,9 +94,14 @@ function pill(kind, text) {
   say(health, text);
 }
 
+/** @param {object} cluster */
+function problems(cluster) {
+  return withServices(troubles(cluster), summarizeAll(services, cluster));
+}
+
 /** Shows the problems, coloured by severity, and then the leaders. */
 function tellHealth(cluster) {
-  const found = troubles(cluster);
+  const found = problems(cluster);
   const [worst, ...others] = found;
   const members = cluster.nodes.length + cluster.unreachable.length;
   const groups = groupNames(cluster).map((name) => ({ name, leader: leading(membersOf(cluster, name)) }));
@@ -133,6 +140,7 @@ function render() {
   if (!latest) return;
   tellHealth(latest);
   if (current() === "cluster") {
+    showServices(byId("services"), summarizeAll(services, latest));
     showTiles(byId("tiles"), history, latest);
     showCluster(latest, history);
     showEvents(events.recent);

@@ -3,6 +3,7 @@
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, rights, send } from "./edits.js";
+import { summarizeGroup } from "./services.js";
 import { askWatches } from "./watches.js";
 
 let begun = false;
@@ -10,6 +11,15 @@ let begun = false;
 let turned = [{ from: null, before: 0 }];
 /** The first page. Later pages use its revision, so no key is missed or repeated. */
 let first = null;
+
+export const SERVICE = "etcd";
+
+/** @param {{ nodes: { kv?: { keys: number, leases: number, alarms?: unknown[] } }[] }} cluster */
+export function summarize(cluster) {
+  const { keys = 0, leases = 0, alarms = [] } = cluster.nodes[0]?.kv ?? {};
+  if (alarms.length) return { state: "failing", text: "An alarm is raised." };
+  return summarizeGroup(cluster, "kv", (node) => node.kv?.serving, `Keys: ${whole(keys)}. Leases: ${whole(leases)}.`);
+}
 
 export function openPage() {
   if (!begun) {

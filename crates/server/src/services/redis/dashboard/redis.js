@@ -3,7 +3,7 @@
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 
 /**
- * @typedef {"epoch" | "applied" | "in_flight" | "version_queries" | "keys" | "memory_bytes" | "connections"} Figure
+ * @typedef {"epoch" | "min_replicas" | "applied" | "in_flight" | "version_queries" | "keys" | "memory_bytes" | "connections"} Figure
  * @typedef {Record<Figure, number> & { state: string, address: string, durability: string }} Replica
  * @typedef {{ name: string, epoch: number, serving: number[], joining: number[], leaving: number[] }} View
  * @typedef {{ id: number, redis?: Replica, views?: View[], isDown?: boolean }} Member
@@ -27,6 +27,19 @@ export function updatePage({ nodes, unreachable }) {
   say(byId("redis-note"), summary(nodes, view));
   byId("redis-chain")?.replaceChildren(...order.map((id) => box(members.find((member) => member.id === id) ?? { id }, role(id, view))));
   fillTable(byId("redis-replicas"), columns(view), members, "No node answers.");
+}
+
+/** @param {{ nodes: Member[], unreachable: number[] }} cluster */
+export function summarize({ nodes, unreachable }) {
+  const replicas = nodes.flatMap(({ redis }) => (redis && redis.state !== "off" ? [redis] : []));
+  if (!replicas.length) return { state: "off", text: "It is off in the configuration." };
+  if (!nodes.some(({ views }) => views?.some(({ name }) => name === "redis"))) return { state: "unused", text: "No client has connected yet." };
+  const serving = replicas.filter(({ state }) => state === "serving");
+  const text = `${serving.length} of ${replicas.length + unreachable.length} replicas serve.`;
+  if (serving.length && replicas.some(({ state }) => state === "joining")) return { state: "repairing", text };
+  if (!serving.length || serving.length < serving[0].min_replicas) return { state: "failing", text, next: "Writes are refused. Start the other nodes." };
+  if (serving.length < replicas.length + unreachable.length) return { state: "degraded", text };
+  return { state: serving.some((it) => it.in_flight) ? "busy" : "healthy", text: `Keys: ${whole(serving[0].keys)}, in ${bytes(serving[0].memory_bytes)}.` };
 }
 
 /** @param {Member[]} nodes @param {View} [view] */

@@ -3,10 +3,19 @@
 import { byId, bytes, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, send } from "./edits.js";
+import { summarizeGroup } from "./services.js";
 import { askWatches } from "./watches.js";
 
 let chosen = "/";
 let root = null;
+
+export const SERVICE = "ZooKeeper";
+
+/** @param {{ nodes: { znodes: number, sessions: number }[] }} cluster */
+export function summarize(cluster) {
+  const { znodes = 0, sessions = 0 } = cluster.nodes[0] ?? {};
+  return summarizeGroup(cluster, "coordination", (node) => node.serving, `Znodes: ${whole(znodes)}. Sessions: ${whole(sessions)}.`);
+}
 
 export function openPage() {
   if (root) return;

@@ -1,0 +1,72 @@
+// All services at a glance, those that need attention first. Each service's page module supplies its summary.
+
+import { make } from "./dom.js";
+import { leading, membersOf } from "./members.js";
+
+/** The states of a service from worst to best, each with its colour. */
+const TONES = { failing: "bad", degraded: "warn", repairing: "warn", busy: "good", healthy: "good", unused: "", off: "" };
+
+/**
+ * @typedef {{ state: keyof TONES, text: string, next?: string }} Summary `next` says what to do.
+ * @typedef {Summary & { title: string, href: string }} Service
+ * @typedef {{ title: string, href: string, summarize: (cluster: object) => Summary }} Source
+ */
+
+/** @param {HTMLAnchorElement[]} links @returns {Promise<Source[]>} */
+export function loadServices(links) {
+  return Promise.all(links.flatMap(({ dataset: { script }, text, hash }) => (script
+    ? [import(script).then(({ SERVICE = text, summarize }) => ({ title: SERVICE, href: hash, summarize }))]
+    : [])));
+}
+
+/** @param {Source[]} sources @param {object} cluster @returns {Service[]} */
+export function summarizeAll(sources, cluster) {
+  const states = Object.keys(TONES);
+  // Services that are fine keep their places, so that the cards do not jump as load comes and goes.
+  const rank = (/** @type {Service} */ { state }) => Math.min(states.indexOf(state), states.indexOf("busy"));
+  return sources.map(({ summarize, ...source }) => ({ ...source, ...summarize(cluster) })).sort((a, b) => rank(a) - rank(b));
+}
+
+/**
+ * Adds the services' problems to those of the cluster. A service is left out if a problem of the cluster is as severe,
+ * because that is the likely cause.
+ * @param {{ kind: string }[]} problems
+ * @param {Service[]} services
+ */
+export function withServices(problems, services) {
+  const own = services.filter(({ state }) => ["failing", "degraded"].includes(state))
+    .map(({ title, state, text, next = "" }) => ({ kind: TONES[state], word: `${title} ${state}`, text: `${title}: ${text}`, next }));
+  return [...own.filter(({ kind }) => !problems.some((it) => [kind, "bad"].includes(it.kind))), ...problems];
+}
+
+/**
+ * The summary of a service that is one Raft group. `text` describes its data.
+ * @param {object} cluster
+ * @param {string} name
+ * @param {(node: { serving?: boolean, kv?: { serving: boolean } }) => boolean | undefined} serves
+ * @param {string} text
+ * @returns {Summary}
+ */
+export function summarizeGroup(cluster, name, serves, text) {
+  const members = membersOf(cluster, name);
+  const leader = leading(members);
+  if (members.every(({ group }) => !group)) return { state: "off", text: "It is off in the configuration." };
+  if (!leader) return { state: "failing", text: "There is no leader." };
+  if ((leader.node.room ?? "enough") !== "enough") return { state: "failing", text: "The leader's disk is full." };
+  const serving = `${members.filter(({ node }) => node && serves(node)).length} of ${members.length} replicas serve.`;
+  if (members.some(({ node }) => !node)) return { state: "degraded", text: serving };
+  if (members.some(({ node, group }) => !serves(node) || group?.missing)) return { state: "repairing", text: serving };
+  return { state: leader.group.commit > leader.group.applied || leader.group.last > leader.group.commit ? "busy" : "healthy", text };
+}
+
+/** Redraws only on change, and keeps the keyboard focus. @param {HTMLElement} place @param {Service[]} services */
+export function showServices(place, services) {
+  const shown = JSON.stringify(services);
+  if (place.dataset.shown === shown) return;
+  place.dataset.shown = shown;
+  const focused = place.querySelector(":focus")?.getAttribute("href");
+  const cards = services.map(({ title, href, state, text, next }) => make("a", { class: "card", href, title: next },
+    make("b", { text: title }), make("span", { class: `pill ${TONES[state]}`, text: state }), make("span", { class: "soft", text })));
+  place.replaceChildren(...cards);
+  cards.find((card) => card.hash === focused)?.focus();
+}
