@@ -73,9 +73,10 @@ fn shown(workspace: &Workspace) -> BTreeSet<String> {
         .crates
         .values()
         .flat_map(|krate| [krate.files("src"), krate.files("tests"), krate.scripts()].concat())
+        .chain(Workspace::interop_tests())
         .filter(|path| !path.ends_with("tidy/promises.rs"));
     for path in files {
-        let in_tests = path.components().any(|part| part.as_os_str() == "tests");
+        let in_tests = path.iter().any(|part| part == "tests" || part == "interop");
         let text = Source::read(&path).text;
         let lines: Vec<&str> = text.lines().collect();
         for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.contains('-')) {

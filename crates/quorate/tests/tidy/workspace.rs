@@ -45,6 +45,13 @@ impl Workspace {
         }
     }
 
+    /// The end-to-end tests.
+    pub(crate) fn interop_tests() -> Vec<PathBuf> {
+        let mut found = Vec::new();
+        collect(&Self::root().join("interop"), "py", &mut found);
+        found
+    }
+
     /// The crates that own no socket, file, clock, thread or random source.
     pub(crate) fn pure(&self) -> impl Iterator<Item = (&String, &Krate)> {
         self.crates.iter().filter(|(name, _)| !super::WORLDS.contains(&name.as_str()))

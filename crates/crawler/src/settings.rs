@@ -1,0 +1,37 @@
+//! What to crawl, and within which limits.
+
+use std::time::Duration;
+
+use crate::Scope;
+
+/// The settings of a crawl. All its workers must have the same.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Where the crawl starts and where it may go.
+    pub scope: Scope,
+    /// The most links to follow from the start page. Redirects do not count.
+    pub depth_max: u16,
+    /// The most URLs to visit.
+    pub urls_max: u32,
+    /// Larger pages are skipped.
+    pub page_bytes_max: usize,
+    /// The least time between two requests to one host, over all workers.
+    pub interval: Duration,
+    /// Whether to store each page's title and text instead of its source.
+    pub stores_text: bool,
+}
+
+impl Settings {
+    /// The settings that decide the result, as a command line.
+    pub(crate) fn describe(&self) -> String {
+        let Self { scope, depth_max, urls_max, page_bytes_max, .. } = self;
+        let hosts: String = scope.hosts.iter().map(|host| format!(" --host {host}")).collect();
+        let flag = |is_set, flag| if is_set { flag } else { "" };
+        format!(
+            "{}{hosts}{}{} --depth {depth_max} --pages {urls_max} --page-bytes {page_bytes_max}",
+            scope.start,
+            flag(scope.any_host, " --any-host"),
+            flag(self.stores_text, " --text"),
+        )
+    }
+}
