@@ -1,5 +1,5 @@
-//! The Rust client library. It provides ZooKeeper sessions with pipelining, watches and reconnection, and a client for
-//! the key/value service ([`kv`]).
+//! The Rust client library. It provides ZooKeeper sessions with pipelining, watches and reconnection, and clients for
+//! the key/value service ([`kv`]) and the file system ([`files`]).
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,6 +26,7 @@
 //! | `client` | the methods |
 //! | `task` | the driver: one tokio task with a socket and a timer |
 //! | [`kv`] | the key/value service: etcd's API, with writes that take effect once |
+//! | [`files`] | the file system: a blocking WebHDFS client with failover and record append |
 //! | [`recipes`] | locks, elections, barriers, queues, counters, groups, configurations |
 //! | `stream`, `tls` | a connection, plain or through TLS |
 //! | `connection` | a blocking connection without pipelining, for command-line tools |
@@ -43,6 +44,7 @@ mod client;
 mod connection;
 mod error;
 mod failure;
+pub mod files;
 pub mod kv;
 pub mod recipes;
 mod reply;

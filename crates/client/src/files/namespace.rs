@@ -1,0 +1,169 @@
+//! Reading and changing names and attributes.
+
+use super::error::{Error, Result};
+use super::path::join;
+use super::replies::{Block, Status, Summary};
+use super::request::Request;
+use super::transport::{Files, decode};
+
+/// How to delete.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Delete {
+    /// Also deletes a directory that is not empty.
+    pub recursive: bool,
+    /// Reclaims the space at once, which rules out [`Files::undelete`].
+    pub skip_trash: bool,
+}
+
+impl Delete {
+    /// Deletes a whole tree permanently.
+    pub const FOR_GOOD: Self = Self { recursive: true, skip_trash: true };
+}
+
+impl Files {
+    /// Returns the attributes of a path.
+    pub fn status(&self, path: &str) -> Result<Status> {
+        let status = self.query(Request::new("GET", path, "GETFILESTATUS"), "/FileStatus")?;
+        Ok(Status { path: path.to_owned(), ..status })
+    }
+
+    /// Returns the attributes of a path, or `None` if it does not exist.
+    pub fn find(&self, path: &str) -> Result<Option<Status>> {
+        match self.status(path) {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Lists a directory in the order of names. A file lists itself.
+    pub fn list(&self, path: &str) -> Result<Vec<Status>> {
+        let mut entries: Vec<Status> = Vec::new();
+        loop {
+            let request = Request::new("GET", path, "LISTSTATUS_BATCH");
+            let request = request.with_some("startAfter", entries.last().map(Status::name));
+            let mut listing = self.query(request, "/DirectoryListing")?;
+            let batch = decode(&mut listing, "/partialListing/FileStatuses/FileStatus");
+            let batch: Vec<Status> = batch.map_err(Error::Unreachable)?;
+            let is_last = batch.is_empty() || listing["remainingEntries"] == 0;
+            let locate = |entry: Status| Status { path: join(path, &entry.path), ..entry };
+            entries.extend(batch.into_iter().map(locate));
+            if is_last {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Visits a tree, each directory before its entries. A directory that cannot be listed is followed by an error.
+    pub fn walk(&self, top: Status) -> impl Iterator<Item = Result<Status>> + '_ {
+        let (mut stack, mut unlisted) = (vec![top], None::<String>);
+        std::iter::from_fn(move || {
+            match unlisted.take().map(|directory| self.list(&directory)) {
+                Some(Ok(entries)) => stack.extend(entries.into_iter().rev()),
+                Some(Err(error)) => return Some(Err(error)),
+                None => {}
+            }
+            let next = stack.pop()?;
+            unlisted = next.is_directory.then(|| next.path.clone());
+            Some(Ok(next))
+        })
+    }
+
+    /// Returns the totals and quotas of a tree.
+    pub fn summary(&self, path: &str) -> Result<Summary> {
+        self.query(Request::new("GET", path, "GETCONTENTSUMMARY"), "/ContentSummary")
+    }
+
+    /// Returns where the parts of a file are stored.
+    pub fn blocks(&self, path: &str) -> Result<Vec<Block>> {
+        let request = Request::new("GET", path, "GETFILEBLOCKLOCATIONS").with("nodes", true);
+        self.query(request, "/BlockLocations/BlockLocation")
+    }
+
+    /// Returns the checksum that HDFS would report: the algorithm's name, and the value in hexadecimal.
+    pub fn checksum(&self, path: &str) -> Result<(String, String)> {
+        let request = Request::new("GET", path, "GETFILECHECKSUM").with("data", true);
+        let mut reply = self.query(request, "/FileChecksum")?;
+        let mut field = |pointer| decode(&mut reply, pointer).map_err(Error::Unreachable);
+        Ok((field("/algorithm")?, field("/bytes")?))
+    }
+
+    /// Creates a directory and its parents, unless they exist.
+    pub fn mkdirs(&self, path: &str) -> Result<()> {
+        self.apply(Request::new("PUT", path, "MKDIRS"))
+    }
+
+    /// Moves a file or tree to the path `to`, which must not exist.
+    pub fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.apply(rename(from, to, "NONE"))
+    }
+
+    /// Moves a file to the path `to`, and atomically replaces any file there.
+    pub fn replace(&self, from: &str, to: &str) -> Result<()> {
+        self.apply(rename(from, to, "OVERWRITE"))
+    }
+
+    /// Like [`Files::rename`], for the inode with this id. Succeeds again if that inode is at `to` already.
+    pub fn rename_once(&self, from: &str, id: u64, to: &str) -> Result<()> {
+        self.apply(rename(from, to, "NONE").with("fileid", id))
+    }
+
+    /// Copies a file to the path `to`, which must not exist. The two files share their chunks.
+    pub fn copy(&self, from: &str, to: &str) -> Result<()> {
+        self.apply(Request::new("PUT", from, "CLONE").with("destination", to))
+    }
+
+    /// Deletes a path, and returns whether it existed.
+    pub fn delete(&self, path: &str, how: Delete) -> Result<bool> {
+        let request = Request::new("DELETE", path, "DELETE").with("recursive", how.recursive);
+        Ok(self.change(request.with("skiptrash", how.skip_trash), &[])?["boolean"] == true)
+    }
+
+    /// Moves the contents of `sources` to the end of `target` without copying, and removes the sources.
+    pub fn concat(&self, target: &str, sources: &[impl AsRef<str>]) -> Result<()> {
+        let sources: Vec<&str> = sources.iter().map(AsRef::as_ref).collect();
+        if let Some(source) = sources.iter().find(|source| source.contains(',')) {
+            return Err(Error::invalid(format!("a source cannot contain a comma: {source}")));
+        }
+        self.apply(Request::new("POST", target, "CONCAT").with("sources", sources.join(",")))
+    }
+
+    /// Shortens a file.
+    pub fn truncate(&self, path: &str, length: u64) -> Result<()> {
+        self.apply(Request::new("POST", path, "TRUNCATE").with("newlength", length))
+    }
+
+    /// Sets the mode bits.
+    pub fn set_permission(&self, path: &str, permission: u16) -> Result<()> {
+        let request = Request::new("PUT", path, "SETPERMISSION");
+        self.apply(request.with("permission", format!("{permission:o}")))
+    }
+
+    /// Sets the owner, the group, or both.
+    pub fn set_owner(&self, path: &str, owner: Option<&str>, group: Option<&str>) -> Result<()> {
+        let request = Request::new("PUT", path, "SETOWNER");
+        self.apply(request.with_some("owner", owner).with_some("group", group))
+    }
+
+    /// Sets the wanted number of replicas of a file.
+    pub fn set_replication(&self, path: &str, replication: u16) -> Result<()> {
+        self.apply(Request::new("PUT", path, "SETREPLICATION").with("replication", replication))
+    }
+
+    /// Sets the modification time, in milliseconds since the Unix epoch.
+    pub fn set_modified(&self, path: &str, unix_ms: u64) -> Result<()> {
+        self.apply(Request::new("PUT", path, "SETTIMES").with("modificationtime", unix_ms))
+    }
+
+    /// Applies a change that has no result. WebHDFS reports some refusals as a plain `false`.
+    pub(super) fn apply(&self, request: Request) -> Result<()> {
+        if self.change(request, &[])?["boolean"] == false {
+            let message = "the operation does not apply to this path".to_owned();
+            return Err(Error::refused("IOException", message));
+        }
+        Ok(())
+    }
+}
+
+fn rename(from: &str, to: &str, option: &str) -> Request {
+    Request::new("PUT", from, "RENAME").with("destination", to).with("renameoptions", option)
+}

@@ -1,0 +1,151 @@
+//! Streaming reads. If a node fails, the read continues at the same offset on another one. The inode number ensures
+//! that both parts come from the same file.
+
+use std::io::{self, ErrorKind, Read};
+use std::ops::Range;
+
+use super::error::{Error, Result};
+use super::http::{Response, malformed};
+use super::replies::Status;
+use super::request::Request;
+use super::transport::{Files, RETRY_PAUSE};
+
+/// The size of the first request past the end of a split. Each further request is twice as large.
+const OVERRUN_BYTES: u64 = 64 << 10;
+
+/// Reads a range of a file. It has only a small buffer, so large reads are the fastest.
+#[derive(Debug)]
+pub struct Reader {
+    files: Files,
+    path: String,
+    file_id: Option<u64>,
+    /// The unread part of the current response.
+    range: Range<u64>,
+    /// How much to request when `range` is used up.
+    overrun: u64,
+    response: Option<Response>,
+}
+
+impl Files {
+    /// Reads a whole file into memory.
+    pub fn read(&self, path: &str) -> Result<Vec<u8>> {
+        let mut content = Vec::new();
+        self.open(path)?.read_to_end(&mut content)?;
+        Ok(content)
+    }
+
+    /// Opens a file for reading up to its present end.
+    pub fn open(&self, path: &str) -> Result<Reader> {
+        self.open_range(path, 0..u64::MAX)
+    }
+
+    /// Opens a range of a file. The range may extend past the end of the file.
+    pub fn open_range(&self, path: &str, range: Range<u64>) -> Result<Reader> {
+        Reader::new(self, path, range).start()
+    }
+
+    /// Opens a range of the file that `status` describes. Fails if another file has taken its place.
+    pub fn open_same(&self, status: &Status, range: Range<u64>) -> Result<Reader> {
+        Reader { file_id: Some(status.id), ..Reader::new(self, &status.path, range) }.start()
+    }
+
+    /// Opens a range, and fetches the rest of the file on demand. This lets a task finish its last record.
+    pub fn open_split(&self, path: &str, split: Range<u64>) -> Result<Reader> {
+        Reader { overrun: OVERRUN_BYTES, ..Reader::new(self, path, split) }.start()
+    }
+}
+
+impl Reader {
+    fn new(files: &Files, path: &str, range: Range<u64>) -> Self {
+        let (files, path) = (files.clone(), path.to_owned());
+        Self { files, path, file_id: None, range, overrun: 0, response: None }
+    }
+
+    fn start(mut self) -> Result<Self> {
+        self.extend(self.range.end.saturating_sub(self.range.start))?;
+        Ok(self)
+    }
+
+    /// Requests the next bytes, of which the file may have fewer.
+    fn extend(&mut self, wanted: u64) -> Result<()> {
+        let length = self.request(wanted)?;
+        self.range.end = self.range.start + length;
+        if length < wanted {
+            self.overrun = 0;
+        }
+        self.release_if_read();
+        Ok(())
+    }
+
+    /// Requests the rest of a response that broke off.
+    fn resume(&mut self) -> Result<()> {
+        let wanted = self.range.end - self.range.start;
+        if self.request(wanted)? < wanted {
+            self.response = None;
+            let message = format!("{} was truncated while it was being read", self.path);
+            return Err(Error::refused("EOFException", message));
+        }
+        Ok(())
+    }
+
+    /// Returns the length of the response.
+    fn request(&mut self, wanted: u64) -> Result<u64> {
+        let (files, offset) = (&self.files, self.range.start);
+        let is_bounded = i64::try_from(offset.saturating_add(wanted)).is_ok();
+        let request = Request::new("GET", &self.path, "OPEN")
+            .with("data", true)
+            .with("offset", offset)
+            .with_some("length", is_bounded.then_some(wanted))
+            .with_some("fileid", self.file_id);
+        let send = |connection| files.successful(files.exchange(connection, &request, &[]));
+        let response = match files.retry(&request, send) {
+            // WebHDFS refuses an offset at the end of the file.
+            Err(Error::Refused { message, .. }) if message.starts_with("Offset=") => return Ok(0),
+            response => response?,
+        };
+        let length = response.length.filter(|&length| length <= wanted);
+        let length = length.ok_or_else(|| Error::Unreachable(malformed()))?;
+        self.file_id = self.file_id.or(response.file_id);
+        self.response = Some(response);
+        Ok(length)
+    }
+
+    fn release_if_read(&mut self) {
+        if let Some(response) = self.response.take_if(|_| self.range.is_empty()) {
+            self.files.release(response);
+        }
+    }
+}
+
+impl Read for Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.range.is_empty() && self.overrun > 0 {
+            self.extend(self.overrun)?;
+            self.overrun = self.overrun.saturating_mul(2);
+        }
+        let mut failing_since = None;
+        while !self.range.is_empty() {
+            let Some(response) = &mut self.response else {
+                self.resume()?;
+                continue;
+            };
+            let error = match response.read(buffer) {
+                Ok(count) => {
+                    self.range.start += count as u64;
+                    self.release_if_read();
+                    return Ok(count);
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => self.files.fail_over(response.server(), error),
+            };
+            self.response = None;
+            if failing_since.is_some() {
+                std::thread::sleep(RETRY_PAUSE);
+            }
+            if self.files.is_overdue(&mut failing_since) {
+                return Err(Error::Unreachable(error).into());
+            }
+        }
+        Ok(0)
+    }
+}

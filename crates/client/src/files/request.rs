@@ -1,0 +1,73 @@
+//! WebHDFS requests, and the ids that make their retries safe.
+
+use std::fmt::{Display, Write};
+use std::io;
+
+use super::error::Result;
+
+/// Identifies a change. The cluster keeps the last outcome for each client, so a client has one change in flight.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RequestId {
+    pub(super) client: u64,
+    pub(super) sequence: u64,
+}
+
+impl RequestId {
+    /// Returns the first id of a new client.
+    pub(super) fn random() -> Result<Self> {
+        let client = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(Self { client: client.max(1), sequence: 1 })
+    }
+
+    pub(super) fn next(self) -> Self {
+        Self { sequence: self.sequence + 1, ..self }
+    }
+}
+
+/// A request without its body.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) method: &'static str,
+    pub(super) target: String,
+    /// Whether the same change was sent before, with an unknown outcome.
+    pub(super) is_in_doubt: bool,
+}
+
+impl Request {
+    pub(super) fn new(method: &'static str, path: &str, op: &str) -> Self {
+        let path = percent_encoded(path.trim_start_matches('/'));
+        Self { method, target: format!("/webhdfs/v1/{path}?op={op}"), is_in_doubt: false }
+    }
+
+    pub(super) fn with(mut self, name: &str, value: impl Display) -> Self {
+        let _ = write!(self.target, "&{name}={}", percent_encoded(&value.to_string()));
+        self
+    }
+
+    pub(super) fn with_some(self, name: &str, value: Option<impl Display>) -> Self {
+        match value {
+            Some(value) => self.with(name, value),
+            None => self,
+        }
+    }
+
+    pub(super) fn with_id(self, id: RequestId) -> Self {
+        self.with("client", id.client).with("sequence", id.sequence)
+    }
+
+    pub(super) fn is_change(&self) -> bool {
+        self.method != "GET"
+    }
+}
+
+pub(super) fn percent_encoded(text: &str) -> String {
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+    }
+    encoded
+}

@@ -1,0 +1,294 @@
+//! Connection pooling, failover and retries. This module decides whether a request was done, refused or unknown.
+
+use std::fmt;
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::error::{Error, Result};
+use super::http::{Connection, Response, malformed};
+use super::request::{Request, RequestId, percent_encoded};
+use crate::tls::{Tls, is_distrust};
+
+const IDLE_CONNECTIONS_MAX: usize = 64;
+const REPLY_BYTES_MAX: u64 = 64 << 20;
+/// A body up to this size is sent in one write with the head.
+const INLINE_BYTES_MAX: usize = 32 << 10;
+/// The pause after every server has failed once.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The settings of a client.
+#[derive(Clone)]
+pub struct Options {
+    /// The user, if the cluster does not authenticate. Defaults to `HADOOP_USER_NAME`, else the login name.
+    pub user: String,
+    /// An access token.
+    pub token: Option<String>,
+    /// TLS settings, or `None` for plaintext.
+    pub tls: Option<Tls>,
+    /// How long a failing request is retried. A silent node is abandoned after half of this time.
+    pub timeout: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        let user = std::env::var("HADOOP_USER_NAME").or_else(|_| std::env::var("USER"));
+        let user = user.ok().or_else(login_name).unwrap_or_else(|| "dr.who".to_owned());
+        Self { user, token: None, tls: None, timeout: Duration::from_secs(30) }
+    }
+}
+
+/// Containers and cron jobs often lack the variable `USER`.
+fn login_name() -> Option<String> {
+    let uid = std::fs::metadata("/proc/self").ok()?.uid().to_string();
+    let accounts = std::fs::read_to_string("/etc/passwd").ok()?;
+    let account = accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid))?;
+    account.split(':').next().map(str::to_owned)
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Options").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+/// A client of the file system. Clones share their connections, and any number of threads can use one.
+#[derive(Clone, Debug)]
+pub struct Files(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    servers: Vec<String>,
+    options: Options,
+    pool: Mutex<Pool>,
+}
+
+#[derive(Debug, Default)]
+struct Pool {
+    /// The server that gets all requests until it fails.
+    current: usize,
+    /// Connections to the current server.
+    idle: Vec<Connection>,
+    ids: Vec<RequestId>,
+    has_had_reply: bool,
+}
+
+/// The result of one attempt. The outer error is final, and the inner one calls for another server.
+pub(super) type Attempt<T> = Result<io::Result<T>>;
+
+impl Files {
+    /// Creates a client for nodes given as `HOST:PORT`. It connects on first use, starting with the first node.
+    pub fn new(servers: &[impl AsRef<str>], options: Options) -> Self {
+        let servers = servers.iter().map(|server| server.as_ref().to_owned()).collect();
+        Self(Arc::new(Shared { servers, options, pool: Mutex::default() }))
+    }
+
+    /// The addresses of the nodes.
+    pub fn servers(&self) -> &[String] {
+        &self.0.servers
+    }
+
+    /// The name of the user.
+    pub fn user(&self) -> &str {
+        &self.0.options.user
+    }
+
+    /// The settings of this client.
+    pub fn options(&self) -> &Options {
+        &self.0.options
+    }
+
+    /// Sends a read-only request, and decodes the part of the reply at a JSON pointer.
+    pub(super) fn query<T: DeserializeOwned>(&self, request: Request, pointer: &str) -> Result<T> {
+        decode(&mut self.call(&request, &[])?, pointer).map_err(Error::Unreachable)
+    }
+
+    /// Applies a change exactly once.
+    pub(super) fn change(&self, request: Request, body: &[u8]) -> Result<Value> {
+        self.with_id(|id| self.call(&request.with_id(id), body))
+    }
+
+    /// Lends an unused request id. Client ids are reused, because each takes memory in the cluster.
+    pub(super) fn with_id<T>(&self, send: impl FnOnce(RequestId) -> Result<T>) -> Result<T> {
+        let id = self.pool().ids.pop().map_or_else(RequestId::random, Ok)?;
+        let outcome = send(id);
+        self.pool().ids.push(id.next());
+        outcome
+    }
+
+    pub(super) fn call(&self, request: &Request, body: &[u8]) -> Result<Value> {
+        self.retry(request, |connection| self.reply(self.exchange(connection, request, body)))
+    }
+
+    /// Runs `attempt` on one server after another, until it has a final result or the time is up.
+    pub(super) fn retry<T>(
+        &self,
+        request: &Request,
+        mut attempt: impl FnMut(Connection) -> Attempt<T>,
+    ) -> Result<T> {
+        self.check_options()?;
+        let (mut is_in_doubt, mut failing_since, mut failures) = (request.is_in_doubt, None, 0);
+        loop {
+            let (server, connection) = self.connection();
+            let error = match connection.map(&mut attempt) {
+                Ok(Ok(Ok(value))) => return Ok(value),
+                Ok(Err(error)) => return Err(if is_in_doubt { after_doubt(error) } else { error }),
+                Ok(Ok(Err(error))) => {
+                    is_in_doubt |= request.is_change() && !is_distrust(&error);
+                    error
+                }
+                Err(error) => error,
+            };
+            let error = self.fail_over(server, error);
+            failures += 1;
+            let has_tried_all = failures % self.servers().len() == 0;
+            // If no node has ever answered, the addresses are probably wrong, and waiting would not help.
+            let is_hopeless = has_tried_all && !is_in_doubt && !self.pool().has_had_reply;
+            if is_hopeless || self.is_overdue(&mut failing_since) {
+                return Err(if is_in_doubt { Error::Unknown } else { Error::Unreachable }(error));
+            }
+            if has_tried_all {
+                std::thread::sleep(RETRY_PAUSE);
+            }
+        }
+    }
+
+    /// Starts the timer at the first failure, and returns whether it has run out.
+    pub(super) fn is_overdue(&self, failing_since: &mut Option<Instant>) -> bool {
+        failing_since.get_or_insert_with(Instant::now).elapsed() >= self.options().timeout
+    }
+
+    /// Moves on to the next server, and adds the failed server's address to the error.
+    pub(super) fn fail_over(&self, server: usize, error: io::Error) -> io::Error {
+        let mut pool = self.pool();
+        if pool.current == server {
+            pool.current = (server + 1) % self.servers().len();
+            pool.idle.clear();
+        }
+        let address = &self.servers()[server];
+        match error.kind() {
+            _ if is_distrust(&error) => error,
+            ErrorKind::WouldBlock => {
+                io::Error::new(ErrorKind::TimedOut, format!("{address}: timed out"))
+            }
+            kind => io::Error::new(kind, format!("{address}: {error}")),
+        }
+    }
+
+    pub(super) fn exchange(
+        &self,
+        mut connection: Connection,
+        request: &Request,
+        body: &[u8],
+    ) -> io::Result<Response> {
+        let mut head = self.head(&connection, request, Some(body.len() as u64));
+        let (inline, rest) = body.split_at(body.len().min(INLINE_BYTES_MAX));
+        head.extend_from_slice(inline);
+        let sent = connection.send(&head).and_then(|()| connection.send(rest));
+        connection.receive(sent)
+    }
+
+    /// Encodes the head of a request. A body of unknown length is chunked.
+    pub(super) fn head(&self, to: &Connection, request: &Request, length: Option<u64>) -> Vec<u8> {
+        let Request { method, target, .. } = request;
+        let (host, user) = (&self.servers()[to.server], percent_encoded(self.user()));
+        let mut head = format!("{method} {target}&user.name={user} HTTP/1.1\r\nHost: {host}\r\n");
+        if let Some(token) = &self.options().token {
+            head += &format!("Authorization: Bearer {token}\r\n");
+        }
+        match length {
+            Some(length) => head += &format!("Content-Length: {length}\r\n\r\n"),
+            None => head += "Transfer-Encoding: chunked\r\n\r\n",
+        }
+        head.into_bytes()
+    }
+
+    /// Reads a response whose body is JSON or empty.
+    pub(super) fn reply(&self, response: io::Result<Response>) -> Attempt<Value> {
+        Ok(self.successful(response)?.and_then(|response| self.read_json(response)))
+    }
+
+    /// Passes a successful response on, and turns any other into an error.
+    pub(super) fn successful(&self, response: io::Result<Response>) -> Attempt<Response> {
+        let Ok(response) = response else { return Ok(response) };
+        self.pool().has_had_reply = true;
+        let status = response.status;
+        if status / 100 == 2 {
+            return Ok(Ok(response));
+        }
+        let reply = match self.read_json(response) {
+            Err(error) if error.kind() != ErrorKind::InvalidData => return Ok(Err(error)),
+            reply => reply.unwrap_or_default(),
+        };
+        let field = |name| reply["RemoteException"][name].as_str();
+        let unexplained = || format!("HTTP status {status}: {}", malformed());
+        let message = field("message").map_or_else(unexplained, str::to_owned);
+        match (status, field("exception").unwrap_or("IOException")) {
+            (500.., _) | (_, "RetriableException") => Ok(Err(io::Error::other(message))),
+            (_, exception) => Err(Error::refused(exception, message)),
+        }
+    }
+
+    /// Keeps the connection of a response for later requests, if its body has been read.
+    pub(super) fn release(&self, response: Response) {
+        let mut pool = self.pool();
+        if response.server() == pool.current && pool.idle.len() < IDLE_CONNECTIONS_MAX {
+            pool.idle.extend(response.into_idle());
+        }
+    }
+
+    pub(super) fn dial(&self, server: usize, timeout: Duration) -> io::Result<Connection> {
+        Connection::dial(server, &self.servers()[server], self.options().tls.as_ref(), timeout)
+    }
+
+    fn read_json(&self, mut response: Response) -> io::Result<Value> {
+        let mut body = Vec::new();
+        response.by_ref().take(REPLY_BYTES_MAX).read_to_end(&mut body)?;
+        self.release(response);
+        if body.is_empty() {
+            return Ok(Value::Null);
+        }
+        serde_json::from_slice(&body).map_err(|_| malformed())
+    }
+
+    fn connection(&self) -> (usize, io::Result<Connection>) {
+        let (server, idle) = {
+            let mut pool = self.pool();
+            (pool.current, pool.idle.pop())
+        };
+        (server, idle.map_or_else(|| self.dial(server, self.options().timeout / 2), Ok))
+    }
+
+    fn check_options(&self) -> Result<()> {
+        if self.servers().is_empty() {
+            return Err(Error::invalid("the list of servers is empty".to_owned()));
+        }
+        let token = self.options().token.as_deref().unwrap_or_default();
+        if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(Error::invalid("the token is not one word of ASCII".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.0.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Takes the part of a reply at a JSON pointer.
+pub(super) fn decode<T: DeserializeOwned>(reply: &mut Value, pointer: &str) -> io::Result<T> {
+    let part = reply.pointer_mut(pointer).ok_or_else(malformed)?;
+    Ok(serde_json::from_value(part.take())?)
+}
+
+/// The master's refusal covers all attempts with the same id. One node's refusal says nothing about earlier attempts.
+fn after_doubt(error: Error) -> Error {
+    match error.exception() {
+        None | Some("IOException" | "SecurityException") => Error::Unknown(error.into()),
+        Some(_) => error,
+    }
+}
