@@ -1,0 +1,105 @@
+//! The chunk table, and its index of the extents that use each chunk.
+
+use crate::codec::Field;
+use crate::command::Event;
+use crate::error::{Result, ensure};
+use crate::extent::{Chunk, ChunkId, Extent};
+use crate::schema;
+use crate::state::Namespace;
+
+/// The key of an extent: its content, and the position in the file at which it ends.
+pub(crate) type Place = (u64, u64);
+
+impl Namespace {
+    /// A chunk that is open or has live bytes.
+    pub fn chunk(&self, id: ChunkId) -> Option<Chunk> {
+        self.store.get(&schema::chunks().number(id.0))
+    }
+
+    /// The chunks with this id or a greater one, in order.
+    pub fn chunks_from(&self, id: ChunkId) -> impl Iterator<Item = (ChunkId, Chunk)> {
+        self.store.scan(schema::chunks(), &id.encoded()).map(|row| (row.key(), row.value()))
+    }
+
+    /// The number of chunks.
+    pub fn chunk_count(&self) -> u64 {
+        self.store.count(&schema::chunks())
+    }
+
+    /// The id of the next allocation. An unknown chunk with a smaller id has been freed for good.
+    pub fn next_chunk_id(&self) -> ChunkId {
+        ChunkId(self.counters.chunk + 1)
+    }
+
+    /// The used ranges of a chunk that start at `offset` or later, in order. Overlapping extents form one range.
+    pub fn live_extents(&self, chunk: ChunkId, offset: u32) -> impl Iterator<Item = Extent> {
+        let mut extents = self.uses(chunk, offset).map(|(_, extent)| extent).peekable();
+        std::iter::from_fn(move || {
+            let mut range = extents.next()?;
+            while let Some(next) = extents.next_if(|next| next.offset < range.end()) {
+                range.length = range.length.max(next.end() - range.offset);
+            }
+            Some(range)
+        })
+    }
+
+    pub(crate) fn uses(&self, chunk: ChunkId, from: u32) -> impl Iterator<Item = (Place, Extent)> {
+        self.store.scan(schema::uses(chunk), &from.encoded()).map(move |row| {
+            let (offset, place) = row.key();
+            (place, Extent { chunk, offset, length: row.value() })
+        })
+    }
+
+    pub(crate) fn allocate(&mut self, replication: u16) -> ChunkId {
+        let id = self.next_chunk_id();
+        self.counters.chunk = id.0;
+        self.store.put(&schema::chunks().number(id.0), &Chunk { replication, ..Chunk::default() });
+        id
+    }
+
+    pub(crate) fn seal(&mut self, id: ChunkId) {
+        self.update_chunk(id, |chunk| chunk.sealed = true);
+    }
+
+    /// The fence: new bytes become visible only while their chunk is open.
+    pub(crate) fn check_open(&self, extents: &[Extent]) -> Result<()> {
+        for &Extent { chunk, offset, length } in extents {
+            let open = self.chunk(chunk).is_some_and(|chunk| !chunk.sealed);
+            ensure!(open, Fenced, "Chunk {chunk} was sealed before the write was committed");
+            let fits = offset.checked_add(length).is_some();
+            ensure!(fits, InvalidArgument, "An extent of chunk {chunk} ends beyond 4 GiB");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_use(&mut self, (content, end): Place, extent: Extent, replication: u16) {
+        let key = schema::uses(extent.chunk).number(extent.offset.into());
+        self.store.put(&key.number(content).number(end), &extent.length);
+        self.update_chunk(extent.chunk, |chunk| {
+            chunk.length = chunk.length.max(extent.end());
+            chunk.live_bytes += u64::from(extent.length);
+            chunk.replication = chunk.replication.max(replication);
+        });
+    }
+
+    pub(crate) fn remove_use(&mut self, (content, end): Place, extent: Extent) {
+        let key = schema::uses(extent.chunk).number(extent.offset.into());
+        self.store.remove(&key.number(content).number(end));
+        self.update_chunk(extent.chunk, |chunk| chunk.live_bytes -= u64::from(extent.length));
+    }
+
+    pub(crate) fn update_chunk(&mut self, id: ChunkId, update: impl FnOnce(&mut Chunk)) {
+        let key = schema::chunks().number(id.0);
+        let Some(mut chunk) = self.store.get(&key) else { return };
+        let replication = chunk.replication;
+        update(&mut chunk);
+        if chunk.sealed && chunk.live_bytes == 0 {
+            self.store.remove(&key);
+            return self.events.push(Event::Freed(id));
+        }
+        self.store.put(&key, &chunk);
+        if chunk.replication != replication {
+            self.events.push(Event::Replication(id));
+        }
+    }
+}

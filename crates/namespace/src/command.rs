@@ -1,0 +1,232 @@
+//! The changes that go through the log. The numbers of the variants are part of the log's format.
+
+use crate::acl::AclChange;
+use crate::codec::{fields, variants};
+use crate::error::Error;
+use crate::extent::{ChunkId, Extent};
+
+/// An authenticated user.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Caller {
+    /// The name, which becomes the owner of new files.
+    pub user: String,
+    /// The user's groups.
+    pub groups: Vec<String>,
+    /// A superuser passes all permission checks.
+    pub superuser: bool,
+}
+fields!(Caller: user, groups, superuser);
+
+impl Caller {
+    /// A superuser with this name.
+    pub fn superuser(user: &str) -> Self {
+        Self { user: user.to_owned(), groups: Vec::new(), superuser: true }
+    }
+}
+
+/// Identifies a request or a record across retries. A client has one in flight at a time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CallId {
+    /// A random number chosen by the client.
+    pub client: u64,
+    /// Increases with each new call. Gaps are allowed.
+    pub sequence: u64,
+}
+fields!(CallId: client, sequence);
+
+/// A change of the namespace or the chunk table.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Command {
+    /// A user's change of a path.
+    Edit(Box<Edit>),
+    /// Creates an open chunk. The result is [`Done::Chunk`].
+    Allocate { replication: u16 },
+    /// Seals chunks. Sealed and unknown chunks are skipped.
+    Seal { chunks: Vec<ChunkId> },
+    /// Compaction: `to`, in an open chunk, holds a copy of `from`. Every extent within `from` moves there.
+    Relocate { from: Extent, to: Extent },
+    /// Does a bounded amount of garbage collection, including trash that expired at `unix_ms` or earlier.
+    Collect { unix_ms: i64 },
+    /// Skips 2^32 chunk ids and file ids. After a recovery from an older state, the next ones may already be in use.
+    SkipIds,
+}
+variants!(Command:
+    1 Edit(edit), 2 Allocate { replication }, 3 Seal { chunks }, 4 Relocate { from, to },
+    5 Collect { unix_ms }, 6 SkipIds,
+);
+
+impl From<Edit> for Command {
+    fn from(edit: Edit) -> Self {
+        Self::Edit(Box::new(edit))
+    }
+}
+
+/// A user's change of a path. It is applied completely or not at all.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Edit {
+    /// With an id, a retry has no effect and gets the first outcome.
+    pub id: Option<CallId>,
+    /// The time of day at the proposer.
+    pub unix_ms: i64,
+    /// The user.
+    pub caller: Caller,
+    /// An absolute path.
+    pub path: String,
+    /// What to do there.
+    pub change: Change,
+}
+fields!(Edit: id, unix_ms, caller, path, change);
+
+impl Edit {
+    /// Sets the uploaded bytes of a `Create` or an `Append`. Other changes have none.
+    pub fn set_extents(&mut self, uploaded: Vec<Extent>) {
+        if let Change::Create { extents, .. } | Change::Append { extents, .. } = &mut self.change {
+            *extents = uploaded;
+        }
+    }
+}
+
+/// What to do at a path. The result is `Done::Bool(true)` unless the variant names another.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Change {
+    /// Creates a file with a new file id and its whole content. The chunks must be open.
+    Create { options: CreateOptions, extents: Vec<Extent> },
+    /// Adds bytes from open chunks to a file. The result is [`Done::Appended`]. If the file has seen the same or a
+    /// later `record` of that writer, nothing is added.
+    Append { record: Option<CallId>, extents: Vec<Extent> },
+    /// Creates a directory and its missing parents.
+    MakeDirectory { mode: Mode },
+    /// Moves a file or directory.
+    Rename { destination: String, mode: RenameMode },
+    /// Moves a file or directory to the trash for `keep_ms`, or frees it if that is 0. False if it does not exist.
+    Delete { recursive: bool, keep_ms: u64 },
+    /// Restores the trash entry `id`, or the newest one deleted at the path. By default it returns to its old place.
+    Undelete { id: Option<u64>, destination: Option<String> },
+    /// Frees the caller's trash entries that were at or below the path.
+    Expunge,
+    /// Appends the content of other files, and deletes them.
+    Concat { sources: Vec<String> },
+    /// Shortens a file.
+    Truncate { length: u64 },
+    /// Creates a copy of a file that shares its chunks.
+    Clone { destination: String },
+    /// Sets a file's number of replicas. False for a directory.
+    SetReplication { replication: u16 },
+    /// Sets the owner, the group or both.
+    SetOwner { owner: Option<String>, group: Option<String> },
+    /// Sets the permission bits and the sticky bit.
+    SetPermission { permission: u16 },
+    /// Sets the times that are given.
+    SetTimes { modified_ms: Option<i64>, accessed_ms: Option<i64> },
+    /// Changes the access control list.
+    SetAcl(AclChange),
+    /// Limits a directory's names and its bytes times replication. `None` keeps a limit, and `Some(None)` removes it.
+    SetQuota { names: Option<Option<u64>>, space: Option<Option<u64>> },
+    /// Allows or forbids snapshots of a directory.
+    AllowSnapshots { allowed: bool },
+    /// Freezes a directory as `.snapshot/name`, in constant time. The result is [`Done::Snapshot`].
+    CreateSnapshot { name: String },
+    /// Renames a snapshot.
+    RenameSnapshot { old: String, new: String },
+    /// Deletes a snapshot.
+    DeleteSnapshot { name: String },
+}
+variants!(Change:
+    1 Create { options, extents }, 2 Append { record, extents }, 3 MakeDirectory { mode },
+    4 Rename { destination, mode }, 5 Delete { recursive, keep_ms }, 6 Undelete { id, destination },
+    7 Expunge, 8 Concat { sources }, 9 Truncate { length }, 10 Clone { destination },
+    11 SetReplication { replication }, 12 SetOwner { owner, group }, 13 SetPermission { permission },
+    14 SetTimes { modified_ms, accessed_ms }, 15 SetAcl(change), 16 SetQuota { names, space },
+    17 AllowSnapshots { allowed }, 18 CreateSnapshot { name }, 19 RenameSnapshot { old, new },
+    20 DeleteSnapshot { name },
+);
+
+/// The permission bits of a new file or directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Mode {
+    /// The bits after the client's umask.
+    pub masked: u16,
+    /// The bits before the umask. They apply if the parent has a default ACL.
+    pub unmasked: u16,
+}
+fields!(Mode: masked, unmasked);
+
+impl From<u16> for Mode {
+    fn from(bits: u16) -> Self {
+        Self { masked: bits, unmasked: bits }
+    }
+}
+
+/// How to create a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CreateOptions {
+    /// Whether to replace an existing file.
+    pub overwrite: bool,
+    /// Whether to create missing parents.
+    pub parents: bool,
+    /// The permission bits.
+    pub mode: Mode,
+    /// The wanted number of replicas.
+    pub replication: u16,
+    /// HDFS's block size. It determines splits and the file checksum, and has no effect on chunks.
+    pub block_size: u64,
+}
+fields!(CreateOptions: overwrite, parents, mode, replication, block_size);
+
+impl Default for CreateOptions {
+    fn default() -> Self {
+        let mode = Mode::from(0o644);
+        Self { overwrite: false, parents: true, mode, replication: 3, block_size: 128 << 20 }
+    }
+}
+
+/// How a rename treats its destination.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RenameMode {
+    /// Moves into the destination if that is a directory. False if the new name is taken or lies below the source.
+    Into,
+    /// The destination is the new name, and must not exist.
+    Exact,
+    /// Like `Exact`, but replaces a file or an empty directory.
+    Overwrite,
+    /// Like `Exact` for the source with this file id. It also succeeds if the destination already has that id, so it
+    /// can be repeated at any later time.
+    Repeatable(u64),
+}
+variants!(RenameMode: 1 Into, 2 Exact, 3 Overwrite, 4 Repeatable(id),);
+
+/// The result of a command that was not refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Done {
+    /// Whether the change took place.
+    Bool(bool),
+    /// A chunk was allocated.
+    Chunk(ChunkId),
+    /// A snapshot was taken at this time of day.
+    Snapshot(i64),
+    /// The bytes are in the file.
+    Appended {
+        /// Their position. For a duplicate, this is the position of the writer's latest record.
+        offset: u64,
+        /// Whether the record had been appended before.
+        duplicate: bool,
+    },
+}
+variants!(Done: 1 Bool(value), 2 Chunk(id), 3 Appended { offset, duplicate }, 4 Snapshot(unix_ms),);
+
+/// The result of a command. After an error, no file has changed.
+pub type Outcome = Result<Done, Error>;
+
+/// The usual outcome.
+pub(crate) const DONE: Outcome = Ok(Done::Bool(true));
+
+/// A change of the chunk table that the chunkservers must follow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Event {
+    /// The chunk has left the table, so its replicas can be deleted.
+    Freed(ChunkId),
+    /// The chunk's wanted number of replicas has changed.
+    Replication(ChunkId),
+}

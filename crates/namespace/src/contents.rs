@@ -1,0 +1,129 @@
+//! The content of a file is a list of extents that only grows. Old versions of the file share the list, and each
+//! reads it up to its own length. Truncation therefore starts a new list.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::chunks::Place;
+use crate::codec::Field;
+use crate::command::{Done, Outcome};
+use crate::error::{Result, ensure};
+use crate::extent::Extent;
+use crate::inode::File;
+use crate::schema::{self, Garbage};
+use crate::state::Namespace;
+
+/// One command copies at most this many extents, which bounds its pause.
+const COPIED_EXTENTS_MAX: usize = 32_768;
+
+impl Namespace {
+    /// The extents of a range within the file, cut to that range.
+    pub(crate) fn extents(&self, file: File, range: Range<u64>) -> impl Iterator<Item = Extent> {
+        let rows = self.store.scan(schema::extents(file.content), &(range.start + 1).encoded());
+        rows.map_while(move |row| {
+            let (end, extent) = (row.key::<u64>(), row.value());
+            let start = end - u64::from(extent.length);
+            let (from, to) = (start.max(range.start), end.min(range.end));
+            let offset = extent.offset + (from - start) as u32;
+            (from < to).then(|| Extent { offset, length: (to - from) as u32, ..extent })
+        })
+    }
+
+    /// All extents of some files, if one command may handle that many.
+    pub(crate) fn all_extents(&self, files: &[File]) -> Result<Vec<Extent>> {
+        let extents = files.iter().flat_map(|&file| self.extents(file, 0..file.length));
+        let extents: Vec<_> = extents.take(COPIED_EXTENTS_MAX + 1).collect();
+        ensure!(
+            extents.len() <= COPIED_EXTENTS_MAX,
+            Other,
+            "This operation handles at most {COPIED_EXTENTS_MAX} extents; copy the data to a new file instead"
+        );
+        Ok(extents)
+    }
+
+    /// A file like this one, with a new content.
+    pub(crate) fn new_content(&mut self, like: File, extents: &[Extent]) -> File {
+        let empty = File { content: self.new_id(), length: 0, ..like };
+        self.extend_content(empty, extents)
+    }
+
+    pub(crate) fn extend_content(&mut self, mut file: File, extents: &[Extent]) -> File {
+        for &extent in extents.iter().filter(|extent| extent.length > 0) {
+            self.push_extent(file, extent);
+            file.length += u64::from(extent.length);
+        }
+        file
+    }
+
+    /// Merges the extent with the last one if they are adjacent.
+    fn push_extent(&mut self, file: File, extent: Extent) {
+        let last = self.store.get(&schema::extents(file.content).number(file.length));
+        let last = last.filter(|last| last.chunk == extent.chunk && last.end() == extent.offset);
+        let merged =
+            last.map_or(extent, |last| Extent { length: last.length + extent.length, ..last });
+        let end = file.length + u64::from(extent.length);
+        // Add before removing, or a sealed chunk could be freed in between.
+        self.put_extent((file.content, end), merged, file.replication);
+        if let Some(last) = last {
+            self.remove_extent((file.content, file.length), last);
+        }
+    }
+
+    fn put_extent(&mut self, place: Place, extent: Extent, replication: u16) {
+        self.store.put(&schema::extents(place.0).number(place.1), &extent);
+        self.add_use(place, extent, replication);
+    }
+
+    pub(crate) fn remove_extent(&mut self, place: Place, extent: Extent) {
+        self.store.remove(&schema::extents(place.0).number(place.1));
+        self.remove_use(place, extent);
+    }
+
+    pub(crate) fn share_content(&mut self, file: File) {
+        let key = schema::shares(file.content);
+        self.store.put(&key, &(self.store.get(&key).unwrap_or(0) + 1));
+    }
+
+    pub(crate) fn release_content(&mut self, file: File) {
+        let key = schema::shares(file.content);
+        match self.store.get(&key) {
+            None => self.discard(&Garbage::Extents(file.content)),
+            Some(1) => self.store.remove(&key),
+            Some(shares) => self.store.put(&key, &(shares - 1)),
+        }
+    }
+
+    /// Passes a file's replication on to its chunks. A chunk that others use too is never lowered.
+    pub(crate) fn replicate_content(&mut self, file: File, extents: &[Extent]) {
+        let shared = self.store.get(&schema::shares(file.content)).is_some();
+        let mut bytes = BTreeMap::new();
+        for extent in extents {
+            *bytes.entry(extent.chunk).or_insert(0) += u64::from(extent.length);
+        }
+        for (id, bytes) in bytes {
+            self.update_chunk(id, |chunk| {
+                if file.replication > chunk.replication || (!shared && chunk.live_bytes == bytes) {
+                    chunk.replication = file.replication;
+                }
+            });
+        }
+    }
+
+    /// Returns whether any extent has moved.
+    pub(crate) fn relocate(&mut self, from: Extent, to: Extent) -> Outcome {
+        self.check_open(&[to])?;
+        let is_copy = from.length == to.length && from.chunk != to.chunk;
+        ensure!(is_copy, InvalidArgument, "A relocation needs an equal length in another chunk");
+        let replication = self.chunk(from.chunk).map_or(0, |chunk| chunk.replication);
+        let uses =
+            self.uses(from.chunk, from.offset).take_while(|(_, old)| old.offset < from.end());
+        let within = uses.filter(|(_, old)| old.end() <= from.end());
+        let moving: Vec<_> = within.take(COPIED_EXTENTS_MAX).collect();
+        for &(place, old) in &moving {
+            let offset = to.offset + (old.offset - from.offset);
+            self.put_extent(place, Extent { chunk: to.chunk, offset, ..old }, replication);
+            self.remove_use(place, old);
+        }
+        Ok(Done::Bool(!moving.is_empty()))
+    }
+}

@@ -1,0 +1,144 @@
+//! Changes of owners, permissions, times, replication and quotas.
+
+use crate::access::WRITE;
+use crate::acl::AclChange;
+use crate::command::{Caller, DONE, Done, Outcome};
+use crate::error::{Result, ensure, error};
+use crate::inode::{Directory, File, Inode, Kind};
+use crate::state::Namespace;
+use crate::trail::{NAME_BYTES_MAX, Trail};
+
+const REPLICATION_MAX: u16 = 512;
+
+pub(super) fn check_replication(replication: u16, path: &str) -> Result<()> {
+    ensure!(replication > 0, InvalidArgument, "The replication of {path} must be at least 1");
+    ensure!(
+        replication <= REPLICATION_MAX,
+        Other,
+        "Requested replication factor of {replication} exceeds maximum of {REPLICATION_MAX} for {path}"
+    );
+    Ok(())
+}
+
+/// Checks the name of a user or group.
+pub(super) fn check_principal(name: &str) -> Result<()> {
+    let short = name.len() <= NAME_BYTES_MAX;
+    ensure!(short, InvalidArgument, "A user or group name has more than {NAME_BYTES_MAX} bytes");
+    Ok(())
+}
+
+impl Trail<'_> {
+    /// The target, which the caller must own.
+    pub(super) fn owned(&self, caller: &Caller) -> Result<&Inode> {
+        let path = self.path();
+        let inode = self
+            .target()
+            .ok_or_else(|| error!(NotFound, "Directory/File does not exist {path}"))?;
+        caller.check_owner(inode, path).map(|()| inode)
+    }
+
+    pub(super) fn directory(&self) -> Result<Directory> {
+        let directory = self.existing()?.directory();
+        directory.ok_or_else(|| error!(NotDirectory, "{} (is not a directory)", self.path()))
+    }
+}
+
+impl Namespace {
+    pub(super) fn set_owner(
+        &mut self,
+        caller: &Caller,
+        trail: Trail<'_>,
+        owner: Option<&String>,
+        group: Option<&String>,
+    ) -> Outcome {
+        let (inode, user) = (trail.owned(caller)?, &caller.user);
+        let (owner, group) = (owner.unwrap_or(&inode.owner), group.unwrap_or(&inode.group));
+        check_principal(owner).and(check_principal(group))?;
+        ensure!(caller.acts_for(owner), Denied, "Non-super user cannot change owner: user={user}");
+        let member = caller.superuser || *group == inode.group || caller.groups.contains(group);
+        ensure!(member, Denied, "User {user} does not belong to {group}");
+        let names = (owner.clone(), group.clone());
+        self.update(trail, |inode| (inode.owner, inode.group) = names);
+        DONE
+    }
+
+    pub(super) fn set_permission(
+        &mut self,
+        caller: &Caller,
+        trail: Trail<'_>,
+        bits: u16,
+    ) -> Outcome {
+        trail.owned(caller)?;
+        self.update(trail, |inode| inode.permission = bits & 0o1777);
+        DONE
+    }
+
+    pub(super) fn set_acl(
+        &mut self,
+        caller: &Caller,
+        trail: Trail<'_>,
+        change: &AclChange,
+    ) -> Outcome {
+        let (inode, path) = (trail.owned(caller)?, trail.path());
+        change.entries().iter().try_for_each(|entry| check_principal(&entry.name))?;
+        let (permission, acl) = change.apply(inode.permission, &inode.acl)?;
+        let fits = inode.is_directory() || acl.iter().all(|entry| !entry.default);
+        ensure!(fits, Acl, "Invalid ACL: only directories may have a default ACL. Path: {path}");
+        self.update(trail, |inode| (inode.permission, inode.acl) = (permission, acl));
+        DONE
+    }
+
+    pub(super) fn set_times(
+        &mut self,
+        caller: &Caller,
+        trail: Trail<'_>,
+        modified_ms: Option<i64>,
+        accessed_ms: Option<i64>,
+    ) -> Outcome {
+        let path = trail.path();
+        ensure!(trail.target().is_some(), NotFound, "File/Directory {path} does not exist.");
+        caller.check(trail.existing()?, WRITE, path)?;
+        self.update(trail, |inode| {
+            inode.modified_ms = modified_ms.unwrap_or(inode.modified_ms);
+            inode.accessed_ms = accessed_ms.unwrap_or(inode.accessed_ms);
+        });
+        DONE
+    }
+
+    pub(super) fn set_replication(
+        &mut self,
+        caller: &Caller,
+        trail: Trail<'_>,
+        replication: u16,
+    ) -> Outcome {
+        check_replication(replication, trail.path())?;
+        if trail.existing()?.is_directory() {
+            return Ok(Done::Bool(false));
+        }
+        let file = File { replication, ..trail.file(caller, WRITE)? };
+        trail.check_quota(Kind::File(file).usage(), &[])?;
+        let extents = self.all_extents(&[file])?;
+        self.update(trail, |inode| inode.kind = Kind::File(file));
+        self.replicate_content(file, &extents);
+        DONE
+    }
+
+    pub(super) fn set_quota(
+        &mut self,
+        caller: &Caller,
+        trail: Trail<'_>,
+        names: Option<Option<u64>>,
+        space: Option<Option<u64>>,
+    ) -> Outcome {
+        caller.check_superuser(if space.is_some() { "setSpaceQuota" } else { "setQuota" })?;
+        let old = trail.directory()?;
+        let (name_quota, space_quota) =
+            (names.unwrap_or(old.name_quota), space.unwrap_or(old.space_quota));
+        self.set_directory(trail, Directory { name_quota, space_quota, ..old });
+        DONE
+    }
+
+    pub(super) fn set_directory(&mut self, trail: Trail<'_>, directory: Directory) {
+        self.update(trail, |inode| inode.kind = Kind::Directory(directory));
+    }
+}

@@ -1,0 +1,140 @@
+//! New files and directories, with their missing parents.
+
+use super::attributes::check_replication;
+use crate::access::{READ, WRITE};
+use crate::acl;
+use crate::command::{Caller, CreateOptions, DONE, Edit, Mode, Outcome};
+use crate::error::{Result, ensure};
+use crate::extent::Extent;
+use crate::inode::{Directory, File, Inode, Kind, Usage};
+use crate::state::Namespace;
+use crate::trail::Trail;
+
+/// HDFS's lower limit. It keeps the list of block digests in a file checksum short.
+const BLOCK_BYTES_MIN: u64 = 1 << 20;
+
+impl Trail<'_> {
+    /// Returns the attributes of the new file, which has no content yet.
+    pub(crate) fn check_create(
+        &self,
+        caller: &Caller,
+        options: CreateOptions,
+        length: u64,
+    ) -> Result<File> {
+        let (path, CreateOptions { replication, block_size, .. }) = (self.path(), options);
+        check_replication(replication, path)?;
+        check_block_size(block_size)?;
+        let is_directory = self.target().is_some_and(Inode::is_directory);
+        ensure!(!is_directory, Exists, "{path} already exists as a directory");
+        self.check_entry(caller)?;
+        if let Some(old) = self.target() {
+            ensure!(options.overwrite, Exists, "{path} already exists");
+            caller.check(old, WRITE, path)?;
+        }
+        if !options.parents {
+            self.check_parent_exists()?;
+        }
+        let file = File { content: 0, length, replication, block_size };
+        self.check_quota(Kind::File(file).usage(), &[]).map(|()| file)
+    }
+}
+
+fn check_block_size(bytes: u64) -> Result<()> {
+    ensure!(
+        bytes.is_multiple_of(512),
+        InvalidArgument,
+        "Invalid values: dfs.bytes-per-checksum (=512) must divide block size (={bytes})."
+    );
+    ensure!(
+        bytes >= BLOCK_BYTES_MIN,
+        Other,
+        "The block size {bytes} is less than {BLOCK_BYTES_MIN}"
+    );
+    Ok(())
+}
+
+impl Namespace {
+    pub(super) fn create(
+        &mut self,
+        edit: &Edit,
+        trail: Trail<'_>,
+        options: CreateOptions,
+        extents: &[Extent],
+    ) -> Outcome {
+        let file = trail.check_create(&edit.caller, options, Extent::total(extents))?;
+        self.check_open(extents)?;
+        let file = self.new_content(file, extents);
+        self.add_new(edit, trail, options.mode, Kind::File(file))
+    }
+
+    pub(super) fn clone_file(
+        &mut self,
+        edit: &Edit,
+        source: &Trail<'_>,
+        destination: &str,
+    ) -> Outcome {
+        let file @ File { replication, block_size, .. } = source.file(&edit.caller, READ)?;
+        let mode = source.existing()?.permission.into();
+        let options = CreateOptions { mode, replication, block_size, ..CreateOptions::default() };
+        let trail = self.trail(&edit.caller, destination)?;
+        trail.check_create(&edit.caller, options, file.length)?;
+        let file = self.new_content(file, &self.all_extents(&[file])?);
+        self.add_new(edit, trail, mode, Kind::File(file))
+    }
+
+    pub(super) fn make_directory(&mut self, edit: &Edit, trail: Trail<'_>, mode: Mode) -> Outcome {
+        if let Some(inode) = trail.target() {
+            ensure!(inode.is_directory(), Exists, "Path is not a directory: {}", trail.path());
+            return DONE;
+        }
+        trail.check_entry(&edit.caller)?;
+        trail.check_quota(Kind::empty_directory().usage(), &[])?;
+        self.add_new(edit, trail, mode, Kind::empty_directory())
+    }
+
+    /// Missing parents pass on the group and the default ACL unchanged, so the deepest existing one decides.
+    fn add_new(&mut self, edit: &Edit, trail: Trail<'_>, mode: Mode, kind: Kind) -> Outcome {
+        let parent = trail.parent()?.0;
+        let inode = self.new_inode(edit, parent, mode, kind);
+        let parents_mode = if inode.is_directory() { mode } else { parent.permission.into() };
+        self.attach(edit, trail, inode, parents_mode)
+    }
+
+    /// Puts an inode at the end of a checked trail. Missing parents are built from the bottom up, with `mode` plus the
+    /// owner's right to add entries.
+    pub(super) fn attach(
+        &mut self,
+        edit: &Edit,
+        trail: Trail<'_>,
+        mut inode: Inode,
+        mode: Mode,
+    ) -> Outcome {
+        let [masked, unmasked] = [mode.masked, mode.unmasked].map(|bits| bits & 0o777 | 0o300);
+        for step in trail.steps[trail.level() + 1..].iter().rev() {
+            let usage = Usage { directories: inode.usage().directories + 1, ..inode.usage() };
+            let kind = Kind::Directory(Directory { children: 1, usage, ..Directory::default() });
+            let parent = self.new_inode(edit, trail.parent()?.0, Mode { masked, unmasked }, kind);
+            self.set_entry(parent.id, step.name, Some(inode));
+            inode = parent;
+        }
+        self.overwrite(trail, Some(inode), edit.unix_ms);
+        DONE
+    }
+
+    fn new_inode(&mut self, edit: &Edit, parent: &Inode, mode: Mode, kind: Kind) -> Inode {
+        let is_directory = matches!(kind, Kind::Directory(_));
+        let inherited = acl::inherit(&parent.acl, mode.unmasked, is_directory);
+        let (permission, acl) = inherited.unwrap_or((mode.masked, Vec::new()));
+        Inode {
+            born: 0,
+            id: self.new_id(),
+            owner: edit.caller.user.clone(),
+            group: parent.group.clone(),
+            permission: permission & if is_directory { 0o1777 } else { 0o777 },
+            acl,
+            modified_ms: edit.unix_ms,
+            accessed_ms: if is_directory { 0 } else { edit.unix_ms },
+            kind,
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Changes of a file's content: append, record append (GFS paper, 3.3), concatenation and truncation.
+
+use std::collections::BTreeSet;
+
+use crate::access::{READ, WRITE};
+use crate::command::{CallId, Caller, DONE, Done, Edit, Outcome};
+use crate::error::{Result, ensure};
+use crate::extent::Extent;
+use crate::inode::{File, Kind};
+use crate::schema;
+use crate::state::Namespace;
+use crate::trail::Trail;
+
+/// The names in the paths of a concatenation's sources, in total. This bounds its pause.
+const SOURCE_NAMES_MAX: usize = 50_000;
+
+impl Trail<'_> {
+    pub(crate) fn check_append(&self, caller: &Caller) -> Result<File> {
+        let path = self.path();
+        ensure!(self.target().is_some(), NotFound, "File {path} not found.");
+        let is_file = !self.existing()?.is_directory();
+        ensure!(
+            is_file,
+            Exists,
+            "Cannot append to directory {path}; already exists as a directory."
+        );
+        self.file(caller, WRITE)
+    }
+
+    fn check_growth(&self, file: File, extents: &[Extent], leaving: &[Trail<'_>]) -> Result<()> {
+        let length = file.length + Extent::total(extents);
+        self.check_quota(Kind::File(File { length, ..file }).usage(), leaving)
+    }
+}
+
+impl Namespace {
+    pub(super) fn append(
+        &mut self,
+        edit: &Edit,
+        trail: Trail<'_>,
+        record: Option<CallId>,
+        extents: &[Extent],
+    ) -> Outcome {
+        let (file, id) = (trail.check_append(&edit.caller)?, trail.existing()?.id);
+        if let Some(done) = record.and_then(|record| self.earlier_record(id, record)) {
+            return Ok(done);
+        }
+        trail.check_growth(file, extents, &[])?;
+        self.check_open(extents)?;
+        if let Some(CallId { client, sequence }) = record {
+            self.store.put(&schema::writers(id).number(client), &(sequence, file.length));
+        }
+        let longer = self.extend_content(file, extents);
+        self.set_content(edit, trail, longer);
+        Ok(Done::Appended { offset: file.length, duplicate: false })
+    }
+
+    pub(crate) fn earlier_record(&self, file_id: u64, record: CallId) -> Option<Done> {
+        let (latest, offset) = self.store.get(&schema::writers(file_id).number(record.client))?;
+        (record.sequence <= latest).then_some(Done::Appended { offset, duplicate: true })
+    }
+
+    pub(super) fn truncate(&mut self, edit: &Edit, trail: Trail<'_>, length: u64) -> Outcome {
+        let file = trail.file(&edit.caller, WRITE)?;
+        ensure!(
+            length <= file.length,
+            InvalidArgument,
+            "Cannot truncate to a larger file size. Current size: {}, truncate size: {length}.",
+            file.length
+        );
+        if length < file.length {
+            let shorter = self.new_content(file, &self.all_extents(&[File { length, ..file }])?);
+            self.set_content(edit, trail, shorter);
+            self.release_content(file);
+        }
+        DONE
+    }
+
+    pub(super) fn concat(&mut self, edit: &Edit, trail: Trail<'_>, paths: &[String]) -> Outcome {
+        let file = trail.file(&edit.caller, WRITE)?;
+        let (sources, files) = self.concat_sources(&edit.caller, trail.path(), paths)?;
+        let extents = self.all_extents(&files)?;
+        trail.check_growth(file, &extents, &sources)?;
+        let longer = self.extend_content(file, &extents);
+        self.set_content(edit, trail, longer);
+        for source in sources {
+            self.overwrite(self.follow(source.steps), None, edit.unix_ms);
+        }
+        DONE
+    }
+
+    fn concat_sources<'a>(
+        &self,
+        caller: &Caller,
+        target: &str,
+        paths: &'a [String],
+    ) -> Result<(Vec<Trail<'a>>, Vec<File>)> {
+        let names: usize = paths.iter().map(|path| path.matches('/').count()).sum();
+        ensure!(
+            names <= SOURCE_NAMES_MAX,
+            InvalidArgument,
+            "concat: too many sources for one call"
+        );
+        let mut seen = BTreeSet::new();
+        let sources = paths.iter().map(|path| {
+            let source = self.trail(caller, path)?;
+            let (file, path) = (source.file(caller, READ)?, source.path());
+            source.check_entry(caller)?;
+            ensure!(
+                path != target,
+                InvalidArgument,
+                "concat: the src file {path} is the same with the target file {path}"
+            );
+            ensure!(
+                seen.insert(path),
+                InvalidArgument,
+                "concat: at least two of the source files are the same"
+            );
+            Ok((source, file))
+        });
+        sources.collect()
+    }
+
+    fn set_content(&mut self, edit: &Edit, trail: Trail<'_>, file: File) {
+        self.update(trail, |inode| {
+            (inode.kind, inode.modified_ms) = (Kind::File(file), edit.unix_ms)
+        });
+    }
+}

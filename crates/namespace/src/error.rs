@@ -1,0 +1,84 @@
+//! Refusals. Where HDFS has a message, ours has the same words, because clients search for them.
+
+use std::fmt;
+
+use crate::codec::{fields, variants};
+
+/// Why a command or query was refused.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Error {
+    /// The cause, for programs.
+    pub kind: ErrorKind,
+    /// The cause, for people.
+    pub message: String,
+}
+fields!(Error: kind, message);
+
+/// The cause of a refusal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ErrorKind {
+    /// The path does not exist, or is a directory where a file is needed.
+    NotFound,
+    /// The name is taken.
+    Exists,
+    /// A directory is needed, but the path is a file.
+    NotDirectory,
+    /// The directory has entries.
+    NotEmpty,
+    /// The caller lacks permission.
+    Denied,
+    /// The path is not a legal name.
+    InvalidPath,
+    /// An argument does not fit the file.
+    InvalidArgument,
+    /// A name is too long.
+    NameTooLong,
+    /// A directory would exceed its quota of names.
+    NameQuota,
+    /// A directory would exceed its quota of bytes.
+    SpaceQuota,
+    /// The access control list is invalid.
+    Acl,
+    /// A snapshot is missing or in the way.
+    Snapshot,
+    /// The path lies in a snapshot.
+    ReadOnly,
+    /// An extent lies in a sealed or unknown chunk. The bytes must be written to another chunk. This refusal does not
+    /// use up the request's id.
+    Fenced,
+    /// Any other cause, such as a limit.
+    Other,
+}
+variants!(ErrorKind:
+    1 NotFound, 2 Exists, 3 NotDirectory, 4 NotEmpty, 5 Denied, 6 InvalidPath, 7 InvalidArgument,
+    8 NameTooLong, 9 NameQuota, 10 SpaceQuota, 11 Acl, 12 Snapshot, 13 ReadOnly, 14 Fenced, 15 Other,
+);
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+/// Builds an error from a kind and a formatted message.
+macro_rules! error {
+    ($kind:ident, $($message:tt)+) => {
+        $crate::error::Error { kind: $crate::error::ErrorKind::$kind, message: format!($($message)+) }
+    };
+}
+
+/// Returns an error unless the condition holds.
+macro_rules! ensure {
+    ($condition:expr, $($error:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err($crate::error::error!($($error)+));
+        }
+    };
+}
+
+pub(crate) use {ensure, error};

@@ -1,0 +1,117 @@
+//! Incremental garbage collection (GFS paper, 4.4). Deleting a tree or a snapshot only pushes a task onto a stack. Each
+//! step frees one row, so no command pauses for long. The stack makes the work depth first, which keeps it small.
+
+use crate::inode::{Inode, Kind};
+use crate::schema::{self, Expunge, Garbage};
+use crate::state::Namespace;
+
+impl Namespace {
+    /// The time of day from which a `Collect` has work to do. It is 0 if garbage is waiting.
+    pub fn collect_due_ms(&self) -> Option<i64> {
+        let waiting = self.store.count(&schema::garbage()) > 0;
+        if waiting { Some(0) } else { Some(self.next_expiry()?.0) }
+    }
+
+    /// Frees everything below an inode that has left the tree and the trash.
+    pub(crate) fn destroy(&mut self, inode: &Inode) {
+        let Kind::File(file) = inode.kind else { return self.discard(&Garbage::Entries(inode.id)) };
+        if self.store.first(schema::writers(inode.id)).is_some() {
+            self.discard(&Garbage::Writers(inode.id));
+        }
+        self.release_content(file);
+    }
+
+    /// With the time of day, this also frees expired trash.
+    pub(crate) fn collect(&mut self, steps: usize, unix_ms: Option<i64>) {
+        for _ in 0..steps {
+            match self.pop_garbage() {
+                Some(garbage) => _ = self.step(garbage),
+                None if unix_ms.and_then(|now| self.expire_one(now)).is_some() => {}
+                None => break,
+            }
+        }
+    }
+
+    fn pop_garbage(&mut self) -> Option<Garbage> {
+        let top = self.store.count(&schema::garbage()).checked_sub(1)?;
+        self.store.take(&schema::garbage().number(top))
+    }
+
+    /// Handles the task's next row and pushes the rest back. Returns `None` if no row was left.
+    fn step(&mut self, garbage: Garbage) -> Option<()> {
+        match garbage {
+            Garbage::Entries(directory) => self.free_entry(directory),
+            Garbage::Extents(content) => self.free_extent(content),
+            Garbage::Writers(file) => self.free_writer(file),
+            Garbage::OldEntries { directory, start } => self.sweep_old_entry(directory, &start),
+            Garbage::Trash(expunge) => self.sweep_trash(expunge),
+        }
+    }
+
+    fn free_entry(&mut self, directory: u64) -> Option<()> {
+        let row = self.store.first(schema::entries(directory))?;
+        let (name, inode) = (row.name().to_owned(), row.value());
+        self.discard(&Garbage::Entries(directory));
+        self.preserve(directory, &name, &inode);
+        self.set_entry(directory, &name, None);
+        self.destroy(&inode);
+        Some(())
+    }
+
+    fn free_extent(&mut self, content: u64) -> Option<()> {
+        let row = self.store.first(schema::extents(content))?;
+        self.remove_extent((content, row.key()), row.value());
+        self.discard(&Garbage::Extents(content));
+        Some(())
+    }
+
+    fn free_writer(&mut self, file: u64) -> Option<()> {
+        let writer = self.store.first(schema::writers(file))?.key();
+        self.store.remove(&schema::writers(file).number(writer));
+        self.discard(&Garbage::Writers(file));
+        Some(())
+    }
+
+    fn sweep_old_entry(&mut self, directory: u64, start: &[u8]) -> Option<()> {
+        let row = self.store.scan(schema::old_entries(directory), start).next()?;
+        let (inode, replaced) = (row.value(), row.number_after_name());
+        let (key, start) = (schema::old_entries(directory).bytes(row.suffix), after(row.suffix));
+        self.discard(&Garbage::OldEntries { directory, start });
+        if !self.is_pinned(directory, inode.born..replaced) {
+            self.store.remove(&key);
+            match inode.kind {
+                Kind::File(file) => self.release_content(file),
+                Kind::Directory(_) => self.unpin(inode.id, replaced),
+            }
+        }
+        Some(())
+    }
+
+    fn sweep_trash(&mut self, expunge: Expunge) -> Option<()> {
+        let row = self.store.scan(schema::trash_below(&expunge.path), &expunge.start).next()?;
+        let (id, start) = (!row.number_after_name(), after(row.suffix));
+        let selected = id <= expunge.id_max && expunge.user.iter().all(|user| *user == row.value());
+        self.discard(&Garbage::Trash(Expunge { start, ..expunge }));
+        if selected { self.free_trash(id) } else { Some(()) }
+    }
+
+    /// The time and id of the trash entry that expires first.
+    fn next_expiry(&self) -> Option<(i64, u64)> {
+        Some(self.store.first(schema::expiries())?.key())
+    }
+
+    fn expire_one(&mut self, unix_ms: i64) -> Option<()> {
+        let (_, id) = self.next_expiry().filter(|(expires_ms, _)| *expires_ms <= unix_ms)?;
+        self.free_trash(id)
+    }
+
+    fn free_trash(&mut self, id: u64) -> Option<()> {
+        let entry = self.take_from_trash(id)?;
+        self.destroy(&entry.inode);
+        Some(())
+    }
+}
+
+fn after(suffix: &[u8]) -> Vec<u8> {
+    [suffix, &[0]].concat()
+}

@@ -1,0 +1,149 @@
+//! The attributes of files and directories. There are no hard links, so an inode is stored in its directory entry.
+
+use crate::acl::AclEntry;
+use crate::codec::{fields, variants};
+
+/// A file or directory.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Inode {
+    /// The epoch in which this version of the entry was written (see `versions.rs`).
+    pub(crate) born: u64,
+    /// The file id. It survives renames and is never reused.
+    pub id: u64,
+    /// The owning user.
+    pub owner: String,
+    /// The owning group.
+    pub group: String,
+    /// POSIX permission bits and the sticky bit. With an access ACL, the group's bits are the mask.
+    pub permission: u16,
+    /// The ACL entries that the permission bits cannot express, in canonical order.
+    pub acl: Vec<AclEntry>,
+    /// The time of the last change of content or entries.
+    pub modified_ms: i64,
+    /// The access time. Reads do not update it.
+    pub accessed_ms: i64,
+    /// What is specific to files or directories.
+    pub kind: Kind,
+}
+fields!(Inode: born, id, owner, group, permission, acl, modified_ms, accessed_ms, kind);
+
+/// The type of an inode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// A file.
+    File(File),
+    /// A directory.
+    Directory(Directory),
+}
+variants!(Kind: 1 File(file), 2 Directory(directory),);
+
+/// The attributes of a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct File {
+    /// The file consists of the first `length` bytes of this list of extents (see `contents.rs`).
+    pub(crate) content: u64,
+    /// The number of bytes.
+    pub length: u64,
+    /// The wanted number of replicas.
+    pub replication: u16,
+    /// HDFS's block size.
+    pub block_size: u64,
+}
+fields!(File: content, length, replication, block_size);
+
+/// The attributes of a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Directory {
+    /// The number of entries.
+    pub children: u64,
+    /// The totals of the subtree, including this directory.
+    pub usage: Usage,
+    /// The limit of `usage.names()`.
+    pub name_quota: Option<u64>,
+    /// The limit of `usage.space`.
+    pub space_quota: Option<u64>,
+    /// Whether snapshots can be taken.
+    pub snapshottable: bool,
+}
+fields!(Directory: children, usage, name_quota, space_quota, snapshottable);
+
+/// The totals of a subtree. What only snapshots or the trash hold is not counted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Usage {
+    /// The number of files.
+    pub files: u64,
+    /// The number of directories.
+    pub directories: u64,
+    /// The sum of the files' lengths.
+    pub length: u64,
+    /// The sum of each file's length times its replication.
+    pub space: u64,
+    /// The number of snapshots.
+    pub snapshots: u64,
+}
+fields!(Usage: files, directories, length, space, snapshots);
+
+impl Usage {
+    /// The number of files and directories.
+    pub fn names(self) -> u64 {
+        self.files + self.directories
+    }
+
+    /// The totals after the part `old` has become `new`. Clones make huge sums cheap, so sums of bytes wrap.
+    pub(crate) fn replacing(self, old: Self, new: Self) -> Self {
+        Self {
+            files: self.files - old.files + new.files,
+            directories: self.directories - old.directories + new.directories,
+            length: self.length.wrapping_sub(old.length).wrapping_add(new.length),
+            space: self.space.wrapping_sub(old.space).wrapping_add(new.space),
+            snapshots: self.snapshots - old.snapshots + new.snapshots,
+        }
+    }
+
+    pub(crate) fn of(inode: Option<&Inode>) -> Self {
+        inode.map(Inode::usage).unwrap_or_default()
+    }
+}
+
+impl Kind {
+    pub(crate) fn empty_directory() -> Self {
+        let usage = Usage { directories: 1, ..Usage::default() };
+        Self::Directory(Directory { usage, ..Directory::default() })
+    }
+
+    pub(crate) fn usage(self) -> Usage {
+        match self {
+            Self::Directory(directory) => directory.usage,
+            Self::File(File { length, replication, .. }) => {
+                let space = length.saturating_mul(replication.into());
+                Usage { files: 1, length, space, ..Usage::default() }
+            }
+        }
+    }
+}
+
+impl Inode {
+    /// The file's attributes, if this is a file.
+    pub fn file(&self) -> Option<File> {
+        if let Kind::File(file) = self.kind { Some(file) } else { None }
+    }
+
+    /// The directory's attributes, if this is a directory.
+    pub fn directory(&self) -> Option<Directory> {
+        if let Kind::Directory(directory) = self.kind { Some(directory) } else { None }
+    }
+
+    /// Whether this is a directory.
+    pub fn is_directory(&self) -> bool {
+        matches!(self.kind, Kind::Directory(_))
+    }
+
+    /// The totals of this file, or of this directory and everything below it.
+    pub fn usage(&self) -> Usage {
+        self.kind.usage()
+    }
+
+    pub(crate) fn has_children(&self) -> bool {
+        self.directory().is_some_and(|directory| directory.children > 0)
+    }
+}

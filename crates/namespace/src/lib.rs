@@ -1,0 +1,43 @@
+//! The metadata of the file system, as a deterministic state machine (GFS paper, 2.6).
+//!
+//! A file is a list of [`Extent`]s in append-only chunks. A writer first syncs the bytes on all replicas, and then makes
+//! them visible with one [`Command`]. That command fails if the chunk has been sealed in the meantime.
+//!
+//! | layer | files |
+//! | --- | --- |
+//! | interface | `command.rs`, `query.rs`, `error.rs`, `inode.rs`, `extent.rs`, `machine.rs` |
+//! | operations | `edits/`, `reading.rs`, `retries.rs`, `garbage.rs` |
+//! | paths and permissions | `trail.rs`, `access.rs`, `acl.rs` |
+//! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `chunks.rs` |
+//! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
+
+mod access;
+mod acl;
+mod chunks;
+mod codec;
+mod command;
+mod contents;
+mod edits;
+mod error;
+mod extent;
+mod garbage;
+mod inode;
+mod machine;
+mod query;
+mod reading;
+mod retries;
+mod schema;
+mod state;
+mod store;
+mod trail;
+mod versions;
+
+pub use acl::{AclChange, AclEntry, AclTag, parse_rwx};
+pub use command::{
+    CallId, Caller, Change, Command, CreateOptions, Done, Edit, Event, Mode, Outcome, RenameMode,
+};
+pub use error::{Error, ErrorKind};
+pub use extent::{Chunk, ChunkId, Extent};
+pub use inode::{Directory, File, Inode, Kind, Usage};
+pub use query::{Answer, Ask, Query, Slice, Trashed, WalkedFile};
+pub use state::Namespace;

@@ -1,0 +1,152 @@
+//! The entry point for commands, and the formats of commands and snapshots.
+//!
+//! A snapshot is a header frame (version, counters, checksum), a frame for each page, and an empty frame. Restoring
+//! reads nothing beyond that, so the snapshot can be part of a larger one.
+
+use std::io::Read;
+
+use quorate_contracts::{
+    BadSnapshot, LogIndex, Malformed, Progress, StateMachine, Wire, WireReader, WireWriter,
+};
+
+use crate::codec::Field;
+use crate::command::{Command, DONE, Done, Edit, Event, Outcome};
+use crate::error::{Error, error};
+use crate::extent::{Chunk, ChunkId, Extent};
+use crate::query::{Answer, Query};
+use crate::schema::OUTCOMES;
+use crate::state::Namespace;
+use crate::store::{Store, hash, read_frame, write_frame};
+
+const FORMAT: u8 = 1;
+
+/// Every command takes this many steps of garbage collection, so small deletions finish at once.
+const STEPS_PER_COMMAND: usize = 32;
+
+/// The steps of a `Collect`. They take a few milliseconds.
+const STEPS_PER_COLLECT: usize = 2_048;
+
+impl Namespace {
+    /// Applies a command.
+    pub fn execute(&mut self, command: &Command, events: &mut Vec<Event>) -> Outcome {
+        let outcome = match command {
+            Command::Edit(edit) => self.edit_once(edit),
+            Command::Allocate { replication } => Ok(Done::Chunk(self.allocate(*replication))),
+            Command::Seal { chunks } => {
+                chunks.iter().for_each(|&chunk| self.seal(chunk));
+                DONE
+            }
+            Command::Relocate { from, to } => self.relocate(*from, *to),
+            Command::SkipIds => {
+                self.counters.chunk += 1 << 32;
+                self.counters.id += 1 << 32;
+                DONE
+            }
+            Command::Collect { unix_ms } => {
+                self.collect(STEPS_PER_COLLECT, Some(*unix_ms));
+                DONE
+            }
+        };
+        self.collect(STEPS_PER_COMMAND, None);
+        events.append(&mut self.events);
+        outcome
+    }
+
+    fn hash(&self, except: Option<usize>) -> u64 {
+        hash(self.store.digest(except), &self.counters.encoded())
+    }
+
+    fn restore_header(&mut self, mut frame: &[u8]) -> Result<(), BadSnapshot> {
+        let found = u32::get(&mut frame).map_err(damaged)?;
+        if found != FORMAT.into() {
+            return Err(BadSnapshot::Version { found, known: FORMAT.into() });
+        }
+        let (counters, checksum) = Field::decoded(frame).map_err(damaged)?;
+        (self.store, self.counters, self.restoring) = (Store::default(), counters, Some(checksum));
+        Ok(())
+    }
+
+    fn finish_restoring(&mut self) -> Result<Progress, BadSnapshot> {
+        let matches = self.restoring.take() == Some(self.hash(None));
+        matches.then_some(Progress::Done).ok_or(BadSnapshot::Malformed("wrong checksum"))
+    }
+}
+
+fn damaged(Malformed(what): Malformed) -> BadSnapshot {
+    BadSnapshot::Malformed(what)
+}
+
+impl StateMachine for Namespace {
+    type Outcome = Outcome;
+    type Event = Event;
+
+    fn apply(&mut self, _: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
+        let command = Command::decode(&mut WireReader::from_slice(command));
+        self.execute(&command.map_err(|why| error!(Other, "The command is {why}"))?, events)
+    }
+
+    fn digest(&self) -> u64 {
+        self.hash(Some(OUTCOMES))
+    }
+
+    fn begin_snapshot(&mut self) {
+        let mut header = Vec::new();
+        write_frame(&mut header, |out| (FORMAT, (self.counters, self.hash(None))).put(out));
+        self.saving = (header, self.store.image());
+    }
+
+    fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
+        let ((header, image), end) = (&mut self.saving, out.len().saturating_add(bytes));
+        out.append(header);
+        while image.write_page(out) {
+            if out.len() >= end {
+                return Progress::More;
+            }
+        }
+        self.saving = Default::default();
+        write_frame(out, |_| {});
+        Progress::Done
+    }
+
+    fn restore_slice(
+        &mut self,
+        reader: &mut dyn Read,
+        bytes: usize,
+    ) -> Result<Progress, BadSnapshot> {
+        let mut taken = 0;
+        while taken <= bytes {
+            let frame = read_frame(reader)?;
+            match self.restoring {
+                None => self.restore_header(&frame)?,
+                Some(_) if frame.is_empty() => return self.finish_restoring(),
+                Some(_) => self.store.load_page(&frame).map_err(damaged)?,
+            }
+            taken += frame.len();
+        }
+        Ok(Progress::More)
+    }
+
+    fn snapshot_bytes_estimate(&self) -> u64 {
+        self.store.encoded_bytes()
+    }
+}
+
+/// In the log and in messages, a value is the format version and a byte string with its compact encoding.
+macro_rules! wire {
+    ($($type:ty),+) => {$(
+        impl Wire for $type {
+            fn encode(&self, out: &mut WireWriter) {
+                out.u8(FORMAT);
+                out.bytes(&self.encoded());
+            }
+
+            fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+                match input.u8()? {
+                    FORMAT => Self::decoded(input.bytes()?),
+                    _ => Err(Malformed("unknown version of the namespace's format")),
+                }
+            }
+        }
+    )+};
+}
+wire!(Command, Edit, Done, Error, Query, Answer, ChunkId, Chunk, Extent);

@@ -1,0 +1,147 @@
+//! Reads of the namespace and their answers. Long answers come in pages.
+
+use crate::codec::{fields, variants};
+use crate::command::{CallId, Caller, Change, Done, Edit};
+use crate::extent::{ChunkId, Extent};
+use crate::inode::Inode;
+
+/// A user's question about a path.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Query {
+    /// The user.
+    pub caller: Caller,
+    /// An absolute path, which may lead through `.snapshot`.
+    pub path: String,
+    /// What to read.
+    pub ask: Ask,
+}
+fields!(Query: caller, path, ask);
+
+impl Query {
+    /// Asks whether a `Create` or `Append` would be accepted, before its bytes are uploaded.
+    pub fn admit(edit: &Edit) -> Self {
+        let ask = Ask::Admit { id: edit.id, change: edit.change.clone() };
+        Self { caller: edit.caller.clone(), path: edit.path.clone(), ask }
+    }
+
+    /// The query for the page that follows `answer`, if there is one.
+    pub fn next_page(&self, answer: &Answer) -> Option<Self> {
+        let ask = match answer {
+            Answer::Listing { entries, remaining: 1.. } => {
+                Ask::List { after: entries.last()?.0.clone() }
+            }
+            Answer::Walked { next, .. } => Ask::Walk { after: next.clone()? },
+            Answer::Slice(slice) => slice.rest()?,
+            _ => return None,
+        };
+        Some(Self { caller: self.caller.clone(), path: self.path.clone(), ask })
+    }
+}
+
+/// What to read at a path.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Ask {
+    /// [`Answer::Status`].
+    Status,
+    /// [`Answer::Status`] for its totals. The caller must be able to list a directory.
+    Summary,
+    /// [`Answer::Status`], if the caller has these `rwx` bits.
+    Access { bits: u8 },
+    /// [`Answer::Listing`] of the names greater than `after`. A file lists itself with an empty name.
+    List { after: String },
+    /// [`Answer::Slice`] of a byte range, cut at the end of the file. With a `file_id`, any other file is not found.
+    Read { offset: u64, length: u64, file_id: Option<u64> },
+    /// [`Answer::Trash`]: the caller's entries that were at or below the path.
+    Trash,
+    /// [`Answer::Walked`]: the files at or below the path, depth first. `after` is empty for the first page.
+    Walk { after: String },
+    /// [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
+    Admit { id: Option<CallId>, change: Change },
+}
+variants!(Ask:
+    1 Status, 2 Summary, 3 Access { bits }, 4 List { after }, 5 Read { offset, length, file_id },
+    6 Trash, 7 Walk { after }, 8 Admit { id, change },
+);
+
+/// The answer to a query.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Answer {
+    /// The attributes at the path.
+    Status(Inode),
+    /// Up to 1,000 entries in the order of their names. `remaining` counts only as far as the end of the next page.
+    Listing { entries: Vec<(String, Inode)>, remaining: u64 },
+    /// A part of a file.
+    Slice(Slice),
+    /// Up to 10,000 trash entries, newest first.
+    Trash(Vec<Trashed>),
+    /// Some files, and the position of the next page.
+    Walked { files: Vec<WalkedFile>, next: Option<String> },
+    /// The upload can start, to chunks with this replication.
+    Admitted { replication: u16 },
+    /// The request has been applied before, so nothing needs to be uploaded.
+    Repeated(Done),
+}
+variants!(Answer:
+    1 Status(inode), 2 Listing { entries, remaining }, 3 Slice(slice), 4 Trash(entries),
+    5 Walked { files, next }, 6 Admitted { replication }, 7 Repeated(done),
+);
+
+/// A range of bytes in a file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Slice {
+    /// The file's id.
+    pub file_id: u64,
+    /// The length of the whole file.
+    pub file_length: u64,
+    /// The file's HDFS block size.
+    pub block_size: u64,
+    /// The start of the range.
+    pub offset: u64,
+    /// The length of the range.
+    pub length: u64,
+    /// The bytes from `offset` on. If the range has more than 16,384 extents, [`Query::next_page`] gives the rest.
+    pub extents: Vec<Extent>,
+}
+fields!(Slice: file_id, file_length, block_size, offset, length, extents);
+
+impl Slice {
+    fn rest(&self) -> Option<Ask> {
+        let covered = Extent::total(&self.extents);
+        let (offset, length) = (self.offset + covered, self.length - covered);
+        (length > 0).then_some(Ask::Read { offset, length, file_id: Some(self.file_id) })
+    }
+}
+
+/// A deleted file or directory that can still be restored.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Trashed {
+    /// Identifies the entry. Later deletions have greater ids.
+    pub id: u64,
+    /// Where it was.
+    pub path: String,
+    /// The user who deleted it. Only this user and superusers see the entry.
+    pub user: String,
+    /// When it was deleted.
+    pub deleted_ms: i64,
+    /// When it will be freed.
+    pub expires_ms: i64,
+    /// Its attributes.
+    pub inode: Inode,
+}
+fields!(Trashed: id, path, user, deleted_ms, expires_ms, inode);
+
+/// A file and its chunks, for `fsck`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WalkedFile {
+    /// The absolute path.
+    pub path: String,
+    /// The number of bytes.
+    pub length: u64,
+    /// The wanted number of replicas.
+    pub replication: u16,
+    /// The distinct chunks, in the order of their ids.
+    pub chunks: Vec<ChunkId>,
+}
+fields!(WalkedFile: path, length, replication, chunks);

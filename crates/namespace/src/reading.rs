@@ -1,0 +1,196 @@
+//! Answers queries, in the current tree and in snapshots.
+
+use std::collections::BTreeSet;
+
+use crate::access::{EXECUTE, READ};
+use crate::command::{CallId, Caller, Change};
+use crate::error::{Result, ensure, error};
+use crate::extent::Extent;
+use crate::inode::File;
+use crate::query::{Answer, Ask, Query, Slice, WalkedFile};
+use crate::schema;
+use crate::state::Namespace;
+use crate::trail::{SNAPSHOTS, open_file, steps};
+use crate::versions::{CURRENT, Version, successor};
+
+const PAGE_ENTRIES: usize = 1_000;
+const PAGE_EXTENTS: usize = 16_384;
+
+/// In place of an epoch, this marks a `.snapshot` directory. It has its parent's inode.
+const SNAPSHOT_LIST: u64 = CURRENT - 1;
+
+type Entries<'a> = Box<dyn Iterator<Item = (&'a str, Version)> + 'a>;
+
+impl Namespace {
+    /// Answers a query from the local state.
+    pub fn query(&self, query: &Query) -> Result<Answer> {
+        let Query { caller, path, ask } = query;
+        match ask {
+            Ask::Status | Ask::Summary | Ask::Access { .. } => self.status(query),
+            Ask::List { after } => self.list(query, after),
+            Ask::Read { offset, length, file_id } => self.read(query, *offset, *length, *file_id),
+            Ask::Trash => steps(path).map(|_| Answer::Trash(self.list_trash(caller, path))),
+            Ask::Walk { after } => self.walk(query, after),
+            Ask::Admit { id, change } => self.admit(query, *id, change),
+        }
+    }
+
+    fn status(&self, query: &Query) -> Result<Answer> {
+        let (inode, _) = self.find(query)?;
+        let wanted = match query.ask {
+            Ask::Access { bits } => bits,
+            Ask::Summary if inode.is_directory() => READ | EXECUTE,
+            _ => 0,
+        };
+        query.caller.check(&inode, wanted, &query.path).map(|()| Answer::Status(inode))
+    }
+
+    fn find(&self, Query { caller, path, ask }: &Query) -> Result<Version> {
+        let mut version = (self.root(), CURRENT);
+        for pair in steps(path)?.windows(2) {
+            if version.0.is_directory() {
+                caller.check(&version.0, EXECUTE, pair[0].path)?;
+            }
+            version = self.enter(&version, pair[1].name).ok_or_else(|| match ask {
+                Ask::List { .. } => error!(NotFound, "File {path} does not exist."),
+                Ask::Access { .. } => error!(NotFound, "Path not found: {path}"),
+                _ => error!(NotFound, "File does not exist: {path}"),
+            })?;
+            // A snapshot does not contain the snapshots of its subdirectories.
+            let nested = pair[1].name == SNAPSHOTS && pair[0].path.contains("/.snapshot/");
+            ensure!(!nested, NotFound, "File does not exist: {path}");
+        }
+        Ok(version)
+    }
+
+    fn enter(&self, (inode, epoch): &Version, name: &str) -> Option<Version> {
+        match (*epoch, name) {
+            (SNAPSHOT_LIST, _) => self.store.get(&schema::snapshots(inode.id).name(name)),
+            (_, SNAPSHOTS) => {
+                inode.directory()?.snapshottable.then(|| (inode.clone(), SNAPSHOT_LIST))
+            }
+            _ => self.child(inode.id, *epoch, name),
+        }
+    }
+
+    fn entries(
+        &self,
+        caller: &Caller,
+        (inode, epoch): &Version,
+        path: &str,
+        after: &str,
+    ) -> Result<Entries<'_>> {
+        caller.check(inode, READ | EXECUTE, path)?;
+        if *epoch != SNAPSHOT_LIST {
+            return Ok(Box::new(self.children(inode.id, *epoch, after)));
+        }
+        let snapshots = self.store.scan(schema::snapshots(inode.id), &successor(after));
+        Ok(Box::new(snapshots.map(|row| (row.name(), row.value()))))
+    }
+
+    fn list(&self, query: &Query, after: &str) -> Result<Answer> {
+        let version = self.find(query)?;
+        if !version.0.is_directory() {
+            return Ok(Answer::Listing { entries: vec![(String::new(), version.0)], remaining: 0 });
+        }
+        let mut all = self.entries(&query.caller, &version, &query.path, after)?;
+        let page = all.by_ref().take(PAGE_ENTRIES);
+        let entries = page.map(|(name, (inode, _))| (name.to_owned(), inode)).collect();
+        Ok(Answer::Listing { entries, remaining: all.take(PAGE_ENTRIES).count() as u64 })
+    }
+
+    fn read(
+        &self,
+        query: &Query,
+        offset: u64,
+        length: u64,
+        file_id: Option<u64>,
+    ) -> Result<Answer> {
+        let ((inode, _), path) = (self.find(query)?, &query.path);
+        let file = open_file(&inode, &query.caller, READ, path)?;
+        let same = file_id.is_none_or(|id| id == inode.id);
+        ensure!(same, NotFound, "File {path} was replaced; the old file does not exist any more");
+        let offset = offset.min(file.length);
+        let length = length.min(file.length - offset);
+        let extents = self.extents(file, offset..offset + length).take(PAGE_EXTENTS).collect();
+        let (file_id, file_length, block_size) = (inode.id, file.length, file.block_size);
+        Ok(Answer::Slice(Slice { file_id, file_length, block_size, offset, length, extents }))
+    }
+
+    /// `after` is the last visited path, relative to the top.
+    fn walk(&self, query: &Query, after: &str) -> Result<Answer> {
+        let (top, top_path) = (self.find(query)?, query.path.trim_end_matches('/'));
+        if let Some(file) = top.0.file() {
+            return Ok(Answer::Walked { files: vec![self.walked(top_path, file)], next: None });
+        }
+        let mut stack = self.resume_walk(&query.caller, top, top_path, after)?;
+        let (mut files, mut visited) = (Vec::new(), 0);
+        while let Some((parent, entries)) = stack.last_mut() {
+            let Some((name, version)) = entries.next() else {
+                stack.pop();
+                continue;
+            };
+            let path = format!("{parent}/{name}");
+            match version.0.file() {
+                Some(file) => files.push(self.walked(&path, file)),
+                None => {
+                    stack.push((path.clone(), self.entries(&query.caller, &version, &path, "")?))
+                }
+            }
+            visited += 1;
+            if visited == PAGE_ENTRIES {
+                return Ok(Answer::Walked {
+                    files,
+                    next: Some(path[top_path.len() + 1..].to_owned()),
+                });
+            }
+        }
+        Ok(Answer::Walked { files, next: None })
+    }
+
+    /// The path and the unvisited entries of each directory on the way to `after`.
+    fn resume_walk(
+        &self,
+        caller: &Caller,
+        top: Version,
+        path: &str,
+        after: &str,
+    ) -> Result<Vec<(String, Entries<'_>)>> {
+        let (mut stack, mut path, mut next) = (Vec::new(), path.to_owned(), Some(top));
+        let mut names = after.split(['/', '\0']);
+        while let Some(directory) = next.filter(|(inode, _)| inode.is_directory()) {
+            let name = names.next().unwrap_or_default();
+            stack.push((path.clone(), self.entries(caller, &directory, &path, name)?));
+            (path, next) = (format!("{path}/{name}"), self.enter(&directory, name));
+        }
+        Ok(stack)
+    }
+
+    fn walked(&self, path: &str, file: File) -> WalkedFile {
+        let chunks: BTreeSet<_> =
+            self.extents(file, 0..file.length).map(|extent| extent.chunk).collect();
+        let File { length, replication, .. } = file;
+        WalkedFile { path: path.to_owned(), length, replication, chunks: Vec::from_iter(chunks) }
+    }
+
+    fn admit(
+        &self,
+        Query { caller, path, .. }: &Query,
+        id: Option<CallId>,
+        change: &Change,
+    ) -> Result<Answer> {
+        if let Some(outcome) = id.and_then(|id| self.earlier_outcome(id)) {
+            return outcome.map(Answer::Repeated);
+        }
+        let trail = self.trail(caller, path)?;
+        let (file, record) = match change {
+            Change::Create { options, extents } => {
+                (trail.check_create(caller, *options, Extent::total(extents))?, None)
+            }
+            Change::Append { record, .. } => (trail.check_append(caller)?, *record),
+            _ => return Err(error!(InvalidArgument, "This change has no bytes to upload")),
+        };
+        let earlier = record.and_then(|record| self.earlier_record(trail.target()?.id, record));
+        Ok(earlier.map_or(Answer::Admitted { replication: file.replication }, Answer::Repeated))
+    }
+}

@@ -1,0 +1,62 @@
+//! Exactly-once edits. The namespace remembers the latest outcome of each recently active client.
+
+use crate::command::{CallId, Edit, Outcome};
+use crate::error::{ErrorKind, error};
+use crate::schema;
+use crate::state::Namespace;
+
+/// Beyond this number, the least recently active client is forgotten.
+const CLIENTS_MAX: u64 = 65_536;
+
+/// A remembered error message is cut to this length.
+const MESSAGE_BYTES_MAX: usize = 512;
+
+impl Namespace {
+    pub(crate) fn edit_once(&mut self, edit: &Edit) -> Outcome {
+        let Some(id) = edit.id else { return self.edit(edit) };
+        self.earlier_outcome(id).unwrap_or_else(|| {
+            let outcome = self.edit(edit);
+            if !outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Fenced) {
+                self.remember(id, outcome.clone());
+            }
+            outcome
+        })
+    }
+
+    pub(crate) fn earlier_outcome(&self, CallId { client, sequence }: CallId) -> Option<Outcome> {
+        let (latest, _) = self.store.get(&schema::clients().number(client))?;
+        if sequence == latest {
+            return self.store.get(&schema::outcome(client));
+        }
+        (sequence < latest).then(|| {
+            Err(error!(
+                InvalidArgument,
+                "Client {client} sent request {sequence} after request {latest}"
+            ))
+        })
+    }
+
+    fn remember(&mut self, CallId { client, sequence }: CallId, mut outcome: Outcome) {
+        if let Err(error) = &mut outcome {
+            error.message.truncate(error.message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        }
+        self.forget(client);
+        self.counters.request += 1;
+        let serial = self.counters.request;
+        self.store.put(&schema::clients().number(client), &(sequence, serial));
+        self.store.put(&schema::clients_by_age().number(serial), &client);
+        self.store.put(&schema::outcome(client), &outcome);
+        if self.store.count(&schema::clients()) > CLIENTS_MAX
+            && let Some(oldest) = self.store.first(schema::clients_by_age())
+        {
+            self.forget(oldest.value());
+        }
+    }
+
+    fn forget(&mut self, client: u64) {
+        if let Some((_, serial)) = self.store.take(&schema::clients().number(client)) {
+            self.store.remove(&schema::clients_by_age().number(serial));
+            self.store.remove(&schema::outcome(client));
+        }
+    }
+}

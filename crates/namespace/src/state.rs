@@ -1,0 +1,64 @@
+//! The state, which the other modules extend with methods.
+
+use crate::command::Event;
+use crate::inode::{Inode, Kind, Usage};
+use crate::schema::{self, ABOVE_ROOT, Counters, Garbage};
+use crate::store::{Image, Store};
+
+/// The root's file id, as in HDFS.
+const ROOT_ID: u64 = 16_385;
+
+/// The directory tree, the trash and the chunk table.
+#[derive(Clone, Debug)]
+pub struct Namespace {
+    pub(crate) store: Store,
+    pub(crate) counters: Counters,
+    /// The events of the running command.
+    pub(crate) events: Vec<Event>,
+    /// The header and the pages that a snapshot has yet to write.
+    pub(crate) saving: (Vec<u8>, Image),
+    /// The checksum of the snapshot that is being restored.
+    pub(crate) restoring: Option<u64>,
+}
+
+impl Default for Namespace {
+    fn default() -> Self {
+        let root = Inode {
+            born: 0,
+            id: ROOT_ID,
+            owner: "hdfs".to_owned(),
+            group: "supergroup".to_owned(),
+            permission: 0o755,
+            acl: Vec::new(),
+            modified_ms: 0,
+            accessed_ms: 0,
+            kind: Kind::empty_directory(),
+        };
+        let mut store = Store::default();
+        store.put(&schema::entries(ABOVE_ROOT).name(""), &root);
+        let counters = Counters { id: ROOT_ID, ..Counters::default() };
+        Self { store, counters, events: Vec::new(), saving: Default::default(), restoring: None }
+    }
+}
+
+impl Namespace {
+    /// The totals of the whole tree.
+    pub fn usage(&self) -> Usage {
+        self.root().usage()
+    }
+
+    pub(crate) fn root(&self) -> Inode {
+        self.store.get(&schema::entries(ABOVE_ROOT).name("")).expect("the root cannot be deleted")
+    }
+
+    pub(crate) fn new_id(&mut self) -> u64 {
+        self.counters.id += 1;
+        self.counters.id
+    }
+
+    /// Schedules rows for garbage collection.
+    pub(crate) fn discard(&mut self, garbage: &Garbage) {
+        let height = self.store.count(&schema::garbage());
+        self.store.put(&schema::garbage().number(height), garbage);
+    }
+}

@@ -1,0 +1,131 @@
+//! Sorted tables with typed rows. All state lives here, so one digest and one snapshot format cover everything.
+
+mod image;
+mod page;
+mod table;
+
+use std::marker::PhantomData;
+
+pub(crate) use image::{Image, read_frame, write_frame};
+use table::Table;
+pub(crate) use table::hash;
+
+use crate::codec::Field;
+
+const TABLES: usize = 16;
+
+/// The key of a row with a value of type `V`, or a prefix of such keys.
+pub(crate) struct Key<V> {
+    table: usize,
+    bytes: Vec<u8>,
+    value: PhantomData<V>,
+}
+
+impl<V> Key<V> {
+    pub(crate) fn table(table: usize) -> Self {
+        Self { table, bytes: Vec::with_capacity(56), value: PhantomData }
+    }
+
+    pub(crate) fn number(mut self, number: u64) -> Self {
+        number.put(&mut self.bytes);
+        self
+    }
+
+    pub(crate) fn bytes(mut self, bytes: impl AsRef<[u8]>) -> Self {
+        self.bytes.extend_from_slice(bytes.as_ref());
+        self
+    }
+
+    /// Appends a name and a zero byte, which no name contains.
+    pub(crate) fn name(self, name: &str) -> Self {
+        self.bytes(name).bytes([0])
+    }
+}
+
+/// A row found by a scan. It is decoded on demand.
+pub(crate) struct Found<'a, V> {
+    /// The rest of the key after the scanned prefix.
+    pub(crate) suffix: &'a [u8],
+    bytes: &'a [u8],
+    value: PhantomData<V>,
+}
+
+impl<'a, V: Field> Found<'a, V> {
+    pub(crate) fn value(&self) -> V {
+        stored(self.bytes)
+    }
+
+    /// The numbers at the start of the suffix.
+    pub(crate) fn key<K: Field>(&self) -> K {
+        stored(self.suffix)
+    }
+
+    /// The name at the start of the suffix.
+    pub(crate) fn name(&self) -> &'a str {
+        let name = self.suffix.split(|&byte| byte == 0).next().unwrap_or_default();
+        std::str::from_utf8(name).expect("names are stored as UTF-8")
+    }
+
+    pub(crate) fn number_after_name(&self) -> u64 {
+        stored(&self.suffix[self.name().len() + 1..])
+    }
+}
+
+fn stored<V: Field>(mut bytes: &[u8]) -> V {
+    V::get(&mut bytes).expect("a row is read with the type that it was written with")
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Store {
+    tables: [Table; TABLES],
+}
+
+impl Store {
+    pub(crate) fn get<V: Field>(&self, key: &Key<V>) -> Option<V> {
+        self.tables[key.table].get(&key.bytes).map(stored)
+    }
+
+    pub(crate) fn put<V: Field>(&mut self, key: &Key<V>, value: &V) {
+        self.tables[key.table].put((&key.bytes, &value.encoded()));
+    }
+
+    pub(crate) fn remove<V>(&mut self, key: &Key<V>) {
+        self.tables[key.table].remove(&key.bytes);
+    }
+
+    pub(crate) fn take<V: Field>(&mut self, key: &Key<V>) -> Option<V> {
+        self.get(key).inspect(|_| self.remove(key))
+    }
+
+    /// The rows whose keys start with `prefix`, from the suffix `start` on.
+    pub(crate) fn scan<'a, V>(
+        &'a self,
+        prefix: Key<V>,
+        start: &[u8],
+    ) -> impl Iterator<Item = Found<'a, V>> + use<'a, V> {
+        let (length, start) = (prefix.bytes.len(), prefix.bytes(start));
+        self.tables[start.table].rows(&start.bytes).map_while(move |(key, bytes)| {
+            let suffix = key.strip_prefix(&start.bytes[..length])?;
+            Some(Found { suffix, bytes, value: PhantomData })
+        })
+    }
+
+    pub(crate) fn first<V>(&self, prefix: Key<V>) -> Option<Found<'_, V>> {
+        self.scan(prefix, &[]).next()
+    }
+
+    /// The number of rows in the key's whole table.
+    pub(crate) fn count<V>(&self, key: &Key<V>) -> u64 {
+        self.tables[key.table].totals.rows
+    }
+
+    /// A hash of all tables, except the one given.
+    pub(crate) fn digest(&self, except: Option<usize>) -> u64 {
+        let tables = self.tables.iter().enumerate().filter(|(at, _)| Some(*at) != except);
+        tables.fold(0, |digest, (_, table)| hash(digest, &table.totals.digest.to_le_bytes()))
+    }
+
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        self.tables.iter().map(|table| table.totals.bytes + 2 * table.totals.rows).sum()
+    }
+}

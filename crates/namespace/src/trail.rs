@@ -1,0 +1,221 @@
+//! Resolves a path for an edit, checks what depends on its ancestors, and writes the result back along the path.
+
+use crate::access::{EXECUTE, WRITE};
+use crate::command::Caller;
+use crate::error::{Result, ensure, error};
+use crate::inode::{File, Inode, Kind, Usage};
+use crate::schema::ABOVE_ROOT;
+use crate::state::Namespace;
+use crate::versions::CURRENT;
+
+/// The virtual directory that lists a directory's snapshots.
+pub(crate) const SNAPSHOTS: &str = ".snapshot";
+
+pub(crate) const NAME_BYTES_MAX: usize = 255;
+const PATH_BYTES_MAX: usize = 8_000;
+const DEPTH_MAX: usize = 1_000;
+
+/// One level of a path.
+#[derive(Clone, Copy)]
+pub(crate) struct Step<'a> {
+    pub(crate) name: &'a str,
+    /// The path up to and including the name.
+    pub(crate) path: &'a str,
+}
+
+/// The levels of an absolute path, starting with the root. Trailing slashes are ignored.
+pub(crate) fn steps(path: &str) -> Result<Vec<Step<'_>>> {
+    let short = path.len() <= PATH_BYTES_MAX && path.matches('/').count() <= DEPTH_MAX;
+    ensure!(short, Other, "Pathname too long. Limit {PATH_BYTES_MAX} bytes, {DEPTH_MAX} levels.");
+    ensure!(path.starts_with('/') && !path.contains('\0'), InvalidPath, "Invalid path name {path}");
+    let mut start = 0;
+    let steps = path.trim_end_matches('/').split('/').map(|name| {
+        let end = start + name.len();
+        start = end + 1;
+        Step { name, path: &path[..end.max(1)] }
+    });
+    Ok(steps.collect())
+}
+
+/// Checks a new name in the directory `parent`. Errors mention `path`.
+pub(crate) fn check_name(name: &str, parent: &str, path: &str) -> Result<()> {
+    let legal = !matches!(name, "" | "." | "..") && !name.contains([':', '/', '\0']);
+    ensure!(legal, InvalidPath, "Invalid path name Invalid file name: {path}");
+    let reserved = name == SNAPSHOTS || (name, parent) == (".reserved", "/");
+    ensure!(!reserved, InvalidArgument, "\"{name}\" is a reserved name.");
+    ensure!(
+        name.len() <= NAME_BYTES_MAX,
+        NameTooLong,
+        "The maximum path component name limit of {name} in directory {parent} is exceeded: \
+         limit={NAME_BYTES_MAX} length={}",
+        name.len()
+    );
+    Ok(())
+}
+
+/// A path and the inodes on it, as far as they exist. Any write makes other trails out of date.
+pub(crate) struct Trail<'a> {
+    pub(crate) steps: Vec<Step<'a>>,
+    /// Starts with the root.
+    pub(crate) inodes: Vec<Inode>,
+}
+
+impl<'a> Trail<'a> {
+    pub(crate) fn last(&self) -> Step<'a> {
+        self.steps[self.steps.len() - 1]
+    }
+
+    pub(crate) fn path(&self) -> &'a str {
+        self.last().path
+    }
+
+    pub(crate) fn target(&self) -> Option<&Inode> {
+        self.inodes.get(self.steps.len() - 1)
+    }
+
+    pub(crate) fn existing(&self) -> Result<&Inode> {
+        self.target().ok_or_else(|| error!(NotFound, "File does not exist: {}", self.path()))
+    }
+
+    /// The target as a file, on which the caller has the `wanted` bits.
+    pub(crate) fn file(&self, caller: &Caller, wanted: u8) -> Result<File> {
+        open_file(self.existing()?, caller, wanted, self.path())
+    }
+
+    /// The level that a write changes: that of the target, or of the first missing name.
+    pub(crate) fn level(&self) -> usize {
+        self.inodes.len().min(self.steps.len() - 1)
+    }
+
+    pub(crate) fn missing_parents(&self) -> u64 {
+        (self.steps.len() - 1 - self.level()) as u64
+    }
+
+    /// The deepest existing ancestor, and its path.
+    pub(crate) fn parent(&self) -> Result<(&Inode, &'a str)> {
+        ensure!(self.level() > 0, Other, "The root directory cannot be moved or replaced");
+        Ok((&self.inodes[self.level() - 1], self.steps[self.level() - 1].path))
+    }
+
+    pub(crate) fn passes_through(&self, inode: &Inode) -> bool {
+        self.inodes.iter().any(|passed| passed.id == inode.id)
+    }
+
+    /// Checks that the caller may create, replace or remove the entry.
+    pub(crate) fn check_entry(&self, caller: &Caller) -> Result<()> {
+        for pair in self.steps[self.inodes.len() - 1..].windows(2) {
+            check_name(pair[1].name, pair[0].path, self.path())?;
+        }
+        let (parent, path) = self.parent()?;
+        ensure!(parent.is_directory(), NotDirectory, "{path} (is not a directory)");
+        caller.check(parent, WRITE, path)?;
+        self.target()
+            .map_or(Ok(()), |target| caller.check_sticky((parent, path), (target, self.path())))
+    }
+
+    pub(crate) fn check_parent_exists(&self) -> Result<()> {
+        let parent = self.steps[self.steps.len().saturating_sub(2)].path;
+        ensure!(self.missing_parents() == 0, NotFound, "Parent directory doesn't exist: {parent}");
+        Ok(())
+    }
+
+    /// Checks the ancestors' quotas for a target with the usage `new`, while the targets of `leaving` are removed.
+    pub(crate) fn check_quota(&self, mut new: Usage, leaving: &[Trail<'_>]) -> Result<()> {
+        new.directories += self.missing_parents();
+        for (inode, Step { path, .. }) in self.inodes[..self.level()].iter().zip(&self.steps) {
+            let Some(directory) = inode.directory() else { continue };
+            let before = directory.usage;
+            let mut after = before.replacing(Usage::of(self.target()), new);
+            for source in leaving.iter().filter(|source| source.passes_through(inode)) {
+                after = after.replacing(Usage::of(source.target()), Usage::default());
+            }
+            let (quota, names) = (directory.name_quota.unwrap_or(u64::MAX), after.names());
+            ensure!(
+                names <= quota.max(before.names()),
+                NameQuota,
+                "The NameSpace quota (directories and files) of directory {path} is exceeded: \
+                 quota={quota} file count={names}"
+            );
+            let (quota, space) = (directory.space_quota.unwrap_or(u64::MAX), after.space);
+            ensure!(
+                space <= quota.max(before.space),
+                SpaceQuota,
+                "The DiskSpace quota of {path} is exceeded: quota = {quota} B but diskspace consumed = {space} B"
+            );
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn open_file(inode: &Inode, caller: &Caller, wanted: u8, path: &str) -> Result<File> {
+    caller.check(inode, wanted, path)?;
+    inode.file().ok_or_else(|| error!(NotFound, "Path is not a file: {path}"))
+}
+
+impl Namespace {
+    /// Resolves a path in the current tree. The caller must be able to enter every directory on the way.
+    pub(crate) fn trail<'a>(&self, caller: &Caller, path: &'a str) -> Result<Trail<'a>> {
+        let steps = steps(path)?;
+        let frozen = steps.iter().rev().skip(1).any(|step| step.name == SNAPSHOTS);
+        ensure!(!frozen, ReadOnly, "Modification on a read-only snapshot is disallowed");
+        let trail = self.follow(steps);
+        for (inode, step) in trail.inodes[..trail.level()].iter().zip(&trail.steps) {
+            caller.check(inode, if inode.is_directory() { EXECUTE } else { 0 }, step.path)?;
+        }
+        Ok(trail)
+    }
+
+    /// Resolves a path without checks, which also brings a trail up to date.
+    pub(crate) fn follow<'a>(&self, steps: Vec<Step<'a>>) -> Trail<'a> {
+        let inodes = steps.iter().scan(ABOVE_ROOT, |parent, step| {
+            let (inode, _) = self.child(*parent, CURRENT, step.name)?;
+            *parent = inode.id;
+            Some(inode)
+        });
+        Trail { inodes: inodes.collect(), steps }
+    }
+
+    /// Sets the entry at the trail's level, updates its ancestors, and returns the previous inode.
+    pub(crate) fn write(
+        &mut self,
+        mut trail: Trail<'_>,
+        new: Option<Inode>,
+        unix_ms: i64,
+    ) -> Option<Inode> {
+        let level = trail.level();
+        let old = trail.inodes.drain(level..).next();
+        let replaced = old.as_ref().map(|old| old.id) != new.as_ref().map(|new| new.id);
+        let mut parent = ABOVE_ROOT;
+        for (at, mut inode) in trail.inodes.into_iter().enumerate() {
+            let name = trail.steps[at].name;
+            self.preserve(parent, name, &inode);
+            if let Kind::Directory(directory) = &mut inode.kind {
+                directory.usage =
+                    directory.usage.replacing(Usage::of(old.as_ref()), Usage::of(new.as_ref()));
+                if replaced && at + 1 == level {
+                    directory.children += u64::from(new.is_some());
+                    directory.children -= u64::from(old.is_some());
+                    inode.modified_ms = unix_ms;
+                }
+            }
+            self.set_entry(std::mem::replace(&mut parent, inode.id), name, Some(inode));
+        }
+        old.iter().for_each(|old| self.preserve(parent, trail.steps[level].name, old));
+        self.set_entry(parent, trail.steps[level].name, new);
+        old
+    }
+
+    /// Like `write`, but frees the previous inode.
+    pub(crate) fn overwrite(&mut self, trail: Trail<'_>, new: Option<Inode>, unix_ms: i64) {
+        if let Some(old) = self.write(trail, new, unix_ms) {
+            self.destroy(&old);
+        }
+    }
+
+    /// Changes the attributes of an existing target.
+    pub(crate) fn update(&mut self, trail: Trail<'_>, change: impl FnOnce(&mut Inode)) {
+        let mut inode = trail.target().expect("the edit has checked its target").clone();
+        change(&mut inode);
+        self.write(trail, Some(inode), 0);
+    }
+}

@@ -1,0 +1,63 @@
+//! HDFS's file checksum: the MD5 of the blocks' MD5s, each over the CRC-32Cs of every 512 bytes. The file is cut by its
+//! nominal block size and not by its chunks, so the result equals that of the same file in HDFS.
+
+use md5::{Digest, Md5};
+use quorate_contracts::hex;
+
+use crate::json::{json, reply};
+use crate::response::Response;
+
+const CRC_BYTES: u64 = 512;
+const MD5_BYTES: u64 = 16;
+
+/// Computes the reply to `GETFILECHECKSUM` from a file's bytes.
+#[derive(Debug)]
+pub struct Checksum {
+    block_size: u64,
+    length: u64,
+    crc: u32,
+    block: Md5,
+    file: Md5,
+}
+
+impl Checksum {
+    /// Starts a file with this block size, which is a multiple of 512.
+    pub fn new(block_size: u64) -> Self {
+        Self { block_size, length: 0, crc: 0, block: Md5::new(), file: Md5::new() }
+    }
+
+    /// Adds the next bytes.
+    pub fn update(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let count = bytes.len().min((CRC_BYTES - self.length % CRC_BYTES) as usize);
+            self.crc = crc32c::crc32c_append(self.crc, &bytes[..count]);
+            (self.length, bytes) = (self.length + count as u64, &bytes[count..]);
+            self.close_units(true);
+        }
+    }
+
+    /// Closes the CRC and the block, each if it is `full`, or else if it is partly filled.
+    fn close_units(&mut self, full: bool) {
+        if self.length.is_multiple_of(CRC_BYTES) == full {
+            self.block.update(std::mem::take(&mut self.crc).to_be_bytes());
+        }
+        if self.length.is_multiple_of(self.block_size) == full {
+            self.file.update(self.block.finalize_reset());
+        }
+    }
+
+    /// The response, after the last byte.
+    pub fn finish(mut self) -> Response {
+        self.close_units(false);
+        // HDFS hashes its whole buffer of digests, which starts at 32 bytes and doubles.
+        let blocks = self.length.div_ceil(self.block_size);
+        for _ in blocks..blocks.max(2).next_power_of_two() {
+            self.file.update([0; MD5_BYTES as usize]);
+        }
+        let per_block = if blocks > 1 { self.block_size / CRC_BYTES } else { 0 };
+        let (per_crc, crc) = if blocks > 0 { (CRC_BYTES, "CRC32C") } else { (0, "CRC32") };
+        let algorithm = format!("MD5-of-{per_block}MD5-of-{per_crc}{crc}");
+        let bytes = format!("{per_crc:08x}{per_block:016x}{}00000000", hex(&self.file.finalize()));
+        reply!(r#"{"FileChecksum":{"algorithm":"# (algorithm) r#","bytes":"# (bytes) r#","length":28}}"#)
+    }
+}

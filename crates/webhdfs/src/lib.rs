@@ -1,0 +1,28 @@
+//! The WebHDFS REST API of Apache Hadoop, without I/O.
+//!
+//! [`Request`] turns a method and a target into an [`Operation`] for the server to run. The operation says how to turn
+//! its result into a [`Response`]. Replies and errors follow HDFS 3.4; docs/files.md lists the differences.
+
+mod checksum;
+mod json;
+mod locations;
+mod operation;
+mod replies;
+mod request;
+mod response;
+mod routes;
+mod snapshot_name;
+mod url;
+
+pub use checksum::Checksum;
+pub use locations::Location;
+pub use operation::{Context, EditReply, LocationsReply, Operation, QueryReply, Settings};
+pub use replies::{Listing, opened};
+pub use request::Request;
+pub use response::Response;
+
+/// The user of a request that names none.
+pub const ANONYMOUS: &str = "dr.who";
+
+/// The limit for one record: a quarter of a chunk, as in GFS.
+pub const RECORD_BYTES_MAX: usize = 16 << 20;

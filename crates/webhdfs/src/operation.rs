@@ -1,0 +1,119 @@
+//! What the server passes in, and what it must do for a request.
+
+use quorate_contracts::NodeId;
+use quorate_namespace::{Caller, CreateOptions, Edit, Query};
+
+use crate::response::Response;
+
+/// The settings of a node that affect requests.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The replication of a file whose creator names none.
+    pub replication: u16,
+    /// How long deleted files can be restored. With 0 there is no trash.
+    pub trash_ms: u64,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { replication: CreateOptions::default().replication, trash_ms: 3 * 24 * 3_600_000 }
+    }
+}
+
+/// What the server knows about a request, besides its method and target.
+#[derive(Debug)]
+pub struct Context<'a> {
+    /// The authenticated user.
+    pub caller: Caller,
+    /// The time of day.
+    pub unix_ms: i64,
+    /// Whether the client uses HTTPS.
+    pub tls: bool,
+    /// The `Host` header, or else the socket's local address. Redirects name it, because the client can reach it.
+    pub host: &'a str,
+    /// The node's settings.
+    pub settings: &'a Settings,
+}
+
+/// What the server must do. Any [`quorate_namespace::Error`] converts into the [`Response`] to send.
+#[derive(Debug)]
+pub enum Operation {
+    /// Send this reply without waiting for a body.
+    Respond(Response),
+    /// Run the query, and pass its result to [`QueryReply::reply`].
+    Query(Query, QueryReply),
+    /// Run the query and all its next pages. Pass each answer to a [`Listing`](crate::Listing).
+    List(Query),
+    /// Apply the edit, and pass its outcome to [`EditReply::reply`].
+    Edit(Edit, EditReply),
+    /// Store the body, set the edit's extents, and continue as for `Edit`. [`Query::admit`] finds errors early.
+    Upload(Edit, EditReply),
+    /// Like `Upload`, for one record of 1 to [`RECORD_BYTES_MAX`](crate::RECORD_BYTES_MAX) bytes.
+    Record(Edit, EditReply),
+    /// Run the query, pass its result to [`opened`](crate::opened), and send the bytes of the slice.
+    Open(Query),
+    /// Like `Open`, but pass the bytes to a [`Checksum`](crate::Checksum).
+    Checksum(Query),
+    /// Run the query, and pass the slice and the locations of its chunks to [`LocationsReply::reply`].
+    Locations(Query, LocationsReply),
+    /// Send the state of the chunkservers and of repair.
+    Health,
+    /// Send [`Response::capacity`].
+    Capacity,
+    /// Run the query and all its next pages, and report the chunks that lack replicas.
+    Fsck(Query),
+    /// Start or stop draining a node. The caller is a superuser.
+    Drain {
+        /// The chunkserver.
+        node: NodeId,
+        /// Whether to stop.
+        cancel: bool,
+    },
+}
+
+/// The form of the reply to a query.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum QueryReply {
+    /// This redirect, if the query finds the file and the offset.
+    Redirect(Box<(Query, Response)>),
+    /// No body.
+    Empty,
+    /// `FileStatus`.
+    Status,
+    /// `DirectoryListing`.
+    Batch,
+    /// `ContentSummary`.
+    Summary,
+    /// `QuotaUsage`.
+    Quota,
+    /// `AclStatus`.
+    Acl,
+    /// `Trash`.
+    Trash,
+}
+
+/// The form of the reply to an edit.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum EditReply {
+    /// No body.
+    Empty,
+    /// `boolean`.
+    Boolean,
+    /// 201 with this `Location`.
+    Created(String),
+    /// The `Path` of a snapshot of this directory. A missing name is derived from the outcome, so a retry gets the same.
+    Snapshot(String, Option<String>),
+    /// `Record`.
+    Record,
+}
+
+/// The form of a reply with the locations of chunks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LocationsReply {
+    /// `BlockLocations`.
+    Blocks,
+    /// `BlockLocations` with the ids of nodes and chunks.
+    BlocksWithIds,
+    /// `LocatedBlocks`, which Hadoop 3.3 asks for.
+    Located,
+}

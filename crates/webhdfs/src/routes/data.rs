@@ -1,0 +1,115 @@
+//! Operations that move a file's bytes. Clients expect two steps, so the first redirects to the same address with
+//! `data=true`. A client that sends this parameter itself saves the round trip.
+
+use quorate_namespace::{Ask, Change, CreateOptions, Edit};
+
+use super::Call;
+use super::edits::{mode, replication};
+use crate::json::{json, reply};
+use crate::operation::{EditReply, Operation, QueryReply};
+use crate::request::{PREFIX, Result, invalid};
+use crate::response::Response;
+use crate::url::encode;
+
+/// Only `OVERWRITE` and `APPEND` matter. The others are hints about syncing and placement.
+const CREATE_FLAGS: &[&str] = &[
+    "CREATE",
+    "OVERWRITE",
+    "APPEND",
+    "SYNC_BLOCK",
+    "LAZY_PERSIST",
+    "NEW_BLOCK",
+    "NO_LOCAL_WRITE",
+    "SHOULD_REPLICATE",
+    "IGNORE_CLIENT_LOCALITY",
+    "NO_LOCAL_RACK",
+];
+
+pub(super) fn open(call: Call<'_>) -> Result<Operation> {
+    match (call.range()?, call.redirect()?) {
+        (Ask::Read { offset, file_id, .. }, Some(redirect)) => {
+            Ok(call.redirect_after(Ask::Read { offset, length: 0, file_id }, redirect))
+        }
+        (range, _) => Ok(Operation::Open(call.query(range))),
+    }
+}
+
+pub(super) fn checksum(call: Call<'_>) -> Result<Operation> {
+    let whole = Ask::Read { offset: 0, length: u64::MAX, file_id: call.request.id("fileid")? };
+    Ok(match call.redirect()? {
+        Some(redirect) => call.redirect_after(Ask::Status, redirect),
+        None => Operation::Checksum(call.query(whole)),
+    })
+}
+
+pub(super) fn create(call: Call<'_>) -> Result<Operation> {
+    let change = Change::Create { options: create_options(&call)?, extents: Vec::new() };
+    if let Some(redirect) = call.redirect()? {
+        return Ok(Operation::Respond(redirect));
+    }
+    let created = call.url(if call.context.tls { "swebhdfs://" } else { "webhdfs://" }, "");
+    Ok(Operation::Upload(call.edit(change)?, EditReply::Created(created)))
+}
+
+fn create_options(call: &Call<'_>) -> Result<CreateOptions> {
+    let (request, default) = (call.request, CreateOptions::default());
+    let flags = request.keywords("createflag", "CreateFlag", CREATE_FLAGS)?;
+    if flags.contains(&"APPEND") {
+        return Err(invalid("createflag", "APPEND is not supported here. Use op=APPEND."));
+    }
+    Ok(CreateOptions {
+        overwrite: request.flag("overwrite", false)? || flags.contains(&"OVERWRITE"),
+        parents: request.flag("createparent", true)?,
+        mode: mode(call, default.mode.masked)?,
+        replication: replication(call)?,
+        block_size: request.size("blocksize", 1)?.unwrap_or(default.block_size),
+    })
+}
+
+pub(super) fn append(call: Call<'_>) -> Result<Operation> {
+    let change = Change::Append { record: None, extents: Vec::new() };
+    Ok(match call.redirect()? {
+        Some(redirect) => call.redirect_after(Ask::Status, redirect),
+        None => Operation::Upload(call.edit(change)?, EditReply::Empty),
+    })
+}
+
+/// The id names the record within its file, and is remembered for as long as the file exists.
+pub(super) fn record_append(call: Call<'_>) -> Result<Operation> {
+    let change = Change::Append { record: call.id()?, extents: Vec::new() };
+    Ok(Operation::Record(Edit { id: None, ..call.edit(change)? }, EditReply::Record))
+}
+
+impl Call<'_> {
+    /// The reply to the first step, or `None` in the data step.
+    fn redirect(&self) -> Result<Option<Response>> {
+        self.request.size("buffersize", 1)?;
+        if self.request.flag("data", false)? {
+            return Ok(None);
+        }
+        let mut url = self.url(if self.context.tls { "https://" } else { "http://" }, PREFIX);
+        self.request.push_data_query(&mut url);
+        let in_body = self.request.flag("noredirect", false)?;
+        Ok(Some(if in_body {
+            reply!(r#"{"Location":"# (url) "}")
+        } else {
+            Response::pointing(307, url)
+        }))
+    }
+
+    fn redirect_after(self, check: Ask, redirect: Response) -> Operation {
+        let query = self.query(check);
+        Operation::Query(query.clone(), QueryReply::Redirect(Box::new((query, redirect))))
+    }
+
+    fn url(&self, scheme: &str, prefix: &str) -> String {
+        let mut url = String::with_capacity(192) + scheme;
+        encode(self.context.host, b":[]", &mut url);
+        url.push_str(prefix);
+        // Clients remove dot segments from a URL, and would reach another file than the one they named.
+        let has_dots = self.path.split('/').any(|name| matches!(name, "." | ".."));
+        url.push('/');
+        encode(&self.path[1..], if has_dots { b"" } else { b"/" }, &mut url);
+        url
+    }
+}

@@ -1,0 +1,137 @@
+//! The table of operations.
+
+mod data;
+mod edits;
+mod queries;
+
+use quorate_namespace::{AclChange, Ask, CallId, Change, Edit, Query};
+
+use crate::json::{json, reply};
+use crate::operation::{Context, EditReply, LocationsReply, Operation, QueryReply};
+use crate::request::{Request, Result, invalid};
+use crate::response::Response;
+
+/// An authenticated request.
+struct Call<'a> {
+    request: &'a Request<'a>,
+    context: Context<'a>,
+    path: String,
+}
+
+type Handler = fn(Call<'_>) -> Result<Operation>;
+
+/// The method, the name and the handler of each operation. The most frequent ones come first.
+const ROUTES: &[(&str, &str, Handler)] = &[
+    ("GET", "GETFILESTATUS", |call| call.ask(Ask::Status, QueryReply::Status)),
+    ("GET", "OPEN", data::open),
+    ("PUT", "CREATE", data::create),
+    ("POST", "APPEND", data::append),
+    ("PUT", "MKDIRS", edits::make_directory),
+    ("PUT", "RENAME", edits::rename),
+    ("DELETE", "DELETE", edits::delete),
+    ("GET", "LISTSTATUS", queries::list),
+    ("GET", "LISTSTATUS_BATCH", queries::list_batch),
+    ("GET", "GETFILELINKSTATUS", |call| call.ask(Ask::Status, QueryReply::Status)),
+    ("GET", "GETCONTENTSUMMARY", |call| call.ask(Ask::Summary, QueryReply::Summary)),
+    ("GET", "GETQUOTAUSAGE", |call| call.ask(Ask::Summary, QueryReply::Quota)),
+    ("GET", "GETACLSTATUS", |call| call.ask(Ask::Status, QueryReply::Acl)),
+    ("GET", "CHECKACCESS", queries::check_access),
+    ("GET", "GETFILECHECKSUM", data::checksum),
+    ("GET", "GETFILEBLOCKLOCATIONS", queries::block_locations),
+    ("GET", "GET_BLOCK_LOCATIONS", |call| queries::locations(call, LocationsReply::Located)),
+    ("GET", "GETHOMEDIRECTORY", |call| queries::home(&call, "")),
+    ("GET", "GETTRASHROOT", |call| queries::home(&call, "/.Trash")),
+    ("GET", "GETDELEGATIONTOKEN", |_| Ok(Operation::Respond(reply!(r#"{"Token":null}"#)))),
+    ("GET", "GETSERVERDEFAULTS", queries::server_defaults),
+    ("GET", "GETSTATUS", |_| Ok(Operation::Capacity)),
+    ("POST", "CONCAT", edits::concat),
+    ("POST", "TRUNCATE", edits::truncate),
+    ("PUT", "SETREPLICATION", edits::set_replication),
+    ("PUT", "SETOWNER", edits::set_owner),
+    ("PUT", "SETPERMISSION", edits::set_permission),
+    ("PUT", "SETTIMES", edits::set_times),
+    ("PUT", "SETQUOTA", edits::set_quota),
+    ("PUT", "SETACL", |call| edits::set_acl(call, AclChange::Set, true)),
+    ("PUT", "MODIFYACLENTRIES", |call| edits::set_acl(call, AclChange::Modify, true)),
+    ("PUT", "REMOVEACLENTRIES", |call| edits::set_acl(call, AclChange::Remove, false)),
+    ("PUT", "REMOVEDEFAULTACL", |call| call.change(Change::SetAcl(AclChange::RemoveDefault))),
+    ("PUT", "REMOVEACL", |call| call.change(Change::SetAcl(AclChange::RemoveAll))),
+    ("PUT", "ALLOWSNAPSHOT", |call| call.change(Change::AllowSnapshots { allowed: true })),
+    ("PUT", "DISALLOWSNAPSHOT", |call| call.change(Change::AllowSnapshots { allowed: false })),
+    ("PUT", "CREATESNAPSHOT", edits::create_snapshot),
+    ("PUT", "RENAMESNAPSHOT", edits::rename_snapshot),
+    ("DELETE", "DELETESNAPSHOT", edits::delete_snapshot),
+    ("PUT", "CREATESYMLINK", |_| Err(Response::unsupported("Symlinks not supported"))),
+    // HDFS does not have the following operations.
+    ("POST", "RECORDAPPEND", data::record_append),
+    ("PUT", "CLONE", edits::clone),
+    ("GET", "LISTTRASH", |call| call.ask(Ask::Trash, QueryReply::Trash)),
+    ("PUT", "UNDELETE", edits::undelete),
+    ("DELETE", "EXPUNGE", |call| call.change(Change::Expunge)),
+    ("GET", "GETHEALTH", |_| Ok(Operation::Health)),
+    ("GET", "FSCK", |call| Ok(Operation::Fsck(call.query(Ask::Walk { after: String::new() })))),
+    ("PUT", "DRAIN", edits::drain),
+];
+
+impl Request<'_> {
+    /// Validates the request, and says what the server must do.
+    pub fn operation(&self, context: Context<'_>) -> Operation {
+        self.route(context).unwrap_or_else(Operation::Respond)
+    }
+
+    fn route(&self, context: Context<'_>) -> Result<Operation> {
+        let path = self.path()?;
+        self.check_user()?;
+        self.handler()?(Call { request: self, context, path })
+    }
+
+    /// Hadoop's client recognizes the error for an unknown operation, and falls back to an older one.
+    fn handler(&self) -> Result<Handler> {
+        let op = self.text("op").ok_or_else(|| Response::unsupported("NULL is not supported"))?;
+        let method = if self.method == "HEAD" { "GET" } else { self.method };
+        let route =
+            ROUTES.iter().find(|route| route.1.eq_ignore_ascii_case(op) && route.0 == method);
+        let unknown = || invalid("op", &format!("{op} is not a valid {method} operation."));
+        route.map(|route| route.2).ok_or_else(unknown)
+    }
+}
+
+impl Call<'_> {
+    fn query(self, ask: Ask) -> Query {
+        Query { caller: self.context.caller, path: self.path, ask }
+    }
+
+    fn ask(self, ask: Ask, reply: QueryReply) -> Result<Operation> {
+        Ok(Operation::Query(self.query(ask), reply))
+    }
+
+    /// The byte range in `offset` and `length`.
+    fn range(&self) -> Result<Ask> {
+        let offset = self.request.size("offset", 0)?.unwrap_or(0);
+        let length = self.request.size("length", 0)?.unwrap_or(u64::MAX);
+        Ok(Ask::Read { offset, length, file_id: self.request.id("fileid")? })
+    }
+
+    fn id(&self) -> Result<Option<CallId>> {
+        match (self.request.id("client")?, self.request.id("sequence")?) {
+            (Some(client), Some(sequence)) => Ok(Some(CallId { client, sequence })),
+            (None, None) => Ok(None),
+            _ => Err(Response::bad_request("A request id needs both client and sequence.")),
+        }
+    }
+
+    fn edit(self, change: Change) -> Result<Edit> {
+        let (id, Context { caller, unix_ms, .. }) = (self.id()?, self.context);
+        Ok(Edit { id, unix_ms, caller, path: self.path, change })
+    }
+
+    /// An edit with an empty reply.
+    fn change(self, change: Change) -> Result<Operation> {
+        Ok(Operation::Edit(self.edit(change)?, EditReply::Empty))
+    }
+
+    /// An edit with a boolean reply.
+    fn attempt(self, change: Change) -> Result<Operation> {
+        Ok(Operation::Edit(self.edit(change)?, EditReply::Boolean))
+    }
+}
