@@ -40,7 +40,7 @@ pub(crate) const HELP: &str = "Environment variables for TLS and authentication 
   QUORATE_ADMIN_TOKEN_FILE    file containing an access token (see `quorate token`)
   QUORATE_ADMIN_CERTIFICATE   client certificate, with its key in QUORATE_ADMIN_KEY
   QUORATE_ADMIN_NAME          host name in the nodes' certificates, if they were not issued for the nodes' addresses
-`quorate zk`, `kv`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";
+`quorate zk`, `kv`, `fs`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";
 
 /// TLS settings and credentials for admin requests.
 struct Manner {

@@ -12,6 +12,8 @@ mod doctor;
 mod documents;
 mod export;
 mod failure;
+mod fs;
+mod hadoop;
 mod import;
 mod kv;
 mod log;
@@ -69,7 +71,7 @@ const EXAMPLES: &str = "Examples:
   quorate sim raft --seed 7  simulate a cluster; the same seed gives the same run";
 
 const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
-  --servers   client ports of the nodes (zk, kv, member, bench, verify)
+  --servers   client ports of the nodes (zk, kv, fs, member, bench, verify)
   --admin     admin ports of the nodes (status, top, view, backup, export)
   --via       admin port of one node, used to query the others (status)";
 
@@ -102,6 +104,11 @@ enum Verb {
     Zk(zk::Zk),
     /// Read and write keys with exactly-once semantics
     Kv(kv::Kv),
+    /// Store, read and manage files
+    Fs(fs::Fs),
+    /// Run the commands of `hadoop` and `hdfs`, without Java
+    #[command(visible_alias = "hdfs")]
+    Hadoop(hadoop::Hadoop),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
     /// Generate an access token for the admin port
@@ -137,7 +144,7 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
-    let arguments = match Arguments::try_parse() {
+    let arguments = match Arguments::try_parse_from(hadoop::command_line()) {
         Ok(arguments) => arguments,
         Err(error) => {
             let _ = error.print();
@@ -166,6 +173,8 @@ fn main() -> ExitCode {
         Verb::Doctor(doctor) => doctor.run(),
         Verb::Zk(zk) => zk.run(),
         Verb::Kv(kv) => kv.run(),
+        Verb::Fs(fs) => fs.run(),
+        Verb::Hadoop(hadoop) => return hadoop.run(),
         Verb::Backup(backup) => backup.run(),
         Verb::Restore(restore) => restore.run(),
         Verb::Recover(recover) => recover.run(),

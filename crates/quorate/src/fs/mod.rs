@@ -1,0 +1,33 @@
+//! `quorate fs`: the file system's command line. `quorate hadoop fs` shares its transfers and formats.
+
+mod arguments;
+mod connection;
+mod download;
+mod health;
+mod listing;
+pub(crate) mod mode;
+mod progress;
+pub(crate) mod session;
+pub(crate) mod streams;
+pub(crate) mod text;
+pub(crate) mod transfer;
+mod upload;
+mod verbs;
+
+pub(crate) use arguments::Fs;
+pub(crate) use connection::{client, failure};
+pub(crate) use download::Download;
+pub(crate) use upload::Upload;
+
+use crate::failure::{Done, Failure};
+
+impl Fs {
+    pub(crate) fn run(self) -> Result<Done, Failure> {
+        let files = client(&self.servers, self.tls, Some(self.timeout))?;
+        let what = self.verb.action();
+        match verbs::run(&session::Session { files, json: self.json }, self.verb) {
+            Err(error) if streams::is_broken_pipe(&error) => Ok(Done::Yes),
+            done => done.map_err(|error| failure(what, &error)),
+        }
+    }
+}

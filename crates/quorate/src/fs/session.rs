@@ -1,0 +1,143 @@
+//! What the file commands share: path arguments, output, and errors that are found before a request is sent.
+
+use std::io;
+
+use quorate_client::files::{Delete, Error, Files, Result, Status, join, resolve};
+use serde_json::Value;
+
+use crate::failure::tell;
+
+/// One run of a file command.
+pub(crate) struct Session {
+    pub(crate) files: Files,
+    pub(crate) json: bool,
+}
+
+impl Session {
+    /// The absolute path for an argument. An empty one is probably an unset variable, not the home directory.
+    pub(crate) fn path(&self, argument: &str) -> Result<String> {
+        if argument.is_empty() {
+            return Err(invalid(argument, "The path is empty"));
+        }
+        if argument
+            .split_once(":/")
+            .is_some_and(|(scheme, _)| !scheme.contains('/') && !scheme.ends_with("hdfs"))
+        {
+            return Err(invalid(argument, "Only hdfs:// and webhdfs:// are supported here"));
+        }
+        Ok(resolve(argument, self.files.user()))
+    }
+
+    /// What an argument names: the file with exactly this name, or else the matches of the pattern.
+    pub(crate) fn matches(&self, argument: &str) -> Result<Vec<Status>> {
+        let path = self.path(argument)?;
+        match self.files.status(&path) {
+            Ok(found) => Ok(vec![found]),
+            Err(Error::Refused { .. }) if path.contains(['*', '?', '[', '{', '\\']) => {
+                self.files.glob(&path)
+            }
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// What the arguments name. Each must match something.
+    pub(crate) fn existing(&self, arguments: &[String]) -> Result<Vec<Status>> {
+        let mut all = Vec::new();
+        for argument in arguments {
+            let found = self.matches(argument)?;
+            if found.is_empty() {
+                return Err(missing(argument));
+            }
+            all.extend(found);
+        }
+        Ok(all)
+    }
+
+    /// Visits `top`, and with `recursive` everything below it.
+    pub(crate) fn visit(
+        &self,
+        top: Status,
+        recursive: bool,
+        act: &mut dyn FnMut(Status) -> Result<()>,
+    ) -> Result<()> {
+        if recursive { self.files.walk(top).try_for_each(|entry| act(entry?)) } else { act(top) }
+    }
+
+    /// The entries of a directory, or the file itself.
+    pub(crate) fn contents(&self, top: Status, recursive: bool) -> Result<Vec<Status>> {
+        match (top.is_directory, recursive) {
+            (false, _) => Ok(vec![top]),
+            (true, false) => self.files.list(&top.path),
+            (true, true) => self.files.walk(top).skip(1).collect(),
+        }
+    }
+
+    pub(crate) fn remove(&self, path: &str, how: Delete) -> Result<()> {
+        if path == "/" {
+            return Err(invalid(path, "The root cannot be removed"));
+        }
+        self.files.delete(path, how).map(drop)
+    }
+
+    /// Takes a snapshot of a directory, and returns its path. Allows snapshots there if necessary.
+    pub(crate) fn snapshot(&self, path: &str, name: Option<&str>) -> Result<String> {
+        match self.files.create_snapshot(path, name) {
+            Err(error) if error.exception() == Some("SnapshotException") => {
+                self.files.allow_snapshots(path)?;
+                self.files.create_snapshot(path, name)
+            }
+            created => created,
+        }
+    }
+
+    /// Pairs each source with its new path, as `mv` and `cp` do.
+    pub(crate) fn targets(&self, sources: &[String], to: &str) -> Result<Vec<(Status, String)>> {
+        let (sources, path) = (self.existing(sources)?, self.path(to)?);
+        let is_inside = self.files.find(&path)?.is_some_and(|found| found.is_directory);
+        if !is_inside && (sources.len() > 1 || to.ends_with('/')) {
+            return Err(invalid(to, "Is not a directory"));
+        }
+        let pair = |source: Status| {
+            let target = join(&path, if is_inside { source.name() } else { "" });
+            (source, target)
+        };
+        Ok(sources.into_iter().map(pair).collect())
+    }
+
+    /// Prints a result as JSON or as text. Empty text is not printed.
+    pub(super) fn print(&self, json: &Value, text: &str) {
+        if self.json {
+            tell(&json.to_string());
+        } else if !text.is_empty() {
+            tell(text);
+        }
+    }
+}
+
+pub(crate) fn missing(path: &str) -> Error {
+    refusal("FileNotFoundException", path, "No such file or directory")
+}
+
+pub(crate) fn exists(path: &str) -> Error {
+    refusal("FileAlreadyExistsException", path, "File exists")
+}
+
+pub(crate) fn invalid(path: &str, reason: &str) -> Error {
+    refusal("IllegalArgumentException", path, reason)
+}
+
+/// Scripts look for Hadoop's wording and quotes.
+fn refusal(exception: &str, path: &str, reason: &str) -> Error {
+    Error::Refused { exception: exception.to_owned(), message: format!("`{path}': {reason}") }
+}
+
+/// Returns a function that adds a local path to an I/O error.
+pub(crate) fn at(path: &str) -> impl Fn(io::Error) -> Error {
+    move |error| match Error::from(error) {
+        Error::Local(error) => {
+            Error::Local(io::Error::new(error.kind(), format!("`{path}': {error}")))
+        }
+        remote => remote,
+    }
+}

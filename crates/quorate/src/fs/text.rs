@@ -1,0 +1,63 @@
+//! Sizes and times as text.
+
+use time::OffsetDateTime;
+
+/// A quota, or `None` for no limit.
+#[derive(Clone, Copy)]
+pub(super) struct Limit(pub(super) Option<u64>);
+
+pub(super) fn parse_limit(text: &str) -> Result<Limit, &'static str> {
+    Ok(Limit(if text == "none" { None } else { Some(parse_size(text)?) }))
+}
+
+/// Parses a positive number with an optional binary unit.
+pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let text = text.to_ascii_uppercase();
+    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let unit = unit.trim().trim_end_matches("IB").trim_end_matches('B');
+    let power = ["", "K", "M", "G", "T", "P"].iter().position(|&known| known == unit);
+    let size = power.and_then(|power| digits.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
+    size.filter(|&size| size > 0)
+        .ok_or("expected a positive whole number, with K, M, G, T or P if you like")
+}
+
+/// Formats a time in UTC as `2026-01-13 14:00`.
+pub(crate) fn minute(unix_ms: u64) -> String {
+    let time = OffsetDateTime::from_unix_timestamp((unix_ms / 1_000) as i64);
+    let time = time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute())
+}
+
+/// Formats a time in UTC as `2026-01-13 14:00:59`.
+pub(crate) fn second(unix_ms: u64) -> String {
+    format!("{}:{:02}", minute(unix_ms), unix_ms / 1_000 % 60)
+}
+
+/// Formats a count with its noun.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Replaces control characters, so that a file's name cannot send commands to the terminal.
+pub(super) fn printable(path: &str) -> String {
+    path.replace(char::is_control, "?")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_binary_units() {
+        let sizes = ["7", "2k", "3 MiB", "1GB"].map(parse_size);
+        assert_eq!(sizes, [7, 2 << 10, 3 << 20, 1 << 30].map(Ok));
+        for text in ["", "0", "-1", "1.5G", "G", "1é", "99999999P"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn times_are_in_utc() {
+        assert_eq!(second(1_709_210_096_789), "2024-02-29 12:34:56");
+    }
+}

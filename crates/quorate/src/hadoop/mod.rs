@@ -1,0 +1,71 @@
+//! The commands `hadoop` and `hdfs`, as far as scripts and mrjob use them. They keep Hadoop's words, output and exit
+//! codes, so they parse their own arguments.
+
+mod call;
+mod changing;
+mod copying;
+mod install;
+mod listing;
+mod shell;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Args;
+
+use crate::failure::{say, tell};
+
+/// The version of Hadoop whose commands these are.
+const VERSION: &str = "3.4.2";
+
+const USAGE: &str = "Usage: hadoop COMMAND, or hdfs COMMAND
+  fs, dfs       work with files; `hadoop fs -help` lists the commands
+  version       print the version
+  install DIR   create a directory for HADOOP_HOME, with bin/hadoop and bin/hdfs
+
+A link named hadoop or hdfs to quorate works too. `quorate fs --help` lists the environment variables.
+
+Example:
+  quorate hadoop fs -ls /";
+
+/// `quorate hadoop` and `quorate hdfs`
+#[derive(Args)]
+#[command(override_help = USAGE)]
+pub(crate) struct Hadoop {
+    /// Hadoop's command and its arguments
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<String>,
+}
+
+/// Returns the arguments of this process. If it was started as `hadoop` or `hdfs`, that name is the first verb.
+pub(crate) fn command_line() -> Vec<OsString> {
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    let name = words.first().and_then(|program| Path::new(program).file_name());
+    if name.is_some_and(|name| name == "hadoop" || name == "hdfs") {
+        words.splice(..1, ["quorate".into(), "hadoop".into()]);
+    }
+    words
+}
+
+impl Hadoop {
+    pub(crate) fn run(self) -> ExitCode {
+        ExitCode::from(run(&self.words))
+    }
+}
+
+fn run(words: &[String]) -> u8 {
+    match words.split_first().map(|(command, rest)| (command.as_str(), rest)) {
+        Some(("--loglevel", [_, rest @ ..])) => run(rest),
+        Some(("fs" | "dfs", rest)) => shell::run(rest),
+        Some(("install", [directory])) if !directory.starts_with('-') => install::run(directory),
+        Some(("version", _)) => {
+            tell(&format!("Hadoop {VERSION}\nProvided by Quorate {}", env!("CARGO_PKG_VERSION")));
+            0
+        }
+        _ => {
+            say(USAGE);
+            1
+        }
+    }
+}
