@@ -1,0 +1,84 @@
+//! The ways in which a guest ends. Each failure is one line that names the cause.
+
+use quorate_contracts::Malformed;
+use thiserror::Error;
+use wasmtime::{Trap, WasmBacktrace};
+
+/// A guest ended without a fault.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum Exit {
+    /// It exited, or returned from `main`.
+    #[error("the guest exited with code {0}")]
+    Code(u32),
+    /// The hypervisor halted it.
+    #[error("the guest was halted")]
+    Halted,
+}
+
+/// A guest could not start or continue.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum Failure {
+    /// The module is not acceptable.
+    #[error(
+        "the module cannot run as a guest: {0}. Build a command for WASI preview 1 (wasm32-wasip1), without threads"
+    )]
+    Module(String),
+    /// The guest trapped.
+    #[error("the guest crashed: {0}")]
+    Trap(String),
+    /// The guest's memory would exceed its limit.
+    #[error("the guest asked for {} MiB of memory, and its limit is {} MiB. Raise --memory if it needs more", wanted.div_ceil(1 << 20), limit >> 20)]
+    Memory {
+        /// The size that it asked for, in bytes.
+        wanted: u64,
+        /// Its limit, in bytes.
+        limit: u64,
+    },
+    /// The guest does not follow the log.
+    #[error(
+        "replay diverged: the log continues at host call {logged}, but the guest is at {reached}"
+    )]
+    Diverged {
+        /// The host call of the next turn.
+        logged: u64,
+        /// The host call at which the guest paused.
+        reached: u64,
+    },
+    /// A captured state or a recording cannot be used.
+    #[error("cannot load the saved guest: {}", .0.0)]
+    Unreadable(#[from] Malformed),
+    /// The host lacks a resource.
+    #[error("this host cannot run the guest: {0}")]
+    Host(String),
+}
+
+impl From<wasmtime::Error> for Failure {
+    fn from(error: wasmtime::Error) -> Self {
+        if let Some(failure) = error.downcast_ref::<Self>() {
+            return failure.clone();
+        }
+        let Some(trap) = error.downcast_ref::<Trap>() else { return Self::Host(one_line(&error)) };
+        let cause = match trap {
+            Trap::UnreachableCodeReached => "it aborted or panicked".to_owned(),
+            other => other.to_string().replace("wasm trap: ", ""),
+        };
+        Self::Trap(cause + &error.downcast_ref().map(functions).unwrap_or_default())
+    }
+}
+
+/// The innermost functions on the stack. Their names come from the module, so they are shortened and escaped.
+fn functions(backtrace: &WasmBacktrace) -> String {
+    let names = backtrace.frames().iter().map(|frame| match frame.func_name() {
+        Some(name) => name.escape_debug().take(80).collect(),
+        None => format!("function {}", frame.func_index()),
+    });
+    let mut names: Vec<String> = names.collect();
+    names.dedup();
+    names.truncate(4);
+    format!(", in {}", names.join(" < "))
+}
+
+pub(crate) fn one_line(error: &dyn std::fmt::Display) -> String {
+    let text = format!("{error:#}").split_whitespace().collect::<Vec<_>>().join(" ");
+    text.chars().filter(|character| !character.is_control()).take(400).collect()
+}

@@ -1,0 +1,157 @@
+//! One instance of a program: starts it, captures it once it has unwound, and restores it.
+
+use bytes::Bytes;
+use quorate_contracts::Malformed;
+use quorate_kernel::Kernel;
+use quorate_machine::{Hypervisor, Output};
+use quorate_unwind::{ACTIVE, GLOBAL_PREFIX, STACK, TOP};
+use wasmtime::{Global, Instance, InstancePre, Memory, Store, Val};
+
+use crate::failure::{Exit, Failure};
+use crate::host::{Host, Phase};
+use crate::recorder::Recorder;
+use crate::recording::Start;
+use crate::state::{Image, PAGE_BYTES, is_zero};
+
+pub(crate) struct Guest {
+    store: Store<Host>,
+    instance: Instance,
+    memory: Memory,
+    /// Present if the module is instrumented.
+    layout: Option<u64>,
+}
+
+impl Guest {
+    pub(crate) fn new(
+        linked: &InstancePre<Host>,
+        layout: Option<u64>,
+        start: Start,
+        recorder: Option<Recorder>,
+        hypervisor: Box<dyn Hypervisor>,
+    ) -> Result<Self, Failure> {
+        let (kernel, image) = match start {
+            Start::Boot(setup) => (Kernel::new(setup), None),
+            Start::State(ref state) => {
+                Image::decode(state).map(|(kernel, image)| (kernel, Some(image)))?
+            }
+        };
+        let host = Host::new(kernel, layout.is_some(), recorder, hypervisor);
+        let mut store = Store::new(linked.module().engine(), host);
+        store.limiter(|host| &mut host.limits);
+        let instance = linked.instantiate(&mut store)?;
+        let memory = instance.get_memory(&mut store, "memory").expect("the exports were checked");
+        store.data_mut().limits.deferred = false;
+        store.data().limits.check_memory(memory.data_size(&store))?;
+        let mut guest = Self { store, instance, memory, layout };
+        image.map_or(Ok(()), |image| guest.restore(&image))?;
+        Ok(guest)
+    }
+
+    pub(crate) fn run(&mut self) -> Result<Exit, Failure> {
+        let main = self.instance.get_typed_func::<(), ()>(&mut self.store, "_start")?;
+        loop {
+            if let Err(error) = main.call(&mut self.store, ()) {
+                return error.downcast_ref().copied().ok_or_else(|| error.into());
+            }
+            if !matches!(
+                self.store.data().phase,
+                Phase::UnwindingForHypervisor | Phase::UnwindingForRecorder
+            ) {
+                return Ok(Exit::Code(0));
+            }
+            let state = self.capture();
+            self.store.data_mut().deliver(state);
+        }
+    }
+
+    pub(crate) fn finish(&mut self) -> Vec<Output> {
+        self.store.data_mut().finish()
+    }
+
+    pub(crate) fn memory(&self) -> &[u8] {
+        self.memory.data(&self.store)
+    }
+
+    fn capture(&mut self) -> Bytes {
+        let globals = self
+            .globals()
+            .iter()
+            .map(|global| to_bits(global.get(&mut self.store)).to_le_bytes())
+            .collect();
+        let (stack, top) = self.saved_stack();
+        let pages =
+            self.memory().chunks(PAGE_BYTES).map(|page| (!is_zero(page)).then_some(page)).collect();
+        let (layout, stack) = (self.layout.unwrap_or_default(), &stack.data(&self.store)[top..]);
+        Image { layout, globals, stack, pages }.encode(&self.store.data().kernel)
+    }
+
+    fn restore(&mut self, image: &Image<'_>) -> Result<(), Failure> {
+        if self.layout != Some(image.layout) {
+            return Err(Malformed(
+                "it comes from another module or another version of quorate-guest",
+            )
+            .into());
+        }
+        for (global, bits) in self.globals().iter().zip(&image.globals) {
+            let value = from_bits(global.get(&mut self.store), u128::from_le_bytes(*bits));
+            global.set(&mut self.store, value)?;
+        }
+        let (stack, top) = self.saved_stack();
+        stack
+            .write(&mut self.store, top, image.stack)
+            .map_err(|_| Malformed("its stack is damaged"))?;
+        self.store.data_mut().phase = Phase::Rewinding;
+        self.restore_memory(&image.pages)
+    }
+
+    fn restore_memory(&mut self, pages: &[Option<&[u8]>]) -> Result<(), Failure> {
+        let initial = self.memory().len() / PAGE_BYTES;
+        self.memory.grow(&mut self.store, pages.len().saturating_sub(initial) as u64)?;
+        let memory = self.memory.data_mut(&mut self.store).chunks_mut(PAGE_BYTES);
+        for (index, (page, saved)) in memory.zip(pages).enumerate() {
+            match saved {
+                Some(saved) => page.copy_from_slice(saved),
+                // The guest has cleared a page that a data segment fills.
+                None if index < initial && !is_zero(page) => page.fill(0),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn globals(&mut self) -> Vec<Global> {
+        let is_saved =
+            |name: &str| [ACTIVE, TOP].contains(&name) || name.starts_with(GLOBAL_PREFIX);
+        let exports =
+            self.instance.exports(&mut self.store).filter(|export| is_saved(export.name()));
+        exports.filter_map(|export| export.into_global()).collect()
+    }
+
+    /// The memory with the saved stack, and where the stack begins.
+    fn saved_stack(&mut self) -> (Memory, usize) {
+        let stack = self.instance.get_memory(&mut self.store, STACK);
+        let top = self.instance.get_global(&mut self.store, TOP);
+        let (stack, top) = stack.zip(top).expect("the module is instrumented");
+        (stack, to_bits(top.get(&mut self.store)) as usize)
+    }
+}
+
+fn to_bits(value: Val) -> u128 {
+    match value {
+        Val::I32(value) => value as u128,
+        Val::I64(value) => value as u128,
+        Val::F32(bits) => bits.into(),
+        Val::F64(bits) => bits.into(),
+        vector => vector.unwrap_v128().as_u128(),
+    }
+}
+
+fn from_bits(same_type: Val, bits: u128) -> Val {
+    match same_type {
+        Val::I32(_) => Val::I32(bits as i32),
+        Val::I64(_) => Val::I64(bits as i64),
+        Val::F32(_) => Val::F32(bits as u32),
+        Val::F64(_) => Val::F64(bits as u64),
+        _ => Val::V128(bits.into()),
+    }
+}

@@ -1,0 +1,156 @@
+//! Serves a guest's host calls, and hands its pauses to the hypervisor.
+
+use bytes::Bytes;
+use quorate_kernel::{Call, Kernel, Step};
+use quorate_machine::{Hypervisor, Next, Output, Pause, Turn};
+use wasmtime::{Caller, Extern, Memory, Result, Val};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::failure::{Exit, Failure};
+use crate::limits::Limits;
+use crate::recorder::Recorder;
+
+/// How much memory one digest covers.
+const DIGEST_BYTES: usize = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Running,
+    UnwindingForHypervisor,
+    UnwindingForRecorder,
+    Rewinding,
+}
+
+pub(crate) struct Host {
+    pub(crate) kernel: Kernel,
+    pub(crate) phase: Phase,
+    pub(crate) limits: Limits,
+    instrumented: bool,
+    hypervisor: Box<dyn Hypervisor>,
+    recorder: Option<Recorder>,
+    memory: Option<Memory>,
+    outputs: Vec<Output>,
+    turn: Turn,
+}
+
+pub(crate) fn host_call(
+    caller: &mut Caller<'_, Host>,
+    call: &Call,
+    unwinds: bool,
+    arguments: &[u64],
+) -> Result<u32> {
+    if caller.data().phase == Phase::Rewinding {
+        caller.data_mut().phase = Phase::Running;
+        set_active(caller, false)?;
+    }
+    let (memory, host) = memory_of(caller)?.data_and_store_mut(&mut *caller);
+    loop {
+        match host.await_turn(memory, unwinds && host.instrumented)? {
+            Next::Run => {}
+            Next::Capture => return set_active(caller, true).map(|()| 0),
+            Next::Halt => return Err(Exit::Halted.into()),
+        }
+        match call.attempt(&mut host.kernel, memory, arguments) {
+            Step::Return(errno) => return Ok(errno),
+            Step::Exit(code) => return Err(Exit::Code(code).into()),
+            Step::Pause => {}
+        }
+    }
+}
+
+/// Looked up on first use, because a start section makes host calls before the instance exists.
+fn memory_of(caller: &mut Caller<'_, Host>) -> Result<Memory, Failure> {
+    if caller.data().memory.is_none() {
+        caller.data_mut().memory = caller.get_export("memory").and_then(Extern::into_memory);
+    }
+    caller.data().memory.ok_or_else(|| Failure::Module("its entry point is an import".into()))
+}
+
+fn set_active(caller: &mut Caller<'_, Host>, active: bool) -> Result<()> {
+    let flag = caller.get_export(quorate_unwind::ACTIVE).and_then(Extern::into_global);
+    flag.expect("the module is instrumented").set(caller, Val::I32(active.into()))
+}
+
+impl Host {
+    pub(crate) fn new(
+        kernel: Kernel,
+        instrumented: bool,
+        recorder: Option<Recorder>,
+        hypervisor: Box<dyn Hypervisor>,
+    ) -> Self {
+        let (phase, outputs, turn) = (Phase::Running, Vec::new(), Turn::default());
+        let limits = Limits { memory_bytes: kernel.setup().memory_bytes, deferred: instrumented };
+        Self {
+            kernel,
+            limits,
+            phase,
+            instrumented,
+            hypervisor,
+            recorder,
+            memory: None,
+            outputs,
+            turn,
+        }
+    }
+
+    /// Returns at once unless the kernel is paused.
+    fn await_turn(&mut self, memory: &[u8], can_capture: bool) -> Result<Next, Failure> {
+        while let Some(idle_until_ns) = self.kernel.idle_until_ns() {
+            self.kernel.take_outputs(&mut self.outputs);
+            if can_capture && self.recorder.as_ref().is_some_and(Recorder::wants_state) {
+                self.phase = Phase::UnwindingForRecorder;
+                return Ok(Next::Capture);
+            }
+            let (call, outputs) = (self.kernel.calls(), &mut self.outputs);
+            let digest = &mut |part| self.kernel.digest() ^ memory_digest(memory, part);
+            self.turn.call = call;
+            match self
+                .hypervisor
+                .pause(Pause { call, idle_until_ns, can_capture, outputs, digest }, &mut self.turn)
+            {
+                Next::Run => self.begin_turn()?,
+                Next::Halt => return Ok(Next::Halt),
+                Next::Capture if can_capture => {
+                    self.phase = Phase::UnwindingForHypervisor;
+                    return Ok(Next::Capture);
+                }
+                Next::Capture => {
+                    self.hypervisor.captured(Err("the guest cannot be unwound at this call".into()))
+                }
+            }
+        }
+        Ok(Next::Run)
+    }
+
+    fn begin_turn(&mut self) -> Result<(), Failure> {
+        if self.turn.call != self.kernel.calls() {
+            return Err(Failure::Diverged { logged: self.turn.call, reached: self.kernel.calls() });
+        }
+        if let Some(recorder) = &mut self.recorder {
+            recorder.append(&self.turn);
+        }
+        self.kernel.begin(&self.turn);
+        self.turn.events.clear();
+        Ok(())
+    }
+
+    /// Passes a captured state to the part that asked for it.
+    pub(crate) fn deliver(&mut self, state: Bytes) {
+        match (std::mem::replace(&mut self.phase, Phase::Rewinding), &mut self.recorder) {
+            (Phase::UnwindingForRecorder, Some(recorder)) => recorder.restart(state),
+            _ => self.hypervisor.captured(Ok(state)),
+        }
+    }
+
+    /// Completes the recording, and returns the last outputs.
+    pub(crate) fn finish(&mut self) -> Vec<Output> {
+        self.recorder = None;
+        self.kernel.take_outputs(&mut self.outputs);
+        std::mem::take(&mut self.outputs)
+    }
+}
+
+fn memory_digest(memory: &[u8], part: u64) -> u64 {
+    let mut parts = memory.chunks(DIGEST_BYTES);
+    parts.nth(part as usize % parts.len().max(1)).map_or(0, xxh3_64) ^ memory.len() as u64
+}

@@ -1,0 +1,60 @@
+//! Links a module to the kernel's calls. Nothing else can be imported, so a guest reaches nothing else.
+
+use quorate_kernel::{CALLS, Call};
+use wasmtime::{Caller, InstancePre, Linker, Module, Result};
+
+use crate::host::{Host, host_call};
+
+const WASI: &str = "wasi_snapshot_preview1";
+
+/// The calls in which a server waits. `fd_write` is left out: nearly every function can reach it through a panic or a
+/// log message, and would have to be instrumented.
+pub(crate) fn can_capture_in(call: &str) -> bool {
+    matches!(
+        call,
+        "poll_oneoff" | "sock_accept" | "sock_recv" | "sock_send" | "fd_read" | "sched_yield"
+    )
+}
+
+pub(crate) fn link(module: &Module) -> Result<InstancePre<Host>> {
+    let mut linker = Linker::new(module.engine());
+    CALLS.iter().try_for_each(|call| define(&mut linker, call))?;
+    linker.instantiate_pre(module)
+}
+
+fn define(linker: &mut Linker<Host>, call: &'static Call) -> Result<()> {
+    let unwinds = can_capture_in(call.name);
+    macro_rules! typed {
+        ($($name:ident: $ty:ty),*) => {
+            linker.func_wrap(WASI, call.name, move |mut caller: Caller<'_, Host>, $($name: $ty),*| {
+                host_call(&mut caller, call, unwinds, &[$($name.into()),*])
+            })
+        };
+    }
+    let exit = move |mut caller: Caller<'_, Host>, code: u32| {
+        host_call(&mut caller, call, unwinds, &[code.into()]).map(drop)
+    };
+    match call.parameters {
+        _ if call.name == "proc_exit" => linker.func_wrap(WASI, call.name, exit),
+        "" => typed!(),
+        "i" => typed!(a: u32),
+        "iI" => typed!(a: u32, b: u64),
+        "ii" => typed!(a: u32, b: u32),
+        "iII" => typed!(a: u32, b: u64, c: u64),
+        "iIi" => typed!(a: u32, b: u64, c: u32),
+        "iii" => typed!(a: u32, b: u32, c: u32),
+        "iIIi" => typed!(a: u32, b: u64, c: u64, d: u32),
+        "iIii" => typed!(a: u32, b: u64, c: u32, d: u32),
+        "iiii" => typed!(a: u32, b: u32, c: u32, d: u32),
+        "iiiIi" => typed!(a: u32, b: u32, c: u32, d: u64, e: u32),
+        "iiiii" => typed!(a: u32, b: u32, c: u32, d: u32, e: u32),
+        "iiiiii" => typed!(a: u32, b: u32, c: u32, d: u32, e: u32, f: u32),
+        "iiiiIIi" => typed!(a: u32, b: u32, c: u32, d: u32, e: u64, f: u64, g: u32),
+        "iiiiiii" => typed!(a: u32, b: u32, c: u32, d: u32, e: u32, f: u32, g: u32),
+        "iiiiiIIii" => {
+            typed!(a: u32, b: u32, c: u32, d: u32, e: u32, f: u64, g: u64, h: u32, i: u32)
+        }
+        other => unreachable!("no call has the parameters {other}"),
+    }?;
+    Ok(())
+}

@@ -1,0 +1,44 @@
+//! Limits a guest's memory and tables. A guest never sees a failure that depends on its host: it ends instead.
+
+use wasmtime::{ResourceLimiter, Result};
+
+use crate::failure::{Failure, one_line};
+
+const TABLE_ENTRIES_MAX: usize = 1 << 20;
+
+pub(crate) struct Limits {
+    pub(crate) memory_bytes: u64,
+    /// Set while an instrumented module is instantiated, because its memory for saved stacks does not count. Such a
+    /// module has no start section, so none of its code runs before the check.
+    pub(crate) deferred: bool,
+}
+
+impl Limits {
+    pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), Failure> {
+        let (wanted, limit) = (bytes as u64, self.memory_bytes);
+        if self.deferred || wanted <= limit {
+            Ok(())
+        } else {
+            Err(Failure::Memory { wanted, limit })
+        }
+    }
+}
+
+impl ResourceLimiter for Limits {
+    fn memory_growing(&mut self, _: usize, wanted: usize, maximum: Option<usize>) -> Result<bool> {
+        self.check_memory(wanted)?;
+        Ok(maximum.is_none_or(|maximum| wanted <= maximum))
+    }
+
+    fn memory_grow_failed(&mut self, error: wasmtime::Error) -> Result<()> {
+        Err(Failure::Host(one_line(&error)).into())
+    }
+
+    fn table_growing(&mut self, _: usize, wanted: usize, _: Option<usize>) -> Result<bool> {
+        Ok(wanted <= TABLE_ENTRIES_MAX)
+    }
+
+    fn tables(&self) -> usize {
+        4
+    }
+}

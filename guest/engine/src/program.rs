@@ -1,0 +1,149 @@
+//! Checks, instruments and compiles a module.
+
+use std::borrow::Cow;
+use std::path::Path;
+
+use bytes::Bytes;
+use quorate_machine::{Hypervisor, Output};
+use wasmtime::{Config, Engine, ExternType, InstancePre, Module, WasmFeatures};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::failure::{Exit, Failure, one_line};
+use crate::guest::Guest;
+use crate::host::Host;
+use crate::recorder::Recorder;
+use crate::recording::Start;
+use crate::{cache, imports};
+
+/// The native stack that a guest may use. The calling thread needs a little more.
+const STACK_BYTES: usize = 1 << 20;
+
+/// A compiled module.
+pub struct Program {
+    source: Bytes,
+    linked: InstancePre<Host>,
+    /// Identifies the instrumented module. A captured state fits no other.
+    layout: u64,
+    obstacle: Option<&'static str>,
+}
+
+/// A guest that has ended.
+pub struct Ending {
+    /// Its outputs since the last pause.
+    pub outputs: Vec<Output>,
+    /// Why it ended.
+    pub result: Result<Exit, Failure>,
+    guest: Option<Guest>,
+}
+
+impl Ending {
+    /// The guest's memory as it was at the end.
+    pub fn memory(&self) -> &[u8] {
+        self.guest.as_ref().map_or(&[], Guest::memory)
+    }
+}
+
+impl Program {
+    /// Compiles a module in the binary or the text format, instrumented for capture if possible.
+    pub fn compile(module: &[u8], cache: Option<&Path>) -> Result<Self, Failure> {
+        let source = binary(module)?;
+        match quorate_unwind::instrument(&source, &imports::can_capture_in) {
+            Ok(wasm) => Self::build(&source, &wasm, None, cache),
+            Err(quorate_unwind::Error::Unsupported(why)) => {
+                Self::build(&source, &source, Some(why), cache)
+            }
+            Err(invalid) => Err(rejected(&invalid)),
+        }
+    }
+
+    /// Compiles a module as its compiler made it. It cannot be captured.
+    pub fn compile_plain(module: &[u8], cache: Option<&Path>) -> Result<Self, Failure> {
+        let source = binary(module)?;
+        quorate_unwind::validate(&source).map_err(|error| rejected(&error))?;
+        Self::build(&source, &source, Some("it is not instrumented"), cache)
+    }
+
+    fn build(
+        source: &[u8],
+        wasm: &[u8],
+        obstacle: Option<&'static str>,
+        cache: Option<&Path>,
+    ) -> Result<Self, Failure> {
+        let module = cache::compile(&engine()?, wasm, cache)?;
+        let linked = imports::link(&module).map_err(|error| rejected(&error))?;
+        check_exports(&module)?;
+        Ok(Self { source: Bytes::copy_from_slice(source), linked, layout: xxh3_64(wasm), obstacle })
+    }
+
+    /// Hashes the module and its machine code. Replicas must agree on it, or their NaN bits and stack limits may differ.
+    pub fn code_hash(&self) -> u64 {
+        xxh3_64_with_seed(self.linked.module().text(), self.layout)
+    }
+
+    /// Whether a running guest can be captured while it waits.
+    pub fn can_capture(&self) -> bool {
+        self.obstacle.is_none()
+    }
+
+    /// What prevents a capture.
+    pub fn capture_obstacle(&self) -> Option<&'static str> {
+        self.obstacle
+    }
+
+    /// Runs a guest on this thread until it ends, and records it to the given file.
+    pub fn run(
+        &self,
+        start: Start,
+        record: Option<&Path>,
+        hypervisor: Box<dyn Hypervisor>,
+    ) -> Ending {
+        let recorder = record.map(|path| Recorder::start(path, self.source.clone(), start.clone()));
+        let layout = self.can_capture().then_some(self.layout);
+        match Guest::new(&self.linked, layout, start, recorder, hypervisor) {
+            Ok(mut guest) => {
+                let result = guest.run();
+                Ending { outputs: guest.finish(), result, guest: Some(guest) }
+            }
+            Err(failure) => Ending { outputs: Vec::new(), result: Err(failure), guest: None },
+        }
+    }
+}
+
+fn engine() -> wasmtime::Result<Engine> {
+    let mut config = Config::new();
+    // An explicit target turns off the detection of CPU features, so all hosts of one architecture get the same code.
+    config.target(&format!("{}-unknown-linux-gnu", std::env::consts::ARCH))?;
+    config.wasm_features(WasmFeatures::all(), false);
+    config.wasm_features(quorate_unwind::FEATURES | WasmFeatures::MULTI_MEMORY, true);
+    config.max_wasm_stack(STACK_BYTES).native_unwind_info(false).generate_address_map(false);
+    Engine::new(&config)
+}
+
+fn binary(module: &[u8]) -> Result<Cow<'_, [u8]>, Failure> {
+    let module = module.strip_prefix("\u{feff}".as_bytes()).unwrap_or(module);
+    match module.trim_ascii_start() {
+        [0, b'a', b's', b'm', _, _, 1, 0, ..] => {
+            Err(rejected(&"it is a component for WASI preview 2"))
+        }
+        [0, b'a', b's', b'm', ..] | [b'(' | b';', ..] => {
+            wat::parse_bytes(module).map_err(|error| rejected(&error))
+        }
+        [0x7f, b'E', b'L', b'F', ..] => Err(rejected(&"it is a native program")),
+        _ => Err(rejected(&"it is not WebAssembly")),
+    }
+}
+
+fn check_exports(module: &Module) -> Result<(), Failure> {
+    match (module.get_export("_start"), module.get_export("memory")) {
+        (Some(ExternType::Func(main)), Some(ExternType::Memory(_)))
+            if main.params().len() + main.results().len() == 0 =>
+        {
+            Ok(())
+        }
+        _ => Err(rejected(&"it must export `memory` and a function `_start`")),
+    }
+}
+
+fn rejected(reason: &dyn std::fmt::Display) -> Failure {
+    Failure::Module(one_line(reason))
+}

@@ -1,0 +1,89 @@
+//! The format of a recording. After a magic number and a version come frames, each with a length and a checksum: the
+//! module, the start, and then batches of turns. A frame that a crash has cut short is ignored.
+
+use std::io::{self, Write};
+
+use bytes::{Buf, Bytes};
+use quorate_contracts::{Malformed, Wire, WireReader};
+use quorate_kernel::{Saved, Setup};
+use quorate_machine::Turn;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::failure::Failure;
+
+const MAGIC: &[u8] = b"QUORGREC";
+/// Also covers the kernel's behaviour, including where turns end.
+const VERSION: u8 = 1;
+
+/// Where a run begins.
+#[derive(Clone, Debug)]
+pub enum Start {
+    /// At the module's entry point.
+    Boot(Setup),
+    /// At the pause in which this state was captured.
+    State(Bytes),
+}
+
+/// All that is needed to repeat a run.
+pub struct Recording {
+    /// The module, as its compiler made it.
+    pub module: Bytes,
+    /// Where the recording begins.
+    pub start: Start,
+    /// The turns from there on.
+    pub turns: Vec<Turn>,
+}
+
+impl Recording {
+    /// Reads the content of a file.
+    pub fn parse(file: &Bytes) -> Result<Self, Failure> {
+        let (from_state, mut rest) = match file.strip_prefix(MAGIC) {
+            Some([VERSION, from_state, rest @ ..]) => (*from_state == 1, file.slice_ref(rest)),
+            Some([_, _, ..]) => Err(Malformed("it comes from another version of quorate-guest"))?,
+            _ => Err(Malformed("the file is not a recording"))?,
+        };
+        let header = next_frame(&mut rest)?.zip(next_frame(&mut rest)?);
+        let (module, start) = header.ok_or(Malformed("the file ends within its header"))?;
+        let start = if from_state {
+            Start::State(start)
+        } else {
+            Start::Boot(Setup::load(&mut WireReader::new(&start))?)
+        };
+        let mut turns = Vec::new();
+        while let Some(batch) = next_frame(&mut rest)? {
+            let mut input = WireReader::new(&batch);
+            while !input.is_empty() {
+                turns.push(Turn::decode(&mut input)?);
+            }
+        }
+        Ok(Self { module, start, turns })
+    }
+}
+
+fn next_frame(rest: &mut Bytes) -> Result<Option<Bytes>, Malformed> {
+    let (Ok(length), Ok(checksum)) = (rest.try_get_u64(), rest.try_get_u64()) else {
+        return Ok(None);
+    };
+    match (length <= rest.len() as u64).then(|| rest.split_to(length as usize)) {
+        Some(frame) if xxh3_64(&frame) != checksum => Err(Malformed("a checksum does not match")),
+        frame => Ok(frame),
+    }
+}
+
+pub(crate) fn write_header(out: &mut dyn Write, module: &[u8], start: &Start) -> io::Result<()> {
+    out.write_all(&[MAGIC, &[VERSION, matches!(start, Start::State(_)).into()]].concat())?;
+    write_frame(out, module)?;
+    match start {
+        Start::State(state) => write_frame(out, state),
+        Start::Boot(setup) => {
+            let mut bytes = Vec::new();
+            setup.save(&mut bytes);
+            write_frame(out, &bytes)
+        }
+    }
+}
+
+pub(crate) fn write_frame(out: &mut dyn Write, frame: &[u8]) -> io::Result<()> {
+    out.write_all([frame.len() as u64, xxh3_64(frame)].map(u64::to_be_bytes).as_flattened())?;
+    out.write_all(frame)
+}

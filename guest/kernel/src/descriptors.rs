@@ -1,0 +1,119 @@
+//! The descriptor table. A new descriptor gets the lowest free number.
+
+use quorate_contracts::{Malformed, WireReader};
+
+use crate::abi::{Errno, require};
+use crate::files::ROOT;
+use crate::saved::{Saved, saved_fields};
+
+pub(crate) const DESCRIPTORS_MAX: usize = 16_384;
+
+pub(crate) const APPEND: u64 = 1;
+pub(crate) const NON_BLOCKING: u64 = 4;
+
+pub(crate) const RIGHT_TO_READ: u64 = 1 << 1;
+pub(crate) const RIGHT_TO_WRITE: u64 = 1 << 6;
+pub(crate) const ALL_RIGHTS: u64 = (1 << 30) - 1;
+/// Without the rights to seek and tell, libc takes the console for a terminal and flushes each line.
+const STREAM_RIGHTS: u64 = ALL_RIGHTS & !(1 << 2 | 1 << 5);
+
+/// What a descriptor refers to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Object {
+    /// Standard input, which is empty, and standard output and error.
+    Console,
+    /// Accepts clients.
+    Listener,
+    /// "Accepts" connections to the upstream server, because WASI has no `connect`.
+    Upstream,
+    Connection(u64),
+    Inode(u64),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Descriptor {
+    pub(crate) object: Object,
+    pub(crate) flags: u64,
+    pub(crate) rights: u64,
+    pub(crate) position: u64,
+}
+saved_fields!(Descriptor { object, flags, rights, position });
+
+impl Descriptor {
+    pub(crate) fn stream(object: Object, flags: u64) -> Self {
+        Self { object, flags, rights: STREAM_RIGHTS, position: 0 }
+    }
+
+    pub(crate) fn file(inode: u64, flags: u64, rights: u64) -> Self {
+        Self { object: Object::Inode(inode), flags, rights, position: 0 }
+    }
+
+    pub(crate) fn inode(&self, otherwise: Errno) -> Result<u64, Errno> {
+        if let Object::Inode(inode) = self.object { Ok(inode) } else { Err(otherwise) }
+    }
+
+    pub(crate) fn connection(&self) -> Result<u64, Errno> {
+        match self.object {
+            Object::Connection(id) => Ok(id),
+            Object::Listener | Object::Upstream => Err(Errno::NotConnected),
+            Object::Console | Object::Inode(_) => Err(Errno::NotSocket),
+        }
+    }
+}
+
+pub(crate) struct Descriptors {
+    slots: Vec<Option<Descriptor>>,
+}
+saved_fields!(Descriptors { slots });
+
+impl Descriptors {
+    /// The descriptor of the root directory.
+    pub(crate) const ROOT: u64 = 5;
+
+    pub(crate) fn initial() -> Self {
+        use Object::{Console, Listener, Upstream};
+        let streams = [Console, Console, Console, Listener, Upstream];
+        let streams = streams.into_iter().map(|object| Descriptor::stream(object, 0));
+        Self { slots: streams.chain([Descriptor::file(ROOT, 0, ALL_RIGHTS)]).map(Some).collect() }
+    }
+
+    pub(crate) fn get(&mut self, fd: u64) -> Result<&mut Descriptor, Errno> {
+        self.slots.get_mut(fd as usize).and_then(Option::as_mut).ok_or(Errno::BadDescriptor)
+    }
+
+    pub(crate) fn lowest_free(&self) -> Result<u64, Errno> {
+        let fd = self.slots.iter().position(Option::is_none).unwrap_or(self.slots.len());
+        require(fd < DESCRIPTORS_MAX, Errno::TooManyDescriptors)?;
+        Ok(fd as u64)
+    }
+
+    pub(crate) fn set(&mut self, fd: u64, descriptor: Descriptor) {
+        self.slots.resize(self.slots.len().max(fd as usize + 1), None);
+        self.slots[fd as usize] = Some(descriptor);
+    }
+
+    pub(crate) fn take(&mut self, fd: u64) -> Result<Descriptor, Errno> {
+        self.slots.get_mut(fd as usize).and_then(Option::take).ok_or(Errno::BadDescriptor)
+    }
+}
+
+impl Saved for Object {
+    fn save(&self, out: &mut Vec<u8>) {
+        let (tag, id) = match *self {
+            Self::Console => (0, 0),
+            Self::Listener => (1, 0),
+            Self::Upstream => (2, 0),
+            Self::Connection(id) => (3, id),
+            Self::Inode(id) => (4, id),
+        };
+        out.push(tag);
+        id.save(out);
+    }
+
+    fn load(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let (tag, id) = (usize::from(input.u8()?), input.u64()?);
+        let all =
+            [Self::Console, Self::Listener, Self::Upstream, Self::Connection(id), Self::Inode(id)];
+        all.get(tag).copied().ok_or(Malformed("unknown kind of descriptor"))
+    }
+}

@@ -1,0 +1,181 @@
+//! The kernel's state, and the rules that end a turn.
+
+use quorate_machine::{Origin, Output, Turn};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::abi::{Errno, Outcome, Stop};
+use crate::descriptors::Descriptors;
+use crate::files::Files;
+use crate::network::Network;
+use crate::saved::saved_fields;
+
+/// A guest that never blocks must still see time pass, get input and release output. So a turn also ends when its
+/// work reaches this budget. A host call costs 1.
+const TURN_BUDGET: u64 = 4096;
+/// The extra cost of a call that suggests a busy wait: reading the clock, or getting `EAGAIN`.
+const SPIN_COST: u64 = 16;
+/// Output costs 1 for this many bytes.
+const BYTES_PER_COST: u64 = 64;
+
+/// Everything that determines a run, besides the module and the turns.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Setup {
+    /// The arguments, starting with the program's name.
+    pub args: Vec<String>,
+    /// The environment, as `NAME=value`.
+    pub env: Vec<String>,
+    /// The limit of the guest's memory. Its files may take as much again.
+    pub memory_bytes: u64,
+    /// Whether descriptor 4 leads to an upstream server.
+    pub upstream: bool,
+    /// The seed and the time of the start.
+    pub origin: Origin,
+}
+saved_fields!(Setup { args, env, memory_bytes, upstream, origin });
+
+/// The result of a host call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// The call returns this `errno`.
+    Return(u32),
+    /// The turn is over. Repeat the call after [`Kernel::begin`].
+    Pause,
+    /// The guest has exited with this code.
+    Exit(u32),
+}
+
+/// What the current host call remembers between its attempts.
+#[derive(Default)]
+pub(crate) struct Attempt {
+    /// When the call first paused.
+    pub(crate) waiting_since_ns: Option<u64>,
+    /// How many bytes a blocking transfer has moved.
+    pub(crate) moved: u64,
+}
+saved_fields!(Attempt { waiting_since_ns, moved });
+
+/// The state of a guest outside its module.
+pub struct Kernel {
+    pub(crate) setup: Setup,
+    pub(crate) descriptors: Descriptors,
+    pub(crate) network: Network,
+    pub(crate) files: Files,
+    pub(crate) now_ns: u64,
+    pub(crate) random_blocks: u64,
+    pub(crate) attempt: Attempt,
+    calls: u64,
+    idle_until_ns: Option<u64>,
+    /// A running hash of all that the guest has written.
+    written: u64,
+    /// The work of this turn, against [`TURN_BUDGET`].
+    work: u64,
+    /// The polls that have returned in this turn.
+    pub(crate) polls: u64,
+    pub(crate) printed: Vec<u8>,
+}
+saved_fields!(Kernel {
+    setup, descriptors, network, files, now_ns, random_blocks, attempt, calls, idle_until_ns, written;
+    work, polls, printed
+});
+
+impl Kernel {
+    /// A kernel before the guest's first host call.
+    pub fn new(setup: Setup) -> Self {
+        Self {
+            descriptors: Descriptors::initial(),
+            network: Network::default(),
+            files: Files::new(setup.memory_bytes),
+            setup,
+            now_ns: 0,
+            random_blocks: 0,
+            attempt: Attempt::default(),
+            calls: 0,
+            idle_until_ns: None,
+            written: 0,
+            work: 0,
+            polls: 0,
+            printed: Vec::new(),
+        }
+    }
+
+    /// What the run started from.
+    pub fn setup(&self) -> &Setup {
+        &self.setup
+    }
+
+    /// The ordinal of the current host call.
+    pub fn calls(&self) -> u64 {
+        self.calls
+    }
+
+    /// The size of the guest's files.
+    pub fn file_bytes(&self) -> u64 {
+        self.files.used
+    }
+
+    /// During a pause, the time until which the guest has nothing to do.
+    pub fn idle_until_ns(&self) -> Option<u64> {
+        self.idle_until_ns
+    }
+
+    /// Hashes the guest's progress and all that it has written to connections, files and the console.
+    pub fn digest(&self) -> u64 {
+        let parts = [self.calls, self.now_ns, self.random_blocks, self.written, self.files.used];
+        xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
+    }
+
+    /// Moves the outputs so far to `outputs`. They are not part of the saved state.
+    pub fn take_outputs(&mut self, outputs: &mut Vec<Output>) {
+        self.network.flush();
+        outputs.append(&mut self.network.outputs);
+        if !self.printed.is_empty() {
+            outputs.push(Output::Print(std::mem::take(&mut self.printed).into()));
+        }
+    }
+
+    /// Ends a pause.
+    pub fn begin(&mut self, turn: &Turn) {
+        (self.idle_until_ns, self.work, self.polls) = (None, 0, 0);
+        self.now_ns = self.now_ns.max(turn.time_ns);
+        turn.events.iter().for_each(|event| self.network.apply(event));
+    }
+
+    /// Makes one attempt at a host call.
+    pub(crate) fn step(&mut self, call: impl FnOnce(&mut Self) -> Outcome) -> Step {
+        let outcome = if self.work >= TURN_BUDGET { Err(Stop::Wait(0)) } else { call(self) };
+        match outcome {
+            Ok(()) => self.complete(0, 1),
+            Err(Stop::Failed(Errno::Again)) => self.complete(Errno::Again as u32, SPIN_COST),
+            Err(Stop::Failed(errno)) => self.complete(errno as u32, 1),
+            Err(Stop::Exit(code)) => Step::Exit(code),
+            Err(Stop::Wait(until_ns)) => {
+                self.attempt.waiting_since_ns.get_or_insert(self.now_ns);
+                self.idle_until_ns = Some(until_ns);
+                Step::Pause
+            }
+        }
+    }
+
+    fn complete(&mut self, errno: u32, cost: u64) -> Step {
+        self.attempt = Attempt::default();
+        self.calls += 1;
+        self.work += cost;
+        Step::Return(errno)
+    }
+
+    /// Advances the clock by a nanosecond, so that no two readings are equal.
+    pub(crate) fn read_clock(&mut self) -> u64 {
+        self.work += SPIN_COST;
+        self.now_ns = self.now_ns.saturating_add(1);
+        self.now_ns
+    }
+
+    pub(crate) fn unix_ns(&self) -> u64 {
+        self.setup.origin.unix_ns.saturating_add(self.now_ns)
+    }
+
+    pub(crate) fn note_written(&mut self, bytes: &[u8]) {
+        self.written = xxh3_64_with_seed(&xxh3_64(bytes).to_le_bytes(), self.written);
+        self.work += bytes.len() as u64 / BYTES_PER_COST;
+    }
+}

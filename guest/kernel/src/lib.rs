@@ -1,0 +1,20 @@
+//! The virtual kernel of a guest: WASI preview 1 as a deterministic state machine (VM-2).
+//!
+//! Descriptors, connections, files, clocks and random numbers all live here. The only inputs are the [`Setup`] and the
+//! turns, so two kernels that get the same turns answer every host call alike, and pause at the same calls.
+//!
+//! A host call that cannot finish pauses the kernel, and is repeated from its start in the next turn. A paused kernel is
+//! therefore plain data, which [`Kernel::save`] copies.
+
+mod abi;
+mod calls;
+mod descriptors;
+mod files;
+mod kernel;
+mod network;
+mod random;
+mod saved;
+
+pub use calls::{CALLS, Call};
+pub use kernel::{Kernel, Setup, Step};
+pub use saved::Saved;

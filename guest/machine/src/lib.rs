@@ -1,0 +1,163 @@
+//! The interface between a guest and its hypervisor.
+//!
+//! A guest runs in *turns*. Between two turns it hands over its outputs and receives the time and the events of the next
+//! turn. Nothing else enters it, so the turns alone determine everything that it does, including where each turn ends.
+
+use bytes::Bytes;
+use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
+
+/// The most bytes of one connection that may be unconsumed, in each direction.
+pub const WINDOW_BYTES: usize = 256 << 10;
+
+/// Identifies a connection within one run of a guest. Ids are never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ConnectionId(pub u64);
+
+/// Something that happens to a guest. The guest ignores events of connections that it has closed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Event {
+    /// A client has connected. The guest may send [`WINDOW_BYTES`].
+    Opened(ConnectionId),
+    /// A connection to the upstream server is ready, in answer to [`Output::Dial`].
+    Dialled(ConnectionId),
+    /// The peer has sent bytes.
+    Received(ConnectionId, Bytes),
+    /// The peer has closed its sending side.
+    Finished(ConnectionId),
+    /// The connection is broken in both directions.
+    Reset(ConnectionId),
+    /// The guest may send this many more bytes.
+    Room(ConnectionId, u32),
+}
+
+/// Something that a guest does.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Output {
+    /// Sends bytes, within the connection's room.
+    Send(ConnectionId, Bytes),
+    /// The guest has read this many more bytes, so the peer may send as many.
+    Consumed(ConnectionId, u32),
+    /// Closes the sending side.
+    Finish(ConnectionId),
+    /// Closes the connection. Bytes that were sent are still delivered.
+    Close(ConnectionId),
+    /// Asks for one connection to the upstream server. The hypervisor tries until it succeeds.
+    Dial,
+    /// Bytes on standard output or standard error.
+    Print(Bytes),
+}
+
+/// The input of one turn.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Turn {
+    /// The ordinal of the host call before which the turn begins.
+    pub call: u64,
+    /// Nanoseconds since the guest started. Never decreases.
+    pub time_ns: u64,
+    /// The events, in order.
+    pub events: Vec<Event>,
+}
+
+/// What a run starts from, besides its module and arguments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Origin {
+    /// The seed of the guest's random numbers.
+    pub seed: [u8; 32],
+    /// The time of day when `time_ns` was 0.
+    pub unix_ns: u64,
+}
+
+/// A guest between two turns.
+pub struct Pause<'a> {
+    /// The ordinal of the current host call.
+    pub call: u64,
+    /// The guest has nothing to do until this `time_ns`, unless an event arrives: 0 if it is busy, `u64::MAX` if it
+    /// has no timer.
+    pub idle_until_ns: u64,
+    /// Whether the guest's state can be captured here.
+    pub can_capture: bool,
+    /// The outputs since the last pause. The hypervisor drains them.
+    pub outputs: &'a mut Vec<Output>,
+    /// Hashes a bounded part of the guest's state. Consecutive arguments cover all of it in turn.
+    pub digest: &'a mut dyn FnMut(u64) -> u64,
+}
+
+/// How a guest continues after a pause.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Next {
+    /// It runs the turn.
+    Run,
+    /// It passes its state to [`Hypervisor::captured`], and repeats the same pause without outputs. A guest that is
+    /// restored from this state begins with that repeated pause.
+    Capture,
+    /// It ends here.
+    Halt,
+}
+
+/// Everything outside a guest. It is called on the guest's thread.
+pub trait Hypervisor {
+    /// Takes the outputs, waits for the next turn, and writes it to `turn`.
+    fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next;
+
+    /// Receives the guest's state, or the reason why it could not be captured.
+    fn captured(&mut self, state: Result<Bytes, String>);
+}
+
+impl Wire for Origin {
+    fn encode(&self, out: &mut WireWriter) {
+        out.raw(&self.seed);
+        out.u64(self.unix_ns);
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self { seed: input.array()?, unix_ns: input.u64()? })
+    }
+}
+
+impl Wire for Turn {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u64(self.call);
+        out.u64(self.time_ns);
+        out.u32(self.events.len() as u32);
+        self.events.iter().for_each(|event| event.encode(out));
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        let (call, time_ns) = (input.u64()?, input.u64()?);
+        let events =
+            (0..input.count(9)?).map(|_| Event::decode(input)).collect::<Result<_, _>>()?;
+        Ok(Self { call, time_ns, events })
+    }
+}
+
+impl Wire for Event {
+    fn encode(&self, out: &mut WireWriter) {
+        let (tag, id) = match self {
+            Self::Opened(id) => (1, id),
+            Self::Dialled(id) => (2, id),
+            Self::Received(id, _) => (3, id),
+            Self::Finished(id) => (4, id),
+            Self::Reset(id) => (5, id),
+            Self::Room(id, _) => (6, id),
+        };
+        out.u8(tag);
+        out.u64(id.0);
+        match self {
+            Self::Received(_, bytes) => out.bytes(bytes),
+            Self::Room(_, bytes) => out.u32(*bytes),
+            _ => {}
+        }
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(match (input.u8()?, ConnectionId(input.u64()?)) {
+            (1, id) => Self::Opened(id),
+            (2, id) => Self::Dialled(id),
+            (3, id) => Self::Received(id, input.shared()?),
+            (4, id) => Self::Finished(id),
+            (5, id) => Self::Reset(id),
+            (6, id) => Self::Room(id, input.u32()?),
+            _ => return Err(Malformed("unknown kind of event")),
+        })
+    }
+}

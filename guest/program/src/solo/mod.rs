@@ -1,0 +1,156 @@
+//! `solo`: runs a guest on real sockets, unreplicated. It serves for development, and as the baseline of the cost tables.
+
+mod connection;
+mod sockets;
+
+use std::cell::RefCell;
+use std::io::Read;
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::rc::Rc;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use bytes::Bytes;
+use quorate_engine::{Exit, Program, Setup, Start};
+use quorate_machine::{Hypervisor, Next, Origin, Pause, Turn};
+
+use crate::local::{self, Outcome, Watchdog};
+use sockets::Sockets;
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// A WASI preview 1 command that accepts clients on descriptor 3
+    module: PathBuf,
+    /// Where clients connect
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0")]
+    listen: SocketAddr,
+    /// The one server that the guest may connect to, by accepting on descriptor 4
+    #[arg(long, value_name = "ADDRESS")]
+    upstream: Option<SocketAddr>,
+    /// The guest's memory limit
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=4096))]
+    memory: u64,
+    /// End the guest if it computes for this long without waiting for input
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
+    cpu: u64,
+    /// Set an environment variable
+    #[arg(long, value_name = "NAME=VALUE")]
+    env: Vec<String>,
+    /// Record the run for `replay`
+    #[arg(long, value_name = "FILE")]
+    record: Option<PathBuf>,
+    /// Run the module as its compiler made it, without instrumentation for state transfer
+    #[arg(long)]
+    plain: bool,
+    /// Test state transfer: move the guest to a new instance after every so many turns, and print the pause
+    #[arg(long, value_name = "TURNS", conflicts_with = "plain", value_parser = clap::value_parser!(u64).range(1..))]
+    move_every: Option<u64>,
+    /// The guest's arguments
+    #[arg(last = true)]
+    args: Vec<String>,
+}
+
+pub(crate) fn run(arguments: Arguments) -> Outcome {
+    let listener = TcpListener::bind(arguments.listen)
+        .map_err(|error| format!("cannot listen on {}: {error}", arguments.listen))?;
+    let program = compile(&arguments)?;
+    eprintln!("listening on {}", listener.local_addr()?);
+    let solo = Rc::new(RefCell::new(Solo {
+        sockets: Sockets::new(listener, arguments.upstream)?,
+        watchdog: Watchdog::start(arguments.cpu),
+        started: Instant::now(),
+        move_every: arguments.move_every.unwrap_or(u64::MAX),
+        turns: 0,
+        capture_began: Instant::now(),
+        state: None,
+    }));
+    let mut start = Start::Boot(setup(&arguments)?);
+    loop {
+        let mut ending =
+            program.run(start, arguments.record.as_deref(), Box::new(Shared(solo.clone())));
+        let Some(state) = solo.borrow_mut().state.take() else {
+            solo.borrow_mut().sockets.drain(&mut ending.outputs);
+            return match ending.result? {
+                Exit::Code(code) => {
+                    Ok(u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from))
+                }
+                halted => Err(halted.into()),
+            };
+        };
+        start = Start::State(state);
+    }
+}
+
+fn compile(arguments: &Arguments) -> Result<Program, Box<dyn std::error::Error>> {
+    let compile = if arguments.plain { Program::compile_plain } else { Program::compile };
+    let program = compile(&local::read(&arguments.module)?, local::cache().as_deref())?;
+    if let Some(obstacle) = program.capture_obstacle().filter(|_| !arguments.plain) {
+        eprintln!(
+            "warning: a new backup of this guest must replay it from the start, because {obstacle}"
+        );
+    }
+    Ok(program)
+}
+
+fn setup(arguments: &Arguments) -> std::io::Result<Setup> {
+    let mut origin = Origin {
+        seed: [0; 32],
+        unix_ns: UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64,
+    };
+    std::fs::File::open("/dev/urandom")?.read_exact(&mut origin.seed)?;
+    let name = arguments.module.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    Ok(Setup {
+        args: [&[name], &arguments.args[..]].concat(),
+        env: arguments.env.clone(),
+        memory_bytes: arguments.memory << 20,
+        upstream: arguments.upstream.is_some(),
+        origin,
+    })
+}
+
+struct Solo {
+    sockets: Sockets,
+    watchdog: Watchdog,
+    started: Instant,
+    move_every: u64,
+    /// The turns since the last move.
+    turns: u64,
+    capture_began: Instant,
+    state: Option<Bytes>,
+}
+
+/// The sockets outlive each instance of the guest.
+struct Shared(Rc<RefCell<Solo>>);
+
+impl Hypervisor for Shared {
+    fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next {
+        let solo = &mut *self.0.borrow_mut();
+        solo.sockets.carry_out(pause.outputs);
+        if solo.state.is_some() {
+            return Next::Halt;
+        }
+        if solo.turns >= solo.move_every && pause.can_capture {
+            (solo.turns, solo.capture_began) = (0, Instant::now());
+            return Next::Capture;
+        }
+        let timer =
+            (pause.idle_until_ns < u64::MAX).then(|| Duration::from_nanos(pause.idle_until_ns));
+        solo.sockets
+            .wait(timer.map(|due| due.saturating_sub(solo.started.elapsed())), &mut turn.events);
+        if pause.idle_until_ns > 0 || !turn.events.is_empty() {
+            solo.watchdog.note_progress();
+        }
+        solo.turns += 1;
+        turn.time_ns = solo.started.elapsed().as_nanos() as u64;
+        Next::Run
+    }
+
+    fn captured(&mut self, state: Result<Bytes, String>) {
+        let solo = &mut *self.0.borrow_mut();
+        let pause_ms = solo.capture_began.elapsed().as_secs_f64() * 1e3;
+        solo.state = state
+            .inspect(|state| eprintln!("captured {} bytes in {pause_ms:.1} ms", state.len()))
+            .ok();
+    }
+}
