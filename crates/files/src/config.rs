@@ -1,0 +1,87 @@
+//! Sizes, timers and limits. Timers affect only availability: no safety rule depends on a clock.
+
+use std::time::Duration;
+
+/// The largest chunk (GFS-1).
+pub const CHUNK_BYTES_MAX: u32 = 64 << 20;
+/// The unit that one checksum covers.
+pub const BLOCK_BYTES: u32 = 64 << 10;
+/// The largest payload of one message.
+pub const PIECE_BYTES_MAX: u32 = 1 << 20;
+/// The largest record: a quarter of a chunk, as in GFS.
+pub const RECORD_BYTES_MAX: u32 = CHUNK_BYTES_MAX / 4;
+
+/// The settings of a node's master and data path.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The node's failure domain. Each chunk is spread over two racks where possible.
+    pub rack: String,
+    /// The size at which a chunk is closed, at most [`CHUNK_BYTES_MAX`].
+    pub chunk_bytes: u32,
+    /// The unit of transfer, at most [`PIECE_BYTES_MAX`].
+    pub piece_bytes: u32,
+    /// Bodies up to this size share chunks.
+    pub small_bytes: u32,
+    /// How many bytes one upload may have in flight.
+    pub window_bytes: usize,
+    /// Above this many buffered bytes, each upload and each download is limited to one piece in flight.
+    pub memory_bytes: usize,
+    /// The limit on concurrent uploads, and on concurrent downloads.
+    pub transfers_max: usize,
+    /// Writes are refused if fewer chunkservers can take them, unless the cluster or the file has fewer replicas.
+    pub min_replicas: u8,
+    /// The free space below which a disk takes no new chunks.
+    pub reserve_bytes: u64,
+    /// The interval between heartbeats.
+    pub heartbeat: Duration,
+    /// A replica that makes no progress for this long is replaced.
+    pub slow_after: Duration,
+    /// A chunkserver that is silent for this long gets no new chunks.
+    pub stale_after: Duration,
+    /// A chunkserver that is silent for this long has its chunks copied elsewhere.
+    pub dead_after: Duration,
+    /// An open chunk is sealed if no primary has renewed its lease for this long.
+    pub lease: Duration,
+    /// How long a request is retried without progress before it fails.
+    pub patience: Duration,
+    /// How long the replicas of an unreferenced chunk are kept for reads in progress.
+    pub collect_after: Duration,
+    /// How many chunks one chunkserver copies at a time.
+    pub copies_per_server: usize,
+    /// How many chunks the cluster copies at a time.
+    pub copies_max: usize,
+    /// The rate at which one chunkserver copies chunks, in bytes per second.
+    pub repair_rate: u64,
+    /// The rate at which one chunkserver verifies its chunks, in bytes per second.
+    pub scrub_rate: u64,
+    /// The pause between two scrubs of all chunks.
+    pub scrub_pause: Duration,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            rack: String::new(),
+            chunk_bytes: CHUNK_BYTES_MAX,
+            piece_bytes: PIECE_BYTES_MAX,
+            small_bytes: 256 << 10,
+            window_bytes: 16 << 20,
+            memory_bytes: 64 << 20,
+            transfers_max: 1024,
+            min_replicas: 2,
+            reserve_bytes: 256 << 20,
+            heartbeat: Duration::from_secs(1),
+            slow_after: Duration::from_secs(3),
+            stale_after: Duration::from_secs(5),
+            dead_after: Duration::from_secs(60),
+            lease: Duration::from_secs(60),
+            patience: Duration::from_secs(20),
+            collect_after: Duration::from_secs(30),
+            copies_per_server: 2,
+            copies_max: 64,
+            repair_rate: 100 << 20,
+            scrub_rate: 4 << 20,
+            scrub_pause: Duration::from_secs(3600),
+        }
+    }
+}

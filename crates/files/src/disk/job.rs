@@ -1,0 +1,180 @@
+//! Units of disk work. The order of writes and syncs is decided here, so the simulator can interrupt it anywhere.
+
+use std::io;
+
+use bytes::Bytes;
+use quorate_contracts::NodeId;
+use quorate_namespace::{ChunkId, Extent};
+
+use super::layout::{self, HEADER_BYTES, Header, STAGED_SUFFIX, Verified, file_name};
+use super::volume::Volume;
+use crate::config::CHUNK_BYTES_MAX;
+use crate::piece::Piece;
+
+/// Blocking work on one disk.
+#[derive(Debug)]
+pub struct DiskJob {
+    pub(crate) disk: usize,
+    pub(crate) work: Work,
+}
+
+#[derive(Debug)]
+pub(crate) enum Work {
+    /// Lists the chunks, and deletes unfinished copies.
+    Scan,
+    /// Measures the free space, after a test write if the disk has failed.
+    Probe {
+        test: bool,
+    },
+    /// Extends a replica durably.
+    Append {
+        chunk: ChunkId,
+        slot: usize,
+        pieces: Vec<Piece>,
+    },
+    /// Extends a copy. The last piece makes it durable under the chunk's name.
+    Stage {
+        chunk: ChunkId,
+        name: String,
+        piece: Piece,
+        last: bool,
+    },
+    /// Reads from the replica with this `serial`, which a repair may replace meanwhile.
+    Read {
+        range: Extent,
+        serial: u64,
+        purpose: Purpose,
+    },
+    Remove {
+        chunk: ChunkId,
+        name: String,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose {
+    Serve { to: NodeId, id: u64 },
+    Scrub { size: u32 },
+}
+
+/// A finished [`DiskJob`].
+#[derive(Debug)]
+pub struct DiskDone {
+    pub(crate) job: DiskJob,
+    pub(crate) result: io::Result<Done>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Done {
+    Changed,
+    Measured { capacity: u64, free: u64, chunks: Vec<(ChunkId, u32)> },
+    Read(Verified),
+}
+
+impl DiskJob {
+    /// The disk's position in the node's configuration.
+    pub fn disk(&self) -> usize {
+        self.disk
+    }
+
+    /// Whether the job only reads. Such a job should not wait behind syncs.
+    pub fn is_read(&self) -> bool {
+        matches!(self.work, Work::Read { .. })
+    }
+
+    /// Does the work.
+    pub fn run(self, volume: &mut dyn Volume) -> DiskDone {
+        let result = self.work.run(volume);
+        DiskDone { job: self, result }
+    }
+}
+
+impl Work {
+    /// The number of chunk bytes to write.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Append { pieces, .. } => pieces.iter().map(|piece| piece.bytes.len()).sum(),
+            Self::Stage { piece, .. } => piece.bytes.len(),
+            _ => 0,
+        }
+    }
+
+    fn run(&self, volume: &mut dyn Volume) -> io::Result<Done> {
+        match self {
+            Self::Scan => scan(volume),
+            Self::Probe { test: false } => measure(volume, Vec::new()),
+            Self::Probe { test: true } => test(volume),
+            Self::Append { chunk, slot, pieces } => append(volume, *chunk, *slot, pieces),
+            Self::Stage { chunk, name, piece, last } => {
+                layout::append(volume, (*chunk, name), 0, std::slice::from_ref(piece))?;
+                if *last { publish(volume, *chunk, name) } else { Ok(Done::Changed) }
+            }
+            Self::Read { range, purpose, .. } => read(volume, *range, *purpose),
+            Self::Remove { name, .. } => remove(volume, name),
+        }
+    }
+}
+
+fn measure(volume: &mut dyn Volume, chunks: Vec<(ChunkId, u32)>) -> io::Result<Done> {
+    volume.space().map(|(capacity, free)| Done::Measured { capacity, free, chunks })
+}
+
+fn scan(volume: &mut dyn Volume) -> io::Result<Done> {
+    let mut chunks = Vec::new();
+    for (name, size) in volume.list()? {
+        let size = size.saturating_sub(HEADER_BYTES).min(CHUNK_BYTES_MAX.into());
+        chunks.extend(layout::chunk_of(&name).map(|chunk| (chunk, size as u32)));
+        if name.ends_with(STAGED_SUFFIX) {
+            // A read-only disk must still offer its chunks.
+            let _ = volume.remove(&name);
+        }
+    }
+    // The previous process may have died before it synced a name that will now be reported.
+    let _ = volume.sync_directory();
+    measure(volume, chunks)
+}
+
+fn test(volume: &mut dyn Volume) -> io::Result<Done> {
+    let name = format!("probe{STAGED_SUFFIX}");
+    volume.create(&name)?;
+    volume.write(&name, 0, &[Bytes::from_static(b"probe")])?;
+    volume.sync(&name)?;
+    volume.remove(&name)?;
+    measure(volume, Vec::new())
+}
+
+fn append(
+    volume: &mut dyn Volume,
+    chunk: ChunkId,
+    slot: usize,
+    pieces: &[Piece],
+) -> io::Result<Done> {
+    let name = file_name(chunk);
+    layout::append(volume, (chunk, &name), slot, pieces)?;
+    volume.sync(&name)?;
+    if pieces.first().is_some_and(|piece| piece.offset == 0) {
+        volume.sync_directory()?;
+    }
+    Ok(Done::Changed)
+}
+
+fn publish(volume: &mut dyn Volume, chunk: ChunkId, staged: &str) -> io::Result<Done> {
+    volume.sync(staged)?;
+    volume.rename(staged, &file_name(chunk))?;
+    volume.sync_directory().map(|()| Done::Changed)
+}
+
+fn read(volume: &mut dyn Volume, range: Extent, purpose: Purpose) -> io::Result<Done> {
+    let header = Header::read(volume, range.chunk)?;
+    if matches!(purpose, Purpose::Scrub { size } if !header.is_flawless(range.chunk, size)) {
+        return Err(io::Error::other("damaged header"));
+    }
+    header.fetch(volume, range).map(Done::Read)
+}
+
+fn remove(volume: &mut dyn Volume, name: &str) -> io::Result<Done> {
+    match volume.remove(name) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(Done::Changed),
+    }
+}

@@ -1,0 +1,30 @@
+//! The directory of chunk files on one disk, which the server and the simulator implement.
+
+use std::io;
+
+use bytes::Bytes;
+
+/// A flat directory with blocking operations. Several threads may use one directory at a time.
+///
+/// `StorageFull` and `QuotaExceeded` mark the disk as full. Other errors of writes take it out of service until a test
+/// write succeeds.
+pub trait Volume {
+    /// The name and size of every file.
+    fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
+    /// The total and the available bytes of the file system.
+    fn space(&mut self) -> io::Result<(u64, u64)>;
+    /// Creates an empty file, replacing any other of that name.
+    fn create(&mut self, name: &str) -> io::Result<()>;
+    /// Writes consecutive buffers to an existing file.
+    fn write(&mut self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()>;
+    /// Reads `length` bytes, or fewer if the file ends first.
+    fn read(&mut self, name: &str, offset: u64, length: usize) -> io::Result<Bytes>;
+    /// Makes a file's content and size durable.
+    fn sync(&mut self, name: &str) -> io::Result<()>;
+    /// Makes the names of all files durable.
+    fn sync_directory(&mut self) -> io::Result<()>;
+    /// Renames a file, replacing any other of the new name.
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
+    /// Deletes a file.
+    fn remove(&mut self, name: &str) -> io::Result<()>;
+}

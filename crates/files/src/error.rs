@@ -1,0 +1,38 @@
+//! Failures of the cluster. The namespace's own refusals, such as a missing file, are ordinary outcomes.
+
+use quorate_namespace::ChunkId;
+use thiserror::Error;
+
+/// Why a request failed. Every error but [`Unknown`](Self::Unknown) means that nothing has changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum Error {
+    /// The change may or may not take effect.
+    #[error("the masters did not confirm the change, so it may or may not have happened")]
+    Unknown,
+    /// No majority of masters can be reached.
+    #[error("the masters have no leader; check that a majority of them is running")]
+    NoLeader,
+    /// A queue is at its limit.
+    #[error("the server has too many requests in progress; try again later")]
+    Busy,
+    /// A record or a command exceeds its limit.
+    #[error("the request is too large; split it into smaller ones")]
+    TooLarge,
+    /// Too few chunkservers are up and have a working disk.
+    #[error("a write needs {needed} working chunkservers, found {found}; see `quorate fs health`")]
+    TooFewServers {
+        /// The smallest acceptable number of replicas.
+        needed: u8,
+        /// The number of chunkservers that can take one.
+        found: u8,
+    },
+    /// Too few chunkservers have free space.
+    #[error("no space left on the chunkservers' disks; delete files or add disks")]
+    NoSpace,
+    /// The replicas kept failing, or the lease on a written chunk ended before the commit.
+    #[error("the chunkservers did not complete the write; see `quorate fs health` and try again")]
+    Interrupted,
+    /// No replica could supply the bytes.
+    #[error("no intact replica of chunk {} can be reached; see `quorate fs fsck`", .0.0)]
+    Unreadable(ChunkId),
+}

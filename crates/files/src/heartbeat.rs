@@ -1,0 +1,75 @@
+//! What chunkservers and masters tell each other outside the log (GFS-2).
+//!
+//! Every node reports to every master, so each master knows the locations and a new leader can act at once. A change is
+//! repeated until the master acknowledges it. A new session starts with a report of all replicas.
+
+use quorate_contracts::NodeId;
+use quorate_namespace::ChunkId;
+
+use crate::codec::fields;
+use crate::health::DiskHealth;
+
+/// What a chunkserver holds of a chunk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Holding {
+    /// The leading bytes that are not known to be damaged.
+    pub(crate) length: u32,
+    /// Whether the primary may still append, so that `length` may be out of date.
+    pub(crate) growing: bool,
+}
+
+/// Orders a leader's instructions. A chunkserver ignores those that are not newer than the last it obeyed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Fence {
+    pub(crate) term: u64,
+    pub(crate) serial: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Heartbeat {
+    /// A random number that changes when the node restarts.
+    pub(crate) boot: u64,
+    pub(crate) sequence: u64,
+    /// The master's name for what it knows of this node, or 0 to start over.
+    pub(crate) session: u64,
+    /// The newest instructions whose effects this heartbeat includes.
+    pub(crate) obeyed: Fence,
+    pub(crate) rack: String,
+    pub(crate) disks: Vec<DiskHealth>,
+    /// Changed replicas; `None` for a deleted one.
+    pub(crate) changes: Vec<(ChunkId, Option<Holding>)>,
+    /// Whether no change was left out.
+    pub(crate) complete: bool,
+    /// The open chunks of which this node is the primary.
+    pub(crate) leases: Vec<ChunkId>,
+    pub(crate) copying: Vec<ChunkId>,
+}
+
+/// The answer to a heartbeat. Only the leader gives instructions.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Orders {
+    pub(crate) boot: u64,
+    pub(crate) sequence: u64,
+    pub(crate) session: u64,
+    pub(crate) fence: Fence,
+    pub(crate) delete: Vec<ChunkId>,
+    pub(crate) copy: Vec<CopyOrder>,
+    /// The nodes that send heartbeats, in order.
+    pub(crate) live: Vec<NodeId>,
+}
+
+/// Tells a chunkserver to fetch a sealed chunk.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct CopyOrder {
+    pub(crate) chunk: ChunkId,
+    pub(crate) length: u32,
+    /// The best source first. Damaged replicas are included, because their intact blocks are usable.
+    pub(crate) sources: Vec<NodeId>,
+}
+
+fields!(struct Holding { length, growing });
+fields!(struct Fence { term, serial });
+fields!(struct DiskHealth { capacity, free, used, full, failed });
+fields!(struct Heartbeat { boot, sequence, session, obeyed, rack, disks, changes, complete, leases, copying });
+fields!(struct Orders { boot, sequence, session, fence, delete, copy, live });
+fields!(struct CopyOrder { chunk, length, sources });

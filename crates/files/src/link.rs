@@ -1,0 +1,56 @@
+//! Messages between the data path and the master of one node, which run on different threads.
+
+use quorate_contracts::NodeId;
+use quorate_namespace::{ChunkId, Command, Extent, Outcome};
+
+use crate::error::Error;
+use crate::heartbeat::{Heartbeat, Orders};
+
+/// A message for the node's master.
+#[derive(Debug)]
+pub struct ToMaster(pub(crate) Call);
+
+/// A message for the node's data path.
+#[derive(Debug)]
+pub struct FromMaster(pub(crate) Notice);
+
+#[derive(Debug)]
+pub(crate) enum Call {
+    Heartbeat(NodeId, Box<Heartbeat>),
+    /// Opens a chunk. `avoid` lists servers that have failed lately, the least suspect first.
+    Allocate {
+        stream: u64,
+        replication: u16,
+        avoid: Vec<NodeId>,
+    },
+    Commit(Job, Command),
+    Seal(ChunkId),
+    Locate(ChunkId),
+    /// Ends a [`Notice::Compact`].
+    Compacted {
+        moved: bool,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) enum Notice {
+    Orders(NodeId, Box<Orders>),
+    Allocated(u64, Result<(ChunkId, Vec<NodeId>), Error>),
+    Committed(Job, Result<Outcome, Error>),
+    /// The servers to ask for a chunk, the most promising first.
+    Located(ChunkId, Vec<NodeId>),
+    /// Move these extents out of their sparse chunk.
+    Compact {
+        extents: Vec<Extent>,
+        replication: u16,
+    },
+}
+
+/// The purpose of an upload, which also identifies it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Job {
+    Client(u64),
+    /// A record that another node has forwarded.
+    Record(NodeId, u64),
+    Compaction(u64),
+}

@@ -1,0 +1,47 @@
+//! The requests and replies of a node's master.
+
+use quorate_contracts::NodeId;
+use quorate_namespace::{Answer, ChunkId, Command, Outcome, Query};
+
+use crate::error::Error;
+use crate::health::{Health, Replicas};
+use crate::link::{FromMaster, ToMaster};
+
+/// Matches a reply to its request. The driver chooses it.
+pub type Ticket = u64;
+
+/// A request to a [`Master`](crate::Master). Each ticket gets exactly one reply.
+#[derive(Debug)]
+pub enum Request {
+    /// Applies a command once, retrying across elections.
+    Change(Ticket, Command),
+    /// Reads the namespace linearizably.
+    Query(Ticket, Query),
+    /// Lists the known replicas of each chunk.
+    Locate(Ticket, Vec<ChunkId>),
+    /// Describes the chunkservers and the progress of repair.
+    Health(Ticket),
+    /// Starts (`true`) or cancels moving all chunks off a server.
+    Drain(Ticket, NodeId, bool),
+    /// A message from this node's data path.
+    Data(ToMaster),
+}
+
+/// A reply of a [`Master`](crate::Master).
+#[derive(Debug)]
+pub enum Reply {
+    /// The result of [`Request::Change`].
+    Changed(Ticket, Outcome),
+    /// The result of [`Request::Query`].
+    Answered(Ticket, Result<Answer, quorate_namespace::Error>),
+    /// The result of [`Request::Locate`], in the same order.
+    Located(Ticket, Vec<Replicas>),
+    /// The result of [`Request::Health`].
+    Health(Ticket, Health),
+    /// The result of [`Request::Drain`]: whether the node is a known chunkserver.
+    Draining(Ticket, bool),
+    /// The request failed.
+    Failed(Ticket, Error),
+    /// Pass this to the node's data path as [`Input::Master`](crate::Input::Master), reliably and in order.
+    Data(FromMaster),
+}

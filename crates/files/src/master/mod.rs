@@ -1,0 +1,195 @@
+//! The master: the service on each member of the Raft group. Any of them takes any request (GFS-2).
+
+mod holdings;
+mod io;
+mod overseer;
+mod placement;
+mod proposals;
+mod queries;
+mod repair;
+mod servers;
+mod standing;
+mod sweep;
+
+use std::convert::Infallible;
+
+use quorate_contracts::{NodeId, RequestId, Service, ServiceInput, ServiceOutput, Time, Wire};
+use quorate_namespace::Command;
+
+use crate::config::Config;
+use crate::health::Health;
+use crate::link::{Call, FromMaster, Notice, ToMaster};
+use crate::state::{Item, Proposer, State};
+pub use io::{Reply, Request, Ticket};
+use overseer::Overseer;
+use proposals::{Proposals, Waiter};
+use queries::Queries;
+
+/// Serves metadata, and directs the chunkservers.
+pub struct Master {
+    config: Config,
+    proposals: Proposals,
+    queries: Queries,
+    overseer: Overseer,
+    unix_ms: i64,
+    /// The earliest time for the next step of the namespace's garbage collection.
+    collect_at: Time,
+    has_garbage: bool,
+}
+
+impl Master {
+    /// `first` must be random, because it tells this run of the node from earlier ones.
+    pub fn new(node: NodeId, config: Config, first: RequestId) -> Self {
+        Self {
+            proposals: Proposals::new(Proposer { node, boot: first.0 }, &config),
+            queries: Queries::new(first),
+            overseer: Overseer::new(node, config.clone(), first.0),
+            config,
+            unix_ms: 0,
+            collect_at: Time::ZERO,
+            has_garbage: false,
+        }
+    }
+
+    /// The chunkservers and the progress of repair, as this master sees them.
+    pub fn health(&self, now: Time, state: &State) -> Health {
+        self.overseer.health(now, state)
+    }
+
+    fn propose(&mut self, now: Time, command: &Command, waiter: Waiter) {
+        self.proposals.submit(now, Item::Namespace { command: command.to_bytes() }, waiter);
+    }
+
+    /// Returns the reply if it is immediate.
+    fn request(&mut self, now: Time, request: Request, state: &State) -> Option<Reply> {
+        match request {
+            Request::Change(ticket, command) => self.propose(now, &command, Waiter::Client(ticket)),
+            Request::Drain(ticket, node, draining) => {
+                self.proposals.submit(now, Item::Drain { node, draining }, Waiter::Drain(ticket));
+            }
+            Request::Query(ticket, query) => {
+                return self.queries.submit(ticket, query, now + self.config.patience);
+            }
+            Request::Locate(ticket, chunks) => {
+                let replicas = chunks.iter().map(|chunk| self.overseer.replicas(state, *chunk));
+                return Some(Reply::Located(ticket, replicas.collect()));
+            }
+            Request::Health(ticket) => return Some(Reply::Health(ticket, self.health(now, state))),
+            Request::Data(ToMaster(call)) => return self.call(now, call, state).map(to_data_path),
+        }
+        None
+    }
+
+    fn call(&mut self, now: Time, call: Call, state: &State) -> Option<Notice> {
+        if !matches!(call, Call::Commit(..)) {
+            self.overseer.refresh(now, state);
+        }
+        match call {
+            Call::Commit(job, command) => self.propose(now, &command, Waiter::Upload(job)),
+            Call::Seal(chunk) => {
+                self.propose(now, &Command::Seal { chunks: vec![chunk] }, Waiter::Nobody)
+            }
+            Call::Allocate { stream, replication, avoid } => {
+                let command = Command::Allocate { replication };
+                match self.overseer.place(now, replication, &avoid) {
+                    Ok(chain) => self.propose(now, &command, Waiter::Stream(stream, chain)),
+                    Err(error) => return Some(Notice::Allocated(stream, Err(error))),
+                }
+            }
+            Call::Heartbeat(from, beat) => return self.overseer.hear(now, state, from, *beat),
+            Call::Locate(id) => return Some(Notice::Located(id, self.overseer.sources(now, id))),
+            Call::Compacted { moved } => {
+                self.overseer.compacted(moved);
+                return self.overseer.compact(state);
+            }
+        }
+        None
+    }
+
+    fn wake(&mut self, now: Time, state: &State, out: &mut Vec<ServiceOutput<Self>>) {
+        if self.overseer.deadline.is_some_and(|deadline| deadline <= now) {
+            for item in self.overseer.wake(now, state) {
+                self.proposals.submit(now, item, Waiter::Nobody);
+            }
+            out.extend(self.overseer.compact(state).map(to_data_path).map(ServiceOutput::Reply));
+        }
+        if self.has_garbage && self.collect_at <= now {
+            self.collect_at = now + self.config.heartbeat / 20;
+            self.propose(now, &Command::Collect { unix_ms: self.unix_ms }, Waiter::Nobody);
+        }
+        out.extend(self.proposals.wake(now).into_iter().map(ServiceOutput::Propose));
+        out.extend(self.queries.expire(now).map(ServiceOutput::Reply));
+        let barrier = self.queries.barrier(now, now + self.config.heartbeat);
+        out.extend(barrier.map(|id| ServiceOutput::ReadBarrier { id }));
+    }
+
+    fn look_for_garbage(&mut self, state: &State) {
+        let is_due = || state.namespace().collect_due_ms().is_some_and(|due| due <= self.unix_ms);
+        self.has_garbage = self.overseer.is_leading() && is_due();
+    }
+}
+
+fn to_data_path(notice: Notice) -> Reply {
+    Reply::Data(FromMaster(notice))
+}
+
+impl Service for Master {
+    type Machine = State;
+    type Message = Infallible;
+    type Request = Request;
+    type Reply = Reply;
+
+    fn deadline(&self) -> Option<(Time, &'static str)> {
+        let timers = [
+            (self.proposals.deadline(), "proposals"),
+            (self.queries.deadline(), "queries"),
+            (self.overseer.deadline, "sweep"),
+            (self.has_garbage.then_some(self.collect_at), "garbage"),
+        ];
+        timers.into_iter().filter_map(|(time, why)| Some((time?, why))).min()
+    }
+
+    fn step(
+        &mut self,
+        now: Time,
+        input: ServiceInput<Self>,
+        state: &State,
+        out: &mut Vec<ServiceOutput<Self>>,
+    ) {
+        let may_change_garbage = !matches!(input, ServiceInput::Requested(_) | ServiceInput::Wake);
+        match input {
+            ServiceInput::Wake => self.wake(now, state, out),
+            ServiceInput::WallClock { unix_ms } => self.unix_ms = unix_ms,
+            ServiceInput::Requested(request) => {
+                out.extend(self.request(now, request, state).map(ServiceOutput::Reply));
+            }
+            ServiceInput::Applied { outcome, .. } => {
+                self.overseer.servers.changed = true;
+                outcome.into_iter().for_each(|applied| self.proposals.applied(now, applied));
+            }
+            ServiceInput::Restored => {
+                self.overseer.servers.changed = true;
+                self.proposals.restored(state);
+            }
+            ServiceInput::Refused { id, reason } => self.proposals.refused(now, id, reason),
+            ServiceInput::ReadReady { id } => {
+                out.extend(self.queries.ready(id, state.namespace()).map(ServiceOutput::Reply));
+            }
+            ServiceInput::ReadRefused { .. } => {
+                self.queries.ask_by(now + self.config.heartbeat / 10)
+            }
+            ServiceInput::Leader { leader, term } => {
+                self.proposals.leader_changed(leader.is_some());
+                self.overseer.leader_changed(leader, term.0);
+                self.queries.ask_by(now);
+            }
+            ServiceInput::Members { voters, learners, .. } => {
+                self.overseer.servers.masters = [voters, learners].concat();
+            }
+        }
+        if may_change_garbage {
+            self.look_for_garbage(state);
+        }
+        out.extend(self.proposals.replies.drain(..).map(ServiceOutput::Reply));
+    }
+}

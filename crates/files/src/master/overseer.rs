@@ -1,0 +1,179 @@
+//! The master's work for the data path: heartbeats, placement, and the leader's chores.
+
+use quorate_contracts::{NodeId, Random, Time, Wire};
+use quorate_namespace::{ChunkId, Command};
+
+use super::placement::Placement;
+use super::repair::{self, Progress};
+use super::servers::{Server, Servers};
+use super::standing::Standing;
+use super::sweep::{Scene, Sweep};
+use crate::config::Config;
+use crate::error::Error;
+use crate::health::{Health, Replicas};
+use crate::heartbeat::{Fence, Heartbeat, Orders};
+use crate::link::Notice;
+use crate::state::{Item, State};
+
+pub(super) struct Overseer {
+    node: NodeId,
+    config: Config,
+    random: Random,
+    pub(super) servers: Servers,
+    sweep: Sweep,
+    progress: Progress,
+    /// The fence of the latest orders, while this master leads.
+    leading: Option<Fence>,
+    /// When to continue sweeping. There is no timer until the data path is in use.
+    pub(super) deadline: Option<Time>,
+    compacting: Option<ChunkId>,
+}
+
+impl Overseer {
+    pub(super) fn new(node: NodeId, config: Config, boot: u64) -> Self {
+        Self {
+            node,
+            config,
+            random: Random::new(boot),
+            servers: Servers::new(boot),
+            sweep: Sweep::default(),
+            progress: Progress::default(),
+            leading: None,
+            deadline: None,
+            compacting: None,
+        }
+    }
+
+    pub(super) fn is_leading(&self) -> bool {
+        self.leading.is_some()
+    }
+
+    pub(super) fn leader_changed(&mut self, leader: Option<NodeId>, term: u64) {
+        let term = (leader == Some(self.node)).then_some(term);
+        if term != self.leading.map(|fence| fence.term) {
+            self.leading = term.map(|term| Fence { term, serial: 0 });
+            self.sweep.restart_leases();
+        }
+    }
+
+    pub(super) fn refresh(&mut self, now: Time, state: &State) {
+        self.deadline.get_or_insert(now);
+        self.servers.refresh(now, state, &self.config);
+    }
+
+    pub(super) fn place(
+        &mut self,
+        now: Time,
+        replication: u16,
+        avoid: &[NodeId],
+    ) -> Result<Vec<NodeId>, Error> {
+        let (placement, random) = self.placement(now);
+        placement.chain(replication.max(1).into(), avoid, random)
+    }
+
+    pub(super) fn sources(&mut self, now: Time, chunk: ChunkId) -> Vec<NodeId> {
+        let (placement, random) = self.placement(now);
+        placement.sources(chunk, random)
+    }
+
+    fn placement(&mut self, now: Time) -> (Placement<'_>, &mut Random) {
+        let Self { node, servers, config, random, .. } = self;
+        (Placement { now, node: *node, servers, config }, random)
+    }
+
+    pub(super) fn replicas(&self, state: &State, id: ChunkId) -> Replicas {
+        let standing = |chunk| Standing::of(id, chunk, &self.servers).replicas();
+        state.namespace().chunk(id).map(standing).unwrap_or_default()
+    }
+
+    pub(super) fn hear(
+        &mut self,
+        now: Time,
+        state: &State,
+        from: NodeId,
+        heartbeat: Heartbeat,
+    ) -> Option<Notice> {
+        let Heartbeat { boot, sequence, .. } = heartbeat;
+        self.sweep.renew(now, &heartbeat.leases);
+        if !self.servers.hear(now, from, heartbeat) {
+            return None;
+        }
+        let live = self.servers.all().filter(|server| server.is_live());
+        let live = live.map(|server| server.node).collect();
+        let session = self.servers.by_id.get(&from)?.session;
+        let instructions = self.instruct(now, state, from).unwrap_or_default();
+        let orders = Orders { boot, sequence, session, live, ..instructions };
+        Some(Notice::Orders(from, Box::new(orders)))
+    }
+
+    fn instruct(&mut self, now: Time, state: &State, node: NodeId) -> Option<Orders> {
+        self.leading.as_mut()?.serial += 1;
+        let (fence, server) = (self.leading?, self.servers.by_id.get(&node)?);
+        let (servers, config) = (&self.servers, &self.config);
+        let scene = Scene { now, names: state.namespace(), servers, config };
+        let delete = repair::deletions(&scene, &mut self.sweep.found, server, fence.term);
+        let copy = repair::copies(&scene, &mut self.sweep.found, server, &mut self.random);
+        let server = self.servers.by_id.get_mut(&node)?;
+        server.doomed.extend(delete.iter().map(|chunk| (*chunk, fence)));
+        server.expected.extend(copy.iter().map(|order| (order.chunk, fence)));
+        Some(Orders { fence, delete, copy, ..Orders::default() })
+    }
+
+    /// Continues the sweep, and returns what the leader should propose.
+    pub(super) fn wake(&mut self, now: Time, state: &State) -> Vec<Item> {
+        self.refresh(now, state);
+        let Self { sweep, servers, config, .. } = self;
+        if sweep.is_running() || std::mem::take(&mut servers.changed) || !sweep.is_settled() {
+            sweep.advance(&Scene { now, names: state.namespace(), servers, config });
+        }
+        self.deadline = Some(now + config.heartbeat / if sweep.is_running() { 200 } else { 1 });
+        if sweep.is_running() {
+            return Vec::new();
+        }
+        self.progress.observe(now, sweep.found.census.repair_bytes);
+        let chunks = std::mem::take(&mut sweep.found.to_seal);
+        let seal = (!chunks.is_empty()).then(|| Command::Seal { chunks }.to_bytes());
+        let seal = seal.map(|command| Item::Namespace { command });
+        let listings = self.servers.all().filter_map(|server| self.listing(server));
+        listings.chain(seal).filter(|_| self.is_leading()).collect()
+    }
+
+    /// The change that a server calls for in the replicated list.
+    fn listing(&self, server: &Server) -> Option<Item> {
+        let node = server.node;
+        let is_gone = !server.is_live() && !self.servers.masters.contains(&node);
+        if server.registered {
+            (!server.is_chunkserver() || is_gone).then_some(Item::Forget { node })
+        } else {
+            (server.is_chunkserver() && server.is_live()).then_some(Item::Register { node })
+        }
+    }
+
+    /// Starts the next step of compaction, unless one is running.
+    pub(super) fn compact(&mut self, state: &State) -> Option<Notice> {
+        while self.is_leading() && self.compacting.is_none() {
+            let chunk = self.sweep.found.sparse.pop()?;
+            if let Some(notice) = repair::compaction(state.namespace(), chunk) {
+                self.compacting = Some(chunk);
+                return Some(notice);
+            }
+        }
+        None
+    }
+
+    pub(super) fn compacted(&mut self, moved: bool) {
+        self.sweep.found.sparse.extend(self.compacting.take().filter(|_| moved));
+    }
+
+    pub(super) fn health(&self, now: Time, state: &State) -> Health {
+        let servers = self.servers.all().filter(|server| server.is_chunkserver());
+        let is_starting = state.is_used() && self.deadline.is_none();
+        Health {
+            loading: is_starting || self.servers.are_loading(now, &self.config),
+            census: self.sweep.found.census,
+            repaired_bytes: self.progress.done,
+            repair_estimate: self.progress.estimate(now),
+            servers: servers.map(Server::health).collect(),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Chooses the chain of a new chunk, and the order in which a reader tries servers (GFS-3, GFS-7).
+
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_namespace::ChunkId;
+
+use super::servers::{Server, Servers};
+use crate::config::Config;
+use crate::error::Error;
+
+/// A cluster with this many servers more than replicas never acknowledges a write with fewer replicas (GFS-11).
+const SPARE_SERVERS: usize = 2;
+
+/// The cluster as seen from one node.
+pub(super) struct Placement<'a> {
+    pub(super) now: Time,
+    pub(super) node: NodeId,
+    pub(super) servers: &'a Servers,
+    pub(super) config: &'a Config,
+}
+
+impl Placement<'_> {
+    /// The servers in `avoid` are used only if the chain would otherwise be too short.
+    pub(super) fn chain(
+        &self,
+        replication: usize,
+        avoid: &[NodeId],
+        random: &mut Random,
+    ) -> Result<Vec<NodeId>, Error> {
+        let able = || self.servers.all().filter(|server| server.takes_chunks());
+        if able().count() < replication && self.expects_more_servers() {
+            return Err(Error::Busy);
+        }
+        let trusted = able().filter(|server| !avoid.contains(&server.node));
+        let mut chain = spread(self.ranked(trusted, random), replication);
+        let needed = self.needed(replication);
+        let suspects = avoid.iter().filter(|node| able().any(|server| server.node == **node));
+        chain.extend(suspects.take(needed.saturating_sub(chain.len())));
+        if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }
+    }
+
+    /// The fewest replicas with which a write is acknowledged. A master that was never heard may have disks.
+    fn needed(&self, replication: usize) -> usize {
+        let counts = |server: &&Server| server.is_chunkserver() || !server.is_heard();
+        let servers = self.servers.all().filter(counts).filter(|server| !server.draining).count();
+        let floor = servers.saturating_sub(SPARE_SERVERS).max(self.config.min_replicas.into());
+        floor.min(servers).min(replication).max(1)
+    }
+
+    /// Just after startup, first heartbeats may still be on their way.
+    fn expects_more_servers(&self) -> bool {
+        let is_new = |server: &Server| self.now.since(server.since) < self.config.slow_after;
+        self.servers.all().any(|server| is_new(server) && !server.is_heard())
+    }
+
+    fn shortage(&self, needed: usize, found: usize) -> Error {
+        if self.servers.all().filter(|server| server.is_working()).count() >= needed {
+            return Error::NoSpace;
+        }
+        Error::TooFewServers { needed: needed as u8, found: found as u8 }
+    }
+
+    /// This node comes first. The rest is random with a bias towards empty disks, so that a new server is not flooded.
+    fn ranked<'s>(
+        &self,
+        servers: impl Iterator<Item = &'s Server>,
+        random: &mut Random,
+    ) -> Vec<&'s Server> {
+        let mut servers: Vec<&Server> = servers.collect();
+        servers.sort_by_cached_key(|server| {
+            (
+                server.node != self.node,
+                (server.usage(0.0).min(1.0) * 1e3) as u64 + random.below(1000),
+            )
+        });
+        servers
+    }
+
+    /// All chunkservers, the nearest known replica first. The others follow because a report may be late.
+    pub(super) fn sources(&self, chunk: ChunkId, random: &mut Random) -> Vec<NodeId> {
+        let mut servers: Vec<&Server> =
+            self.servers.all().filter(|server| server.is_chunkserver()).collect();
+        servers.sort_by_cached_key(|server| {
+            let distance = (server.node != self.node, server.last.rack != self.config.rack);
+            (server.liveness, server.holdings.get(chunk).is_none(), distance, random.next_u64())
+        });
+        servers.iter().map(|server| server.node).collect()
+    }
+}
+
+/// Takes the first servers, with the second from another rack if there is one. The chain enters each rack once.
+fn spread(mut ranked: Vec<&Server>, count: usize) -> Vec<NodeId> {
+    let Some(home) = ranked.first().copied().map(|first| &first.last.rack) else {
+        return Vec::new();
+    };
+    if let Some(other) = ranked.iter().position(|server| server.last.rack != *home) {
+        ranked[1..=other].rotate_right(1);
+    }
+    ranked.truncate(count);
+    ranked.sort_by_key(|&server| (server.last.rack != *home, &server.last.rack));
+    ranked.iter().map(|server| server.node).collect()
+}

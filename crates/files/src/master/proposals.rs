@@ -1,0 +1,214 @@
+//! Collects commands into batches, and proposes each batch until it is applied or its callers give up.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Proposal, Refusal, RequestId, Time};
+use quorate_namespace::{Done, Outcome};
+
+use super::io::{Reply, Ticket};
+use crate::codec::Field;
+use crate::config::Config;
+use crate::error::Error;
+use crate::link::{FromMaster, Job, Notice};
+use crate::state::{Applied, Batch, FORMAT, Item, Proposer, State};
+
+const BATCH_BYTES: usize = 64 << 10;
+const COMMAND_BYTES_MAX: usize = 900 << 10;
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+const BATCHES_MAX: usize = 16;
+
+/// The receiver of a command's outcome.
+pub(super) enum Waiter {
+    Client(Ticket),
+    Drain(Ticket),
+    Upload(Job),
+    Stream(u64, Vec<NodeId>),
+    /// The master's own work, which a later sweep repeats if necessary.
+    Nobody,
+}
+
+impl Waiter {
+    fn reply(self, result: Result<Outcome, Error>) -> Option<Reply> {
+        let notice = |notice| Reply::Data(FromMaster(notice));
+        Some(match (self, result) {
+            (Self::Nobody, _) => return None,
+            (Self::Client(ticket) | Self::Drain(ticket), Err(error)) => {
+                Reply::Failed(ticket, error)
+            }
+            (Self::Client(ticket), Ok(outcome)) => Reply::Changed(ticket, outcome),
+            (Self::Drain(ticket), Ok(done)) => {
+                Reply::Draining(ticket, done == Ok(Done::Bool(true)))
+            }
+            (Self::Upload(job), result) => notice(Notice::Committed(job, result)),
+            (Self::Stream(id, chain), Ok(Ok(Done::Chunk(chunk)))) => {
+                notice(Notice::Allocated(id, Ok((chunk, chain))))
+            }
+            // An allocation that succeeds unnoticed changes no file.
+            (Self::Stream(id, _), Err(Error::Unknown) | Ok(_)) => {
+                notice(Notice::Allocated(id, Err(Error::NoLeader)))
+            }
+            (Self::Stream(id, _), Err(error)) => notice(Notice::Allocated(id, Err(error))),
+        })
+    }
+}
+
+struct Flight {
+    batch: Batch,
+    waiters: Vec<Waiter>,
+    expires: Time,
+    attempts: u32,
+}
+
+impl Flight {
+    /// Proposals have odd ids, and read barriers even ones.
+    fn id(&self) -> RequestId {
+        RequestId(self.batch.proposer.boot.wrapping_add(2 * self.batch.number + 1))
+    }
+
+    fn propose(&mut self, oldest: bool) -> Proposal {
+        self.attempts += 1;
+        self.batch.oldest = oldest;
+        Proposal::encode(self.batch.proposer.node, self.id(), |out| {
+            FORMAT.put(out);
+            self.batch.put(out);
+        })
+    }
+}
+
+pub(super) struct Proposals {
+    proposer: Proposer,
+    patience: Duration,
+    retry_after: Duration,
+    has_leader: bool,
+    /// Commands that were never proposed, with the time at which they fail.
+    queue: VecDeque<(Item, Waiter, Time)>,
+    queued_bytes: usize,
+    flights: VecDeque<Flight>,
+    next_number: u64,
+    retry_at: Time,
+    pub(super) replies: Vec<Reply>,
+}
+
+fn size(item: &Item) -> usize {
+    64 + if let Item::Namespace { command } = item { command.len() } else { 0 }
+}
+
+impl Proposals {
+    pub(super) fn new(proposer: Proposer, config: &Config) -> Self {
+        Self {
+            proposer,
+            patience: config.patience,
+            retry_after: config.heartbeat,
+            has_leader: false,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            flights: VecDeque::new(),
+            next_number: 0,
+            retry_at: Time::ZERO,
+            replies: Vec::new(),
+        }
+    }
+
+    pub(super) fn submit(&mut self, now: Time, item: Item, waiter: Waiter) {
+        if size(&item) > COMMAND_BYTES_MAX {
+            self.fail(waiter, Error::TooLarge);
+        } else if self.queued_bytes > QUEUED_BYTES_MAX {
+            self.fail(waiter, Error::Busy);
+        } else {
+            self.queued_bytes += size(&item);
+            self.queue.push_back((item, waiter, now + self.patience));
+        }
+    }
+
+    fn fail(&mut self, waiter: Waiter, error: Error) {
+        self.replies.extend(waiter.reply(Err(error)));
+    }
+
+    fn can_launch(&self) -> bool {
+        self.has_leader && !self.queue.is_empty() && self.flights.len() < BATCHES_MAX
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let queued = self.queue.front().map(|(_, _, expires)| *expires);
+        let flying = self.flights.front().map(|flight| flight.expires.min(self.retry_at));
+        [self.can_launch().then_some(Time::ZERO), queued, flying].into_iter().flatten().min()
+    }
+
+    pub(super) fn wake(&mut self, now: Time) -> Vec<Proposal> {
+        self.expire(now);
+        let first = if now >= self.retry_at { 0 } else { self.flights.len() };
+        if first == 0 {
+            self.retry_at = now + self.retry_after;
+        }
+        while self.can_launch() {
+            self.launch(now);
+        }
+        let due = self.flights.iter_mut().enumerate().skip(first);
+        due.map(|(position, flight)| flight.propose(position == 0)).collect()
+    }
+
+    fn expire(&mut self, now: Time) {
+        self.abandon(Error::Unknown, |flight| flight.expires <= now);
+        while let Some((item, waiter, _)) = self.queue.pop_front_if(|queued| queued.2 <= now) {
+            self.queued_bytes -= size(&item);
+            self.fail(waiter, Error::NoLeader);
+        }
+    }
+
+    fn launch(&mut self, now: Time) {
+        let (mut items, mut waiters, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some((item, waiter, _)) = self.queue.pop_front_if(|_| bytes < BATCH_BYTES) {
+            bytes += size(&item);
+            items.push(item);
+            waiters.push(waiter);
+        }
+        self.queued_bytes -= bytes;
+        let batch =
+            Batch { proposer: self.proposer, number: self.next_number, oldest: false, items };
+        self.next_number += 1;
+        self.flights.push_back(Flight {
+            batch,
+            waiters,
+            expires: now + self.patience,
+            attempts: 0,
+        });
+    }
+
+    /// Fails the leading batches that meet a condition.
+    fn abandon(&mut self, error: Error, condition: impl Fn(&mut Flight) -> bool) {
+        while let Some(flight) = self.flights.pop_front_if(&condition) {
+            flight.waiters.into_iter().for_each(|waiter| self.fail(waiter, error));
+        }
+    }
+
+    pub(super) fn applied(&mut self, now: Time, applied: Applied) {
+        let Applied { proposer, number, outcomes } = applied;
+        let is_it = |Flight { batch, .. }: &mut Flight| {
+            (batch.proposer, batch.number) == (proposer, number)
+        };
+        if let Some(flight) = self.flights.pop_front_if(is_it) {
+            let pairs = flight.waiters.into_iter().zip(outcomes);
+            self.replies.extend(pairs.filter_map(|(waiter, outcome)| waiter.reply(Ok(outcome))));
+            self.retry_at = now + self.retry_after;
+        }
+    }
+
+    /// A snapshot does not contain the outcomes of the batches that it covers.
+    pub(super) fn restored(&mut self, state: &State) {
+        let next = state.next_batch(self.proposer);
+        self.abandon(Error::Unknown, |flight| flight.batch.number < next);
+    }
+
+    pub(super) fn refused(&mut self, now: Time, id: RequestId, reason: Refusal) {
+        if reason == Refusal::NoRoom {
+            self.abandon(Error::NoSpace, |flight| flight.id() == id && flight.attempts == 1);
+        }
+        self.retry_at = self.retry_at.min(now + self.retry_after / 10);
+    }
+
+    pub(super) fn leader_changed(&mut self, has_leader: bool) {
+        self.has_leader = has_leader;
+        self.retry_at = Time::ZERO;
+    }
+}

@@ -1,0 +1,75 @@
+//! Linearizable reads of the namespace. One read barrier covers all queries that arrived before it.
+
+use std::collections::VecDeque;
+
+use quorate_contracts::{RequestId, Time};
+use quorate_namespace::{Namespace, Query};
+
+use super::io::{Reply, Ticket};
+use crate::error::Error;
+
+const WAITING_MAX: usize = 16_384;
+
+struct Waiting {
+    ticket: Ticket,
+    query: Query,
+    /// The first barrier that was requested after the query arrived.
+    barrier: u64,
+    expires: Time,
+}
+
+pub(super) struct Queries {
+    first: RequestId,
+    next_barrier: u64,
+    waiting: VecDeque<Waiting>,
+    ask_at: Time,
+}
+
+impl Queries {
+    pub(super) fn new(first: RequestId) -> Self {
+        Self { first, next_barrier: 0, waiting: VecDeque::new(), ask_at: Time::ZERO }
+    }
+
+    /// Returns a reply only if the query is refused.
+    pub(super) fn submit(&mut self, ticket: Ticket, query: Query, expires: Time) -> Option<Reply> {
+        if self.waiting.len() >= WAITING_MAX {
+            return Some(Reply::Failed(ticket, Error::Busy));
+        }
+        self.waiting.push_back(Waiting { ticket, query, barrier: self.next_barrier, expires });
+        self.ask_by(Time::ZERO);
+        None
+    }
+
+    pub(super) fn ask_by(&mut self, time: Time) {
+        self.ask_at = self.ask_at.min(time);
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.waiting.front().map(|oldest| oldest.expires.min(self.ask_at))
+    }
+
+    pub(super) fn expire(&mut self, now: Time) -> impl Iterator<Item = Reply> {
+        let count = self.waiting.partition_point(|waiting| waiting.expires <= now);
+        self.waiting.drain(..count).map(|waiting| Reply::Failed(waiting.ticket, Error::NoLeader))
+    }
+
+    /// The barrier to request, if one is due.
+    pub(super) fn barrier(&mut self, now: Time, retry_at: Time) -> Option<RequestId> {
+        (now >= self.ask_at && !self.waiting.is_empty()).then(|| {
+            let id = RequestId(self.first.0.wrapping_add(self.next_barrier));
+            (self.ask_at, self.next_barrier) = (retry_at, self.next_barrier + 2);
+            id
+        })
+    }
+
+    pub(super) fn ready(
+        &mut self,
+        id: RequestId,
+        names: &Namespace,
+    ) -> impl Iterator<Item = Reply> {
+        let passed = id.0.wrapping_sub(self.first.0);
+        let is_covered = |waiting: &Waiting| (waiting.barrier..self.next_barrier).contains(&passed);
+        let covered = self.waiting.drain(..self.waiting.partition_point(is_covered));
+        covered.map(|waiting| Reply::Answered(waiting.ticket, names.query(&waiting.query)))
+    }
+}

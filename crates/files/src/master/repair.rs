@@ -1,0 +1,108 @@
+//! The leader's instructions to a chunkserver, and the progress of repair (GFS-7).
+//!
+//! Servers pull work: each heartbeat is answered with the most urgent copies that the sender can take. A lost server's
+//! chunks thus spread over all the others, and faster servers take more.
+
+use std::time::Duration;
+
+use quorate_contracts::{Random, Time};
+use quorate_namespace::{ChunkId, Extent, Namespace};
+
+use super::servers::Server;
+use super::standing::Standing;
+use super::sweep::{Findings, Scene};
+use crate::config::RECORD_BYTES_MAX;
+use crate::heartbeat::CopyOrder;
+use crate::link::Notice;
+
+/// How many entries of a list one heartbeat may examine.
+const EXAMINED_MAX: usize = 512;
+
+/// The replicas that a server can delete safely.
+pub(super) fn deletions(
+    scene: &Scene<'_>,
+    found: &mut Findings,
+    server: &Server,
+    term: u64,
+) -> Vec<ChunkId> {
+    let is_fenced = |other: &Server| other.last.obeyed.term == term && other.last.complete;
+    // A restart resets a server's fence, so a deposed leader gets time to notice.
+    let is_steady = scene.now.since(server.since) >= scene.config.stale_after;
+    let is_surplus = |standing: Standing<'_>| {
+        is_steady && standing.can_spare(server.node, |other| other.is_live() && is_fenced(other))
+    };
+    let listed = found.to_delete.entry(server.node).or_default();
+    let listed = listed.drain(..listed.len().min(EXAMINED_MAX));
+    listed
+        .filter(|id| scene.is_orphan(*id) || scene.standing(*id).is_some_and(is_surplus))
+        .collect()
+}
+
+/// The copies that a server should start, within its own limit and the cluster's.
+pub(super) fn copies(
+    scene: &Scene<'_>,
+    found: &mut Findings,
+    server: &Server,
+    random: &mut Random,
+) -> Vec<CopyOrder> {
+    if scene.servers.are_loading(scene.now, scene.config) || !server.takes_chunks() {
+        return Vec::new();
+    }
+    let live = scene.servers.all().filter(|other| other.is_live());
+    let running: Vec<&ChunkId> = live.flat_map(Server::copies).collect();
+    let room = scene.config.copies_per_server.saturating_sub(server.copies().count());
+    let room = room.min(scene.config.copies_max.saturating_sub(running.len()));
+    let fits =
+        |it: &Standing<'_>| it.chunk.sealed && it.gains_from(server, scene.config.chunk_bytes);
+    let waiting = found.to_copy.iter().take(EXAMINED_MAX).filter(|(_, id)| !running.contains(&id));
+    let chosen = waiting.filter_map(|key| Some((*key, scene.standing(key.1).filter(fits)?)));
+    let mut orders = Vec::new();
+    for (key, standing) in chosen.take(room).collect::<Vec<_>>() {
+        found.to_copy.remove(&key);
+        orders.push(copy_order(key.1, &standing, random));
+    }
+    orders
+}
+
+fn copy_order(chunk: ChunkId, standing: &Standing<'_>, random: &mut Random) -> CopyOrder {
+    let mut sources: Vec<&Server> = standing.holders().collect();
+    sources.sort_by_cached_key(|source| (source.liveness, random.next_u64()));
+    let sources = sources.iter().map(|source| source.node).collect();
+    CopyOrder { chunk, length: standing.chunk.length, sources }
+}
+
+/// The next extents to move out of a sparse chunk. They pass through memory, so larger ones stay where they are.
+pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<Notice> {
+    let replication = names.chunk(chunk)?.replication;
+    let mut bytes = 0;
+    let fits = |extent: &Extent| {
+        bytes += extent.length;
+        bytes <= RECORD_BYTES_MAX
+    };
+    let extents: Vec<Extent> = names.live_extents(chunk, 0).take(256).take_while(fits).collect();
+    (!extents.is_empty()).then_some(Notice::Compact { extents, replication })
+}
+
+/// Estimates the end of a repair from how fast its backlog has shrunk.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The last time at which nothing was repaired yet.
+    began: Time,
+    left: u64,
+    pub(super) done: u64,
+}
+
+impl Progress {
+    pub(super) fn observe(&mut self, now: Time, left: u64) {
+        self.done = if left == 0 { 0 } else { self.done + self.left.saturating_sub(left) };
+        self.left = left;
+        if self.done == 0 {
+            self.began = now;
+        }
+    }
+
+    pub(super) fn estimate(&self, now: Time) -> Option<Duration> {
+        let seconds = now.since(self.began).as_secs_f64() * self.left as f64 / self.done as f64;
+        Duration::try_from_secs_f64(seconds).ok()
+    }
+}

@@ -1,0 +1,209 @@
+//! A pass over all chunks and replicas, in slices, which counts them and lists the work to do.
+//!
+//! Every master sweeps, so any of them can report health. The lists are bounded hints: the leader checks each entry again
+//! before it acts, and the next pass finds what was left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::{NodeId, Time};
+use quorate_namespace::{Chunk, ChunkId, Namespace};
+
+use super::servers::{Server, Servers};
+use super::standing::{Need, Standing};
+use crate::config::Config;
+use crate::health::Census;
+
+const SLICE_CHUNKS: usize = 256;
+const LIST_MAX: usize = 4096;
+const TRACKED_MAX: usize = 65_536;
+/// Usage figures lag behind moves, so each pass plans only a few.
+const MOVES_MAX: usize = 8;
+
+/// The result of a pass.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub(super) census: Census,
+    pub(super) to_copy: BTreeSet<(Need, ChunkId)>,
+    pub(super) to_delete: BTreeMap<NodeId, Vec<ChunkId>>,
+    pub(super) to_seal: Vec<ChunkId>,
+    /// Sealed chunks that are mostly garbage.
+    pub(super) sparse: Vec<ChunkId>,
+    /// When each unreferenced chunk was first seen.
+    orphans: BTreeMap<ChunkId, Time>,
+    /// Whether another pass is needed even if nothing changes.
+    unsettled: bool,
+}
+
+/// What a pass looks at.
+pub(super) struct Scene<'a> {
+    pub(super) now: Time,
+    pub(super) names: &'a Namespace,
+    pub(super) servers: &'a Servers,
+    pub(super) config: &'a Config,
+}
+
+impl<'a> Scene<'a> {
+    pub(super) fn standing(&self, id: ChunkId) -> Option<Standing<'a>> {
+        self.names.chunk(id).map(|chunk| Standing::of(id, chunk, self.servers))
+    }
+
+    /// Ids are never reused, so even a master that lags behind is right about this.
+    pub(super) fn is_orphan(&self, id: ChunkId) -> bool {
+        id < self.names.next_chunk_id() && self.names.chunk(id).is_none()
+    }
+
+    fn slice(&self, first: ChunkId) -> Vec<ChunkId> {
+        let known = self.names.chunks_from(first).map(|(id, _)| id).take(SLICE_CHUNKS);
+        let held = |server: &'a Server| server.holdings.starting_at(first).take(SLICE_CHUNKS);
+        let ids: BTreeSet<ChunkId> = known.chain(self.servers.all().flat_map(held)).collect();
+        ids.into_iter().take(SLICE_CHUNKS).collect()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Sweep {
+    pub(super) found: Findings,
+    finding: Findings,
+    cursor: Option<ChunkId>,
+    /// When the lease of each open chunk was last renewed (GFS-4).
+    leases: BTreeMap<ChunkId, Time>,
+    /// The next chunk id when the last pass ended. The replicas of newer chunks may not be reported yet.
+    horizon: Option<ChunkId>,
+}
+
+fn list(list: &mut Vec<ChunkId>, id: ChunkId) {
+    if list.len() < LIST_MAX {
+        list.push(id);
+    }
+}
+
+impl Sweep {
+    pub(super) fn is_running(&self) -> bool {
+        self.cursor.is_some()
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        !self.found.unsettled
+    }
+
+    pub(super) fn renew(&mut self, now: Time, leases: &[ChunkId]) {
+        for chunk in leases {
+            self.leases.entry(*chunk).and_modify(|renewed| *renewed = now);
+        }
+    }
+
+    /// A new leader may have missed renewals, so it waits out a full lease.
+    pub(super) fn restart_leases(&mut self) {
+        self.leases.clear();
+        self.finding.to_seal.clear();
+    }
+
+    /// Starts or continues a pass.
+    pub(super) fn advance(&mut self, scene: &Scene<'_>) {
+        let ids = scene.slice(self.cursor.unwrap_or_default());
+        for id in ids.iter().copied() {
+            match scene.standing(id) {
+                Some(standing) => self.inspect(scene, id, &standing),
+                None if scene.is_orphan(id) => self.inspect_orphan(scene, id),
+                None => {}
+            }
+        }
+        self.cursor = ids.get(SLICE_CHUNKS - 1).and_then(|last| last.0.checked_add(1)).map(ChunkId);
+        if self.cursor.is_none() {
+            self.found = std::mem::take(&mut self.finding);
+            self.horizon = Some(scene.names.next_chunk_id());
+            self.leases.retain(|id, _| scene.names.chunk(*id).is_some_and(|chunk| !chunk.sealed));
+        }
+    }
+
+    fn inspect(&mut self, scene: &Scene<'_>, id: ChunkId, standing: &Standing<'_>) {
+        let is_young = self.horizon.is_some_and(|horizon| id >= horizon);
+        self.finding.unsettled |= is_young || !standing.chunk.sealed;
+        if !standing.chunk.sealed {
+            self.check_lease(scene, id);
+        }
+        if standing.chunk.live_bytes == 0 {
+            return;
+        }
+        self.finding.census.chunks += 1;
+        self.finding.census.bytes += u64::from(standing.chunk.length);
+        if !is_young {
+            self.finding.count(standing);
+            self.finding.plan_copy(scene, id, standing);
+            self.finding.plan_cleanup(id, standing);
+        }
+    }
+
+    fn check_lease(&mut self, scene: &Scene<'_>, id: ChunkId) {
+        let renewed = *self.leases.entry(id).or_insert(scene.now);
+        if scene.now.since(renewed) >= scene.config.lease {
+            list(&mut self.finding.to_seal, id);
+        }
+    }
+
+    /// Deletion is lazy, unless the server needs the space (GFS-6).
+    fn inspect_orphan(&mut self, scene: &Scene<'_>, id: ChunkId) {
+        let since = self.found.orphans.get(&id).copied().unwrap_or(scene.now);
+        let is_due = scene.now.since(since) >= scene.config.collect_after;
+        let holds = |server: &&Server| server.is_live() && server.holdings.get(id).is_some();
+        for server in scene.servers.all().filter(holds) {
+            if self.finding.orphans.len() < TRACKED_MAX {
+                self.finding.orphans.insert(id, since);
+            }
+            let is_full = server.is_working() && !server.takes_chunks();
+            self.finding.add_surplus(server, id, is_due || is_full);
+        }
+    }
+}
+
+fn is_sparse(chunk: Chunk) -> bool {
+    chunk.sealed && chunk.live_bytes < u64::from(chunk.length / 2)
+}
+
+impl Findings {
+    fn count(&mut self, standing: &Standing<'_>) {
+        let live = standing.good.iter().filter(|server| server.is_live()).count();
+        let lacking = standing.wanted.saturating_sub(live) as u64;
+        self.census.under_replicated += u64::from(lacking > 0);
+        self.census.repair_bytes += lacking * u64::from(standing.chunk.length);
+        self.census.missing += u64::from(standing.intact().next().is_none());
+        self.census.misplaced += u64::from(standing.is_misplaced());
+        self.census.damaged += standing.short.len() as u64;
+    }
+
+    /// An open chunk is sealed first, so that its copy cannot miss a later append.
+    fn plan_copy(&mut self, scene: &Scene<'_>, id: ChunkId, standing: &Standing<'_>) {
+        if !scene.servers.all().any(|server| standing.gains_from(server, scene.config.chunk_bytes))
+        {
+            return;
+        }
+        self.unsettled = true;
+        if !standing.chunk.sealed && !scene.servers.are_loading(scene.now, scene.config) {
+            list(&mut self.to_seal, id);
+        }
+        if standing.need() != Need::Balance || self.to_copy.len() < MOVES_MAX {
+            self.to_copy.insert((standing.need(), id));
+        }
+        if self.to_copy.len() > LIST_MAX {
+            self.to_copy.pop_last();
+        }
+    }
+
+    fn plan_cleanup(&mut self, id: ChunkId, standing: &Standing<'_>) {
+        for server in standing.holders().filter(|it| standing.can_spare(it.node, Server::is_live)) {
+            self.add_surplus(server, id, true);
+        }
+        if is_sparse(standing.chunk) && standing.intact().next().is_some() {
+            self.unsettled = true;
+            list(&mut self.sparse, id);
+        }
+    }
+
+    fn add_surplus(&mut self, server: &Server, id: ChunkId, is_due: bool) {
+        self.census.surplus += 1;
+        self.unsettled = true;
+        if is_due {
+            list(self.to_delete.entry(server.node).or_default(), id);
+        }
+    }
+}

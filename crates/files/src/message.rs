@@ -1,0 +1,125 @@
+//! Messages between the data paths of two nodes. The payload stays apart from the header, so it is never copied.
+
+use bytes::Bytes;
+use crc32c::crc32c;
+use quorate_contracts::{Malformed, NodeId, WireReader, WireWriter};
+use quorate_namespace::{ChunkId, Extent};
+
+use crate::codec::{Field, fields};
+use crate::config::PIECE_BYTES_MAX;
+use crate::heartbeat::{Heartbeat, Orders};
+use crate::piece::Tail;
+
+const FORMAT: u8 = 1;
+
+/// A message for another node's data path.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Message {
+    pub(crate) head: Head,
+    pub(crate) payload: Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Head {
+    /// The payload continues a chunk.
+    Append {
+        route: Route,
+        offset: u32,
+        sums: Vec<u32>,
+        tail: Tail,
+    },
+    /// Tells the primary how much of the sender's replica is durable.
+    Synced {
+        chunk: ChunkId,
+        length: u32,
+    },
+    /// Tells the primary that a replica cannot continue.
+    Broken {
+        chunk: ChunkId,
+        at: NodeId,
+    },
+    /// The primary will append no more.
+    Finish {
+        chunk: ChunkId,
+    },
+    Fetch {
+        id: u64,
+        range: Extent,
+    },
+    /// The payload is a prefix of the range, which is empty if the sender has no intact bytes.
+    Fetched {
+        id: u64,
+    },
+    /// Asks a file's primary to append the payload with this encoded edit.
+    Record {
+        id: u64,
+        replication: u32,
+        edit: Bytes,
+    },
+    /// The record's offset, and whether it was a duplicate. Without them, `in_doubt` tells whether it may yet appear.
+    Recorded {
+        id: u64,
+        appended: Option<(u64, bool)>,
+        in_doubt: bool,
+    },
+    Heartbeat {
+        heartbeat: Heartbeat,
+    },
+    Orders {
+        orders: Orders,
+    },
+}
+
+/// Where a piece comes from and goes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Route {
+    pub(crate) chunk: ChunkId,
+    pub(crate) primary: NodeId,
+    /// The chain after the receiver.
+    pub(crate) rest: Vec<NodeId>,
+}
+
+fields!(struct Tail { length, sum });
+fields!(struct Route { chunk, primary, rest });
+fields!(enum Head {
+    1 => Append { route, offset, sums, tail },
+    2 => Synced { chunk, length },
+    3 => Broken { chunk, at },
+    4 => Finish { chunk },
+    5 => Fetch { id, range },
+    6 => Fetched { id },
+    7 => Record { id, replication, edit },
+    8 => Recorded { id, appended, in_doubt },
+    9 => Heartbeat { heartbeat },
+    10 => Orders { orders },
+});
+
+impl Message {
+    /// Returns the header and the payload. The header protects the payload; the transport must protect the header.
+    pub fn encode(&self) -> (Bytes, Bytes) {
+        let mut header = WireWriter::with_capacity(160);
+        header.u8(FORMAT);
+        self.head.put(&mut header);
+        header.u32(self.payload_sum());
+        (header.finish(), self.payload.clone())
+    }
+
+    /// The inverse of [`encode`](Self::encode).
+    pub fn decode(header: &[u8], payload: Bytes) -> Result<Self, Malformed> {
+        let mut input = WireReader::from_slice(header);
+        if input.u8()? != FORMAT {
+            return Err(Malformed("unknown format of a chunkserver's message"));
+        }
+        if payload.len() > PIECE_BYTES_MAX as usize {
+            return Err(Malformed("the payload is too long"));
+        }
+        let message = Self { head: Head::get(&mut input)?, payload };
+        let is_intact = input.u32()? == message.payload_sum();
+        is_intact.then_some(message).ok_or(Malformed("the payload fails its checksum"))
+    }
+
+    /// An append needs no sum here, because its receiver verifies the sums of its blocks.
+    fn payload_sum(&self) -> u32 {
+        if matches!(self.head, Head::Append { .. }) { 0 } else { crc32c(&self.payload) }
+    }
+}

@@ -1,0 +1,160 @@
+//! A chunkserver's part in a chain: it verifies each piece, passes it on, and reports to the primary what is durable.
+//!
+//! Pieces that arrive during a sync share the next one. A replica that misses a piece, or restarts, never grows again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::NodeId;
+use quorate_namespace::ChunkId;
+
+use super::context::Context;
+use super::store::{Replica, Store};
+use crate::config::CHUNK_BYTES_MAX;
+use crate::disk::Work;
+use crate::message::{Head, Route};
+use crate::piece::{Piece, Tail};
+
+/// The most bytes in one sync, which bounds how long the consensus log can wait behind it.
+const SYNC_BYTES: u32 = 8 << 20;
+const OPEN_MAX: usize = 16_384;
+
+struct Open {
+    route: Route,
+    /// The end of the received pieces.
+    tail: Tail,
+    queue: Vec<Piece>,
+    slot: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Appends {
+    open: BTreeMap<ChunkId, Open>,
+    /// The chunks that may be ready for a write.
+    due: BTreeSet<ChunkId>,
+    queued_bytes: usize,
+}
+
+impl Appends {
+    pub(super) fn is_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) fn receive(
+        &mut self,
+        cx: &mut Context,
+        store: &mut Store,
+        from: NodeId,
+        (route, piece): (Route, Piece),
+    ) {
+        let chunk = route.chunk;
+        if piece.offset == 0 {
+            self.create(cx, store, &route);
+        }
+        let Some(open) = self.open.get_mut(&chunk) else {
+            return cx.tell(route.primary, Head::Broken { chunk, at: cx.node });
+        };
+        if piece.offset < open.tail.length {
+            return;
+        }
+        let is_next =
+            piece.offset == open.tail.length && (from == cx.node || piece.is_intact(open.tail));
+        let fits =
+            piece.tail.length <= CHUNK_BYTES_MAX && self.queued_bytes < 4 * cx.config.memory_bytes;
+        if !is_next || !fits {
+            return self.fail(cx, store, chunk);
+        }
+        cx.pass_on(&route, &piece);
+        open.tail = piece.tail;
+        self.queued_bytes += piece.bytes.len();
+        open.queue.push(piece);
+        self.due.insert(chunk);
+    }
+
+    fn create(&mut self, cx: &mut Context, store: &mut Store, route: &Route) {
+        let is_new =
+            !store.replicas.contains_key(&route.chunk) && !store.locked.contains(&route.chunk);
+        let Some(disk) = store.choose_disk().filter(|_| is_new) else { return };
+        // The primaries of the oldest chunks have probably died.
+        if let Some(&oldest) = self.open.keys().next().filter(|_| self.open.len() >= OPEN_MAX) {
+            self.fail(cx, store, oldest);
+        }
+        self.close(store, route.chunk);
+        store.set(route.chunk, Some(Replica { growing: true, ..Replica::new(cx, disk, 0) }));
+        store.has_news = true;
+        let open = Open { route: route.clone(), tail: Tail::default(), queue: Vec::new(), slot: 0 };
+        self.open.insert(route.chunk, open);
+    }
+
+    /// Starts a write for each chunk that has pieces and is not busy.
+    pub(super) fn flush(&mut self, cx: &mut Context, store: &mut Store) {
+        while let Some(chunk) = self.due.pop_first() {
+            match store.replicas.get(&chunk).filter(|it| it.growing && store.has_room(it.disk)) {
+                Some(&Replica { disk, .. }) => self.write(cx, store, chunk, disk),
+                None => self.fail(cx, store, chunk),
+            }
+        }
+    }
+
+    fn write(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId, disk: usize) {
+        let Some(open) = self.open.get_mut(&chunk) else { return };
+        let Some(start) = open.queue.first().map(|piece| piece.offset) else { return };
+        if store.locked.insert(chunk) {
+            let count = open.queue.partition_point(|piece| piece.offset < start + SYNC_BYTES);
+            open.slot = 1 - open.slot;
+            let pieces = open.queue.drain(..count).collect();
+            let work = Work::Append { chunk, slot: open.slot, pieces };
+            self.queued_bytes -= work.bytes();
+            store.submit(cx, disk, work);
+        }
+    }
+
+    /// Ends a write. `length` is the replica's durable length, or `None` after an error.
+    pub(super) fn written(
+        &mut self,
+        cx: &mut Context,
+        store: &mut Store,
+        chunk: ChunkId,
+        length: Option<u32>,
+    ) {
+        self.unlock(store, chunk);
+        let (Some(length), Some(&replica)) = (length, store.replicas.get(&chunk)) else {
+            return self.fail(cx, store, chunk);
+        };
+        cx.counters.written_bytes += u64::from(length - replica.size);
+        let intact = if replica.intact == replica.size { length } else { replica.intact };
+        store.set(chunk, Some(Replica { size: length, intact, ..replica }));
+        match self.open.get(&chunk).filter(|_| replica.growing) {
+            Some(open) => cx.tell(open.route.primary, Head::Synced { chunk, length }),
+            None => self.fail(cx, store, chunk),
+        }
+    }
+
+    pub(super) fn unlock(&mut self, store: &mut Store, chunk: ChunkId) {
+        store.locked.remove(&chunk);
+        if self.open.get(&chunk).is_some_and(|open| !open.queue.is_empty()) {
+            self.due.insert(chunk);
+        }
+    }
+
+    fn fail(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId) {
+        if let Some(open) = self.open.get(&chunk) {
+            cx.tell(open.route.primary, Head::Broken { chunk, at: cx.node });
+        }
+        self.close(store, chunk);
+    }
+
+    pub(super) fn close(&mut self, store: &mut Store, chunk: ChunkId) {
+        let dropped = self.open.remove(&chunk).into_iter().flat_map(|open| open.queue);
+        self.queued_bytes -= dropped.map(|piece| piece.bytes.len()).sum::<usize>();
+        store.stop_growth(chunk);
+    }
+
+    /// Closes the chunks whose chain continues at a node that cannot be reached, and tells their primaries.
+    pub(super) fn lost(&mut self, cx: &mut Context, store: &mut Store, at: NodeId) {
+        let cut = self.open.values().filter(|open| open.route.rest.first() == Some(&at));
+        for Route { chunk, primary, .. } in cut.map(|open| open.route.clone()).collect::<Vec<_>>() {
+            cx.tell(primary, Head::Broken { chunk, at });
+            self.close(store, chunk);
+        }
+    }
+}

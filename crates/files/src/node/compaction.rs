@@ -1,0 +1,71 @@
+//! Moves the live extents out of a sparse chunk.
+//!
+//! Each extent is read, written like a small file, and switched over by one log entry. A crash at any point leaves only
+//! garbage. The old chunk disappears with its last extent.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_contracts::Time;
+use quorate_namespace::{Command, Extent};
+
+use super::context::{Context, join, pace};
+use super::uploads::Uploads;
+use crate::link::{Call, Job};
+
+#[derive(Default)]
+pub(super) struct Compaction {
+    replication: u16,
+    unread: VecDeque<Extent>,
+    /// What has arrived of the first unread extent.
+    parts: Vec<Bytes>,
+    writing: usize,
+    moved: bool,
+    /// The earliest end that the rate limit allows, while a step is running.
+    paid_until: Option<Time>,
+}
+
+impl Compaction {
+    pub(super) fn new(cx: &Context, extents: Vec<Extent>, replication: u16) -> Self {
+        let duration = pace(Extent::total(&extents) as usize, cx.config.repair_rate);
+        let paid_until = Some(cx.now + duration.max(cx.tick()));
+        Self { replication, unread: extents.into(), paid_until, ..Self::default() }
+    }
+
+    pub(super) fn read(&mut self, cx: &mut Context, uploads: &mut Uploads, bytes: Bytes) {
+        // The copy frees the rest of the block that a small file was read with.
+        self.parts.push(Bytes::copy_from_slice(&bytes));
+        let length: usize = self.parts.iter().map(Bytes::len).sum();
+        let Some(from) = self.unread.pop_front_if(|it| it.length as usize == length) else {
+            return;
+        };
+        let (job, body) = (Job::Compaction(cx.serial()), join(&std::mem::take(&mut self.parts)));
+        self.writing += 1;
+        cx.counters.compacted_bytes += length as u64;
+        uploads.write(
+            cx,
+            (job, self.replication),
+            body,
+            Some(Command::Relocate { from, to: from }),
+        );
+    }
+
+    pub(super) fn stop_reading(&mut self) {
+        self.unread.clear();
+    }
+
+    pub(super) fn written(&mut self, moved: bool) {
+        self.writing -= 1;
+        self.moved |= moved;
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.paid_until.filter(|_| self.unread.is_empty() && self.writing == 0)
+    }
+
+    pub(super) fn wake(&mut self, cx: &mut Context) {
+        if self.deadline().is_some_and(|end| end <= cx.now) {
+            cx.call(Call::Compacted { moved: std::mem::take(self).moved });
+        }
+    }
+}

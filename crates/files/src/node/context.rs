@@ -1,0 +1,101 @@
+//! What all parts of a data node share during a step.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Time};
+
+use super::io::Output;
+use crate::config::Config;
+use crate::health::Counters;
+use crate::link::{Call, ToMaster};
+use crate::message::{Head, Message, Route};
+use crate::piece::Piece;
+
+#[derive(Default)]
+pub(super) struct Context {
+    pub(super) node: NodeId,
+    pub(super) config: Config,
+    pub(super) now: Time,
+    pub(super) out: Vec<Output>,
+    /// Messages to this node itself, which are handled before the step ends.
+    pub(super) loopback: VecDeque<Message>,
+    pub(super) counters: Counters,
+    /// Nodes that have sent nothing since their connection broke.
+    pub(super) lost: BTreeSet<NodeId>,
+    /// When each node last failed a write or was too slow.
+    pub(super) blamed: BTreeMap<NodeId, Time>,
+    /// Starts at a random number, so that answers from before a restart match nothing.
+    pub(super) last_serial: u64,
+}
+
+impl Context {
+    pub(super) fn serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
+    }
+
+    /// The resolution of timeouts, and the pause before a retry.
+    pub(super) fn tick(&self) -> Duration {
+        self.config.heartbeat / 20
+    }
+
+    pub(super) fn send(&mut self, to: NodeId, head: Head, payload: Bytes) {
+        let message = Message { head, payload };
+        if to == self.node {
+            self.loopback.push_back(message);
+        } else {
+            self.out.push(Output::Send(to, message));
+        }
+    }
+
+    pub(super) fn tell(&mut self, to: NodeId, head: Head) {
+        self.send(to, head, Bytes::new());
+    }
+
+    /// Sends a piece to the next server of its chain, if there is one.
+    pub(super) fn pass_on(&mut self, route: &Route, piece: &Piece) {
+        let Some((next, rest)) = route.rest.split_first() else { return };
+        let Piece { offset, sums, tail, bytes } = piece.clone();
+        let route = Route { rest: rest.to_vec(), ..*route };
+        self.send(*next, Head::Append { route, offset, sums, tail }, bytes);
+    }
+
+    pub(super) fn call(&mut self, call: Call) {
+        self.out.push(Output::Master(ToMaster(call)));
+    }
+
+    pub(super) fn warn(&mut self, text: String) {
+        self.out.push(Output::Warning(text));
+    }
+
+    pub(super) fn blame(&mut self, node: NodeId) {
+        self.blamed.insert(node, self.now);
+    }
+
+    /// Blame lasts until the masters would have noticed a dead server themselves.
+    pub(super) fn suspects(&self, node: NodeId) -> bool {
+        let is_recent = |at: &Time| self.now.since(*at) < self.config.stale_after;
+        self.lost.contains(&node) || self.blamed.get(&node).is_some_and(is_recent)
+    }
+
+    /// The nodes to avoid, the least suspect first.
+    pub(super) fn avoided(&self) -> Vec<NodeId> {
+        let blamed = self.blamed.keys().filter(|node| !self.lost.contains(node));
+        let mut nodes: Vec<NodeId> = blamed.chain(&self.lost).copied().collect();
+        nodes.retain(|node| self.suspects(*node));
+        nodes.sort_by_key(|node| (self.lost.contains(node), self.blamed.get(node)));
+        nodes
+    }
+}
+
+/// How long `bytes` take at `rate` bytes per second.
+pub(super) fn pace(bytes: usize, rate: u64) -> Duration {
+    Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate.max(1))
+}
+
+/// Joins buffers, without a copy if there is only one.
+pub(super) fn join(parts: &[Bytes]) -> Bytes {
+    if let [only] = parts { only.clone() } else { parts.concat().into() }
+}

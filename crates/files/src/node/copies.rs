@@ -1,0 +1,104 @@
+//! Copies sealed chunks to this server at a limited rate (GFS-7).
+//!
+//! A copy gets the chunk's name only when it is complete and durable, so it can replace a damaged replica safely.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_contracts::Time;
+use quorate_namespace::{ChunkId, Extent};
+
+use super::context::{Context, pace};
+use super::downloads::{Downloads, Sink};
+use super::store::{Replica, Store};
+use crate::config::CHUNK_BYTES_MAX;
+use crate::disk::{Work, file_name, staged_name};
+use crate::heartbeat::CopyOrder;
+use crate::piece::{Piece, Tail};
+
+struct Incoming {
+    disk: usize,
+    name: String,
+    length: u32,
+    tail: Tail,
+    /// When to take the next piece, unless one is being fetched or written.
+    due: Option<Time>,
+}
+
+#[derive(Default)]
+pub(super) struct Copies {
+    all: BTreeMap<ChunkId, Incoming>,
+    /// When the bytes copied so far are within the rate limit.
+    paid_until: Time,
+}
+
+impl Copies {
+    pub(super) fn chunks(&self) -> Vec<ChunkId> {
+        self.all.keys().copied().collect()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.all.values().filter_map(|copy| copy.due).min()
+    }
+
+    pub(super) fn start(
+        &mut self,
+        cx: &mut Context,
+        store: &mut Store,
+        downloads: &mut Downloads,
+        CopyOrder { chunk, length, sources }: CopyOrder,
+    ) {
+        let in_place = store.replicas.get(&chunk).map(|replica| replica.disk);
+        let disk = in_place.filter(|disk| store.has_room(*disk)).or_else(|| store.choose_disk());
+        let is_needed = (1..=CHUNK_BYTES_MAX).contains(&length) && !store.has(chunk, length);
+        let Some(disk) = disk.filter(|_| is_needed && store.locked.insert(chunk)) else { return };
+        let (name, due) = (staged_name(chunk, cx.serial()), Some(self.paid_until));
+        self.all.insert(chunk, Incoming { disk, name, length, tail: Tail::default(), due });
+        downloads.add(cx, Sink::Copy(chunk), &[Extent { chunk, offset: 0, length }], Some(sources));
+    }
+
+    pub(super) fn wake(&mut self, cx: &mut Context, store: &Store, downloads: &mut Downloads) {
+        for (chunk, copy) in &mut self.all {
+            if copy.due.take_if(|due| *due <= cx.now).is_some() {
+                downloads.next(cx, store, Sink::Copy(*chunk));
+            }
+        }
+    }
+
+    pub(super) fn write(
+        &mut self,
+        cx: &mut Context,
+        store: &mut Store,
+        chunk: ChunkId,
+        bytes: Bytes,
+    ) {
+        let Some(copy) = self.all.get_mut(&chunk) else { return };
+        self.paid_until = self.paid_until.max(cx.now) + pace(bytes.len(), cx.config.repair_rate);
+        cx.counters.copied_bytes += bytes.len() as u64;
+        let piece = Piece::after(copy.tail, bytes);
+        copy.tail = piece.tail;
+        let (name, last) = (copy.name.clone(), copy.tail.length == copy.length);
+        store.submit(cx, copy.disk, Work::Stage { chunk, name, piece, last });
+    }
+
+    pub(super) fn written(&mut self, chunk: ChunkId) {
+        self.all.entry(chunk).and_modify(|copy| copy.due = Some(self.paid_until));
+    }
+
+    /// The chunk stays locked until an older replica on another disk is deleted.
+    pub(super) fn published(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId) {
+        let Some(copy) = self.all.remove(&chunk) else { return };
+        match store.replicas.get(&chunk).map(|old| old.disk).filter(|disk| *disk != copy.disk) {
+            Some(disk) => store.submit(cx, disk, Work::Remove { chunk, name: file_name(chunk) }),
+            None => drop(store.locked.remove(&chunk)),
+        }
+        store.set(chunk, Some(Replica::new(cx, copy.disk, copy.length)));
+        store.has_news = true;
+    }
+
+    pub(super) fn abandon(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId) {
+        if let Some(Incoming { disk, name, .. }) = self.all.remove(&chunk) {
+            store.submit(cx, disk, Work::Remove { chunk, name });
+        }
+    }
+}

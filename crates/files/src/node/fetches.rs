@@ -1,0 +1,164 @@
+//! Fetches byte ranges from the nearest replica, and turns to the next one after a failure (GFS-3).
+//!
+//! Locations are only hints. A server that lacks the bytes says so, and one that has them cannot have wrong ones.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Time};
+use quorate_namespace::{ChunkId, Extent};
+
+use super::context::{Context, join};
+use crate::error::Error;
+use crate::link::Call;
+use crate::message::Head;
+
+const CACHED_MAX: usize = 4096;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Locating,
+    Asking(NodeId, Time),
+    Pausing(Time),
+}
+
+struct Fetch {
+    /// The caller's name for the whole range.
+    key: u64,
+    /// The part that is still missing. Damaged replicas can each supply a prefix.
+    range: Extent,
+    parts: Vec<Bytes>,
+    /// The sources that the leader chose for a copy.
+    sources: Option<Vec<NodeId>>,
+    tried: Vec<NodeId>,
+    step: Step,
+    began: Time,
+}
+
+#[derive(Default)]
+pub(super) struct Fetches {
+    running: BTreeMap<u64, Fetch>,
+    /// `None` while the master is being asked.
+    locations: BTreeMap<ChunkId, Option<Vec<NodeId>>>,
+    pub(super) ended: Vec<(u64, Result<Bytes, Error>)>,
+}
+
+impl Fetches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    /// Returns the key under which the result will appear.
+    pub(super) fn start(
+        &mut self,
+        cx: &mut Context,
+        range: Extent,
+        is_local: bool,
+        sources: Option<Vec<NodeId>>,
+    ) -> u64 {
+        let (key, parts, tried) = (cx.serial(), Vec::new(), Vec::new());
+        let fetch =
+            Fetch { key, range, parts, sources, tried, step: Step::Locating, began: cx.now };
+        let fetch = self.running.entry(key).or_insert(fetch);
+        if is_local {
+            fetch.ask(cx, key, cx.node)
+        } else {
+            self.advance(cx, key)
+        }
+        key
+    }
+
+    /// Asks the next server. When all have failed, it pauses and starts again with fresh locations.
+    fn advance(&mut self, cx: &mut Context, id: u64) {
+        let Some(fetch) = self.running.get_mut(&id) else { return };
+        let chunk = fetch.range.chunk;
+        let locate = || {
+            cx.call(Call::Locate(chunk));
+            None
+        };
+        let sources = match &fetch.sources {
+            None => self.locations.entry(chunk).or_insert_with(locate),
+            fixed => fixed,
+        };
+        fetch.step = Step::Locating;
+        let Some(sources) = sources else { return };
+        let untried = sources.iter().copied().filter(|node| !fetch.tried.contains(node));
+        if let Some(next) = untried.min_by_key(|node| cx.suspects(*node)) {
+            return fetch.ask(cx, id, next);
+        }
+        self.locations.remove(&chunk);
+        fetch.tried.clear();
+        fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
+        if cx.now.since(fetch.began) >= cx.config.patience / 2 {
+            self.ended.push((fetch.key, Err(Error::Unreadable(chunk))));
+            self.running.remove(&id);
+        }
+    }
+
+    fn advance_all(&mut self, cx: &mut Context, condition: impl Fn(&Fetch) -> bool) {
+        let chosen = self.running.iter().filter(|(_, fetch)| condition(fetch));
+        for id in chosen.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.advance(cx, id);
+        }
+    }
+
+    pub(super) fn located(&mut self, cx: &mut Context, chunk: ChunkId, sources: Vec<NodeId>) {
+        if self.locations.len() >= CACHED_MAX {
+            self.locations.clear();
+        }
+        self.locations.insert(chunk, Some(sources));
+        self.advance_all(cx, |fetch| fetch.step == Step::Locating && fetch.range.chunk == chunk);
+    }
+
+    /// Takes an answer. Bytes are welcome even from a server that was given up as slow.
+    pub(super) fn fetched(&mut self, cx: &mut Context, from: NodeId, id: u64, bytes: Bytes) {
+        let Some(fetch) = self.running.get(&id) else { return };
+        if (1..=fetch.range.length as usize).contains(&bytes.len()) {
+            self.accept(cx, id, bytes);
+        } else if fetch.is_asking(from) {
+            let cached = self.locations.get_mut(&fetch.range.chunk).into_iter().flatten();
+            cached.for_each(|sources| sources.sort_by_key(|node| *node == from));
+            self.advance(cx, id);
+        }
+    }
+
+    fn accept(&mut self, cx: &mut Context, id: u64, bytes: Bytes) {
+        let Some(mut fetch) = self.running.remove(&id) else { return };
+        fetch.range.offset += bytes.len() as u32;
+        fetch.range.length -= bytes.len() as u32;
+        fetch.parts.push(bytes);
+        if fetch.range.length == 0 {
+            return self.ended.push((fetch.key, Ok(join(&fetch.parts))));
+        }
+        // A late answer for the old range must not be taken for the rest.
+        let id = cx.serial();
+        self.running.insert(id, Fetch { tried: Vec::new(), ..fetch });
+        self.advance(cx, id);
+    }
+
+    pub(super) fn lost(&mut self, cx: &mut Context, node: NodeId) {
+        self.advance_all(cx, |fetch| fetch.is_asking(node));
+    }
+
+    pub(super) fn tick(&mut self, cx: &mut Context) {
+        let now = cx.now;
+        let is_due =
+            |it: &Fetch| matches!(it.step, Step::Asking(_, at) | Step::Pausing(at) if at <= now);
+        for fetch in self.running.values().filter(|fetch| is_due(fetch)) {
+            fetch.tried.last().into_iter().for_each(|slow| cx.blame(*slow));
+        }
+        self.advance_all(cx, is_due);
+    }
+}
+
+impl Fetch {
+    fn ask(&mut self, cx: &mut Context, id: u64, node: NodeId) {
+        self.tried.push(node);
+        self.step = Step::Asking(node, cx.now + cx.config.slow_after);
+        cx.tell(node, Head::Fetch { id, range: self.range });
+    }
+
+    fn is_asking(&self, node: NodeId) -> bool {
+        matches!(self.step, Step::Asking(asked, _) if asked == node)
+    }
+}

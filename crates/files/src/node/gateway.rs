@@ -1,0 +1,152 @@
+//! The writes of this node's clients, and the forwarding of records (GFS-5).
+//!
+//! Small records of one file go to one primary, so that they share a chunk. This is only an optimization: if nodes
+//! disagree about the primary, each writes its own chunk, and the log orders the records and drops duplicates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use crc32c::crc32c;
+use quorate_contracts::{NodeId, Random, Time, Wire};
+use quorate_namespace::{Change, Command, Done, Edit, Outcome};
+
+use super::context::Context;
+use super::io::{Output, Transfer};
+use super::uploads::Uploads;
+use crate::config::PIECE_BYTES_MAX;
+use crate::error::Error;
+use crate::link::Job;
+use crate::message::Head;
+
+/// The next bytes from a client, which are the last if they come with an edit.
+pub(super) struct Write {
+    pub(super) id: Transfer,
+    pub(super) replication: u16,
+    pub(super) bytes: Bytes,
+    pub(super) edit: Option<Box<Edit>>,
+}
+
+impl Write {
+    fn upload(self, cx: &mut Context, uploads: &mut Uploads) {
+        let job = (Job::Client(self.id.0), self.replication);
+        uploads.write(cx, job, self.bytes, self.edit.map(Command::Edit));
+    }
+}
+
+struct Forwarded {
+    write: Write,
+    to: NodeId,
+    at: Time,
+}
+
+#[derive(Default)]
+pub(super) struct Gateway {
+    /// The live nodes.
+    pub(super) primaries: Vec<NodeId>,
+    forwarded: BTreeMap<u64, Forwarded>,
+    /// Records that another node may still append, so that a failure here proves nothing.
+    in_doubt: BTreeSet<Transfer>,
+    /// Uploads that have begun and await their commit.
+    unfinished: BTreeSet<Transfer>,
+    /// The latest record that each node has forwarded to this one.
+    received: BTreeMap<NodeId, u64>,
+}
+
+fn is_record(edit: &Edit) -> bool {
+    matches!(edit.change, Change::Append { record: Some(_), .. })
+}
+
+impl Gateway {
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.forwarded.is_empty()
+    }
+
+    pub(super) fn write(&mut self, cx: &mut Context, uploads: &mut Uploads, write: Write) {
+        let has_begun = match write.edit {
+            Some(_) => self.unfinished.remove(&write.id),
+            None => !self.unfinished.insert(write.id),
+        };
+        // These bytes crossed the upload's error. They must not start a new upload that lacks the earlier ones.
+        if has_begun && !uploads.contains(Job::Client(write.id.0)) {
+            return;
+        }
+        let is_small = write.bytes.len() <= cx.config.small_bytes.min(PIECE_BYTES_MAX) as usize;
+        let may_forward = !has_begun && is_small && self.forwarded.len() < cx.config.transfers_max;
+        if let Some(edit) = write.edit.as_ref().filter(|edit| may_forward && is_record(edit))
+            && let Some(to) = self.primary(cx, &edit.path).filter(|to| *to != cx.node)
+        {
+            let (id, replication) = (cx.serial(), write.replication.into());
+            cx.send(
+                to,
+                Head::Record { id, replication, edit: edit.to_bytes() },
+                write.bytes.clone(),
+            );
+            self.forwarded.insert(id, Forwarded { write, to, at: cx.now });
+        } else {
+            write.upload(cx, uploads);
+        }
+    }
+
+    /// Rendezvous hashing: the loss of a node moves only that node's files.
+    fn primary(&self, cx: &Context, path: &str) -> Option<NodeId> {
+        let file = u64::from(crc32c(path.as_bytes())) << 32;
+        let trusted = self.primaries.iter().copied().filter(|node| !cx.suspects(*node));
+        trusted.max_by_key(|node| Random::new(file ^ node.0).next_u64())
+    }
+
+    pub(super) fn abort(&mut self, cx: &mut Context, uploads: &mut Uploads, id: Transfer) {
+        self.unfinished.remove(&id);
+        uploads.abort(cx, Job::Client(id.0));
+    }
+
+    pub(super) fn ended(&mut self, cx: &mut Context, id: Transfer, result: Result<Outcome, Error>) {
+        let is_unknown = self.in_doubt.remove(&id) && !matches!(result, Ok(Ok(_)));
+        cx.out.push(Output::Written(id, if is_unknown { Err(Error::Unknown) } else { result }));
+    }
+
+    /// The command for a forwarded record. A repeated message is dropped: its record could succeed after the first
+    /// attempt was reported as refused. Ids far from the last one come from a restarted sender.
+    pub(super) fn admit(&mut self, from: NodeId, id: u64, edit: &Bytes) -> Option<Command> {
+        if self.received.get(&from).is_some_and(|last| last.wrapping_sub(id) < 1 << 32) {
+            return None;
+        }
+        self.received.insert(from, id);
+        Edit::from_bytes(edit).ok().filter(is_record).map(Command::from)
+    }
+
+    /// Takes the primary's answer. After a failure the record is appended here, which also yields the exact error.
+    pub(super) fn answered(
+        &mut self,
+        cx: &mut Context,
+        uploads: &mut Uploads,
+        id: u64,
+        (appended, in_doubt): (Option<(u64, bool)>, bool),
+    ) {
+        let Some(Forwarded { write, .. }) = self.forwarded.remove(&id) else { return };
+        if let Some((offset, duplicate)) = appended {
+            return self.ended(cx, write.id, Ok(Ok(Done::Appended { offset, duplicate })));
+        }
+        self.in_doubt.extend(in_doubt.then_some(write.id));
+        write.upload(cx, uploads);
+    }
+
+    /// Takes back the records whose primary is lost or slow.
+    pub(super) fn reclaim(&mut self, cx: &mut Context, uploads: &mut Uploads) {
+        let is_overdue =
+            |it: &Forwarded| cx.lost.contains(&it.to) || it.at + cx.config.slow_after <= cx.now;
+        let overdue = self.forwarded.iter().filter(|(_, forwarded)| is_overdue(forwarded));
+        for (id, primary) in overdue.map(|(id, it)| (*id, it.to)).collect::<Vec<_>>() {
+            self.primaries.retain(|node| *node != primary);
+            self.answered(cx, uploads, id, (None, true));
+        }
+    }
+}
+
+/// The answer to a forwarded record.
+pub(super) fn recorded(id: u64, result: &Result<Outcome, Error>) -> Head {
+    let appended = match *result {
+        Ok(Ok(Done::Appended { offset, duplicate })) => Some((offset, duplicate)),
+        _ => None,
+    };
+    Head::Recorded { id, appended, in_doubt: *result == Err(Error::Unknown) }
+}

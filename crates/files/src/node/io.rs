@@ -1,0 +1,76 @@
+//! The inputs and outputs of a node's data path.
+
+use bytes::Bytes;
+use quorate_contracts::NodeId;
+use quorate_namespace::{Edit, Extent, Outcome};
+
+use crate::disk::{DiskDone, DiskJob};
+use crate::error::Error;
+use crate::link::{FromMaster, ToMaster};
+use crate::message::Message;
+
+/// Identifies an upload or a download. The driver chooses it and never reuses it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Transfer(pub u64);
+
+/// An input to a [`DataNode`](crate::DataNode).
+#[derive(Debug)]
+pub enum Input {
+    /// The deadline is due. Deliver all other pending inputs first, so that they share messages and syncs.
+    Wake,
+    /// The nodes that run a master, at startup and after each change.
+    Masters(Vec<NodeId>),
+    /// A message from another node.
+    Received(NodeId, Message),
+    /// The connection to a node broke, or could not be established.
+    Lost(NodeId),
+    /// A message from this node's master.
+    Master(FromMaster),
+    /// The result of [`DiskJob::run`].
+    Disk(DiskDone),
+    /// The next bytes of an upload; the first ones start it. Wait for [`Output::More`] before sending others.
+    Write {
+        /// The upload.
+        id: Transfer,
+        /// The number of replicas that the file should have.
+        replication: u16,
+        /// The bytes. Pieces of 64 KiB or more are not copied.
+        bytes: Bytes,
+    },
+    /// Ends an upload, or is all of it. The answer is [`Output::Written`].
+    Commit {
+        /// The upload.
+        id: Transfer,
+        /// The number of replicas that the file should have.
+        replication: u16,
+        /// The last bytes, if any. A record must be passed whole here.
+        bytes: Bytes,
+        /// The create or append that makes the bytes visible, still without extents.
+        edit: Box<Edit>,
+    },
+    /// Starts a download of at least one byte, and asks for its first [`Output::Data`].
+    Read(Transfer, Vec<Extent>),
+    /// Asks for one more [`Output::Data`]. A download ends with its last byte.
+    Next(Transfer),
+    /// Abandons a transfer. An upload has no effect unless it was committed.
+    Abort(Transfer),
+}
+
+/// An action for the driver.
+#[derive(Debug)]
+pub enum Output {
+    /// Send a message to another node, in order. If it is dropped, report [`Input::Lost`] to avoid a timeout.
+    Send(NodeId, Message),
+    /// Pass this to the node's master as [`Request::Data`](crate::Request::Data), reliably and in order.
+    Master(ToMaster),
+    /// Run this job on any thread. Jobs may run concurrently and finish in any order.
+    Disk(DiskJob),
+    /// The upload has room for another [`Input::Write`].
+    More(Transfer),
+    /// The upload has ended. An error can arrive before [`Input::Commit`]; answer it with [`Input::Abort`].
+    Written(Transfer, Result<Outcome, Error>),
+    /// The next verified bytes of a download. An error ends it.
+    Data(Transfer, Result<Bytes, Error>),
+    /// Something that the operator should find in the log.
+    Warning(String),
+}

@@ -1,0 +1,307 @@
+//! A node's data path. This file routes inputs to its parts.
+//!
+//! | role | parts |
+//! | --- | --- |
+//! | chunkserver | `store`, `appends`, `copies`, `scrub`, `reports` |
+//! | primary | `gateway` → `uploads` → `streams` → `stream`, `leases`, `compaction` |
+//! | reader | `downloads` → `fetches` |
+
+mod appends;
+mod compaction;
+mod context;
+mod copies;
+mod downloads;
+mod fetches;
+mod gateway;
+mod io;
+mod leases;
+mod reports;
+mod scrub;
+mod store;
+mod stream;
+mod streams;
+mod uploads;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_namespace::{Extent, Outcome};
+
+use crate::config::{CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX};
+use crate::disk::{DiskDone, Purpose, Work};
+use crate::error::Error;
+use crate::health::Counters;
+use crate::heartbeat::Orders;
+use crate::link::{Call, FromMaster, Job, Notice};
+use crate::message::{Head, Message};
+use crate::piece::Piece;
+use appends::Appends;
+use compaction::Compaction;
+use context::Context;
+use copies::Copies;
+use downloads::{Downloads, Sink};
+use gateway::{Gateway, Write};
+pub use io::{Input, Output, Transfer};
+use reports::Reports;
+use scrub::Scrub;
+use store::Store;
+use uploads::Uploads;
+
+/// A chunkserver, together with the uploads and downloads of the node's clients.
+pub struct DataNode {
+    cx: Context,
+    store: Store,
+    appends: Appends,
+    copies: Copies,
+    scrub: Scrub,
+    reports: Reports,
+    gateway: Gateway,
+    uploads: Uploads,
+    downloads: Downloads,
+    compaction: Compaction,
+    tick_at: Time,
+    probe_at: Time,
+}
+
+impl DataNode {
+    /// A node with this many disks, which may be none. `seed` must differ at each start.
+    pub fn new(node: NodeId, mut config: Config, disks: usize, seed: u64) -> Self {
+        config.chunk_bytes = config.chunk_bytes.clamp(1, CHUNK_BYTES_MAX);
+        config.piece_bytes = config.piece_bytes.clamp(1, PIECE_BYTES_MAX);
+        let boot = Random::new(seed).next_u64() >> 1;
+        Self {
+            cx: Context { node, config, last_serial: boot, ..Context::default() },
+            store: Store::new(disks),
+            appends: Appends::default(),
+            copies: Copies::default(),
+            scrub: Scrub::default(),
+            reports: Reports::new(boot),
+            gateway: Gateway::default(),
+            uploads: Uploads::default(),
+            downloads: Downloads::default(),
+            compaction: Compaction::default(),
+            tick_at: Time::ZERO,
+            probe_at: Time::ZERO,
+        }
+    }
+
+    /// The totals since the node started.
+    pub fn counters(&self) -> Counters {
+        self.cx.counters
+    }
+
+    /// When to deliver [`Input::Wake`]. It may lie in the past.
+    pub fn deadline(&self) -> Option<Time> {
+        let is_idle = self.uploads.is_empty() && self.downloads.fetches.is_empty();
+        let timers = [
+            (self.appends.is_due() || self.uploads.streams.is_due()).then_some(Time::ZERO),
+            (!is_idle || self.gateway.is_waiting()).then_some(self.tick_at),
+            Some(self.probe_at),
+            self.reports.deadline(&self.cx, &self.store),
+            self.scrub.deadline(&self.store),
+            self.copies.deadline(),
+            self.compaction.deadline(),
+        ];
+        timers.into_iter().flatten().min()
+    }
+
+    /// Handles one input and appends the resulting outputs to `out`, in order.
+    pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Output>) {
+        self.cx.now = now;
+        self.handle(input);
+        while self.follow_up() {}
+        self.reports.take_changes(&mut self.store);
+        out.append(&mut self.cx.out);
+    }
+
+    fn handle(&mut self, input: Input) {
+        let Self { cx, store, gateway, uploads, downloads, .. } = self;
+        match input {
+            Input::Wake => self.wake(),
+            Input::Masters(masters) => self.reports.set_masters(&masters),
+            Input::Received(from, message) => self.receive(from, message),
+            Input::Lost(node) => self.lose(node),
+            Input::Master(FromMaster(notice)) => self.notice(notice),
+            Input::Disk(done) => self.finish_job(done),
+            Input::Write { id, replication, bytes } => {
+                gateway.write(cx, uploads, Write { id, replication, bytes, edit: None });
+            }
+            Input::Commit { id, replication, bytes, edit } => {
+                gateway.write(cx, uploads, Write { id, replication, bytes, edit: Some(edit) });
+            }
+            Input::Read(id, extents) => self.download(Sink::Client(id), &extents),
+            Input::Next(id) => downloads.next(cx, store, Sink::Client(id)),
+            Input::Abort(id) => {
+                gateway.abort(cx, uploads, id);
+                downloads.remove(Sink::Client(id));
+            }
+        }
+    }
+
+    /// Passes one result from one part to another. Returns false if there was none.
+    fn follow_up(&mut self) -> bool {
+        self.uploads.collect_failures(&mut self.cx);
+        self.downloads.collect(&mut self.cx, &self.store);
+        if let Some(message) = self.cx.loopback.pop_front() {
+            self.receive(self.cx.node, message);
+        } else if let Some((job, result)) = self.uploads.ended.pop() {
+            self.uploaded(job, result);
+        } else if let Some((sink, result)) = self.downloads.delivered.pop_front() {
+            self.downloaded(sink, result);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    fn wake(&mut self) {
+        let Self { cx, store, uploads, downloads, .. } = self;
+        if self.tick_at <= cx.now {
+            self.tick_at = cx.now + cx.tick();
+            self.gateway.reclaim(cx, uploads);
+            uploads.streams.tick(cx);
+            downloads.fetches.tick(cx);
+        }
+        uploads.streams.flush(cx);
+        self.appends.flush(cx, store);
+        self.copies.wake(cx, store, downloads);
+        self.scrub.wake(cx, store);
+        self.compaction.wake(cx);
+        if self.probe_at <= cx.now {
+            self.probe_at = cx.now + cx.config.heartbeat * 2;
+            store.probe(cx);
+        }
+        if self.reports.deadline(cx, store).is_some_and(|due| due <= cx.now) {
+            self.reports.send(cx, store, uploads.streams.leases.chunks(), self.copies.chunks());
+        }
+    }
+
+    fn receive(&mut self, from: NodeId, Message { head, payload }: Message) {
+        let Self { cx, store, gateway, uploads, .. } = self;
+        // A master that has restarted needs a report before it can place chunks.
+        store.has_news |= cx.lost.remove(&from);
+        match head {
+            Head::Append { route, offset, sums, tail } => {
+                let piece = Piece { offset, sums, tail, bytes: payload };
+                self.appends.receive(cx, store, from, (route, piece));
+            }
+            Head::Synced { chunk, length } => uploads.synced(cx, from, chunk, length),
+            Head::Broken { chunk, at } => uploads.streams.broken(cx, chunk, at),
+            Head::Finish { chunk } => self.appends.close(store, chunk),
+            Head::Fetch { id, range } => store.serve(cx, from, id, range),
+            Head::Fetched { id } => self.downloads.fetches.fetched(cx, from, id, payload),
+            Head::Record { id, replication, edit } => {
+                let job = Job::Record(from, id);
+                if let Some(command) =
+                    gateway.admit(from, id, &edit).filter(|_| !uploads.contains(job))
+                {
+                    uploads.write(cx, (job, replication as u16), payload, Some(command));
+                }
+            }
+            Head::Recorded { id, appended, in_doubt } => {
+                gateway.answered(cx, uploads, id, (appended, in_doubt));
+            }
+            Head::Heartbeat { heartbeat } => {
+                store.has_news |= heartbeat.sequence == 1;
+                cx.call(Call::Heartbeat(from, Box::new(heartbeat)));
+            }
+            Head::Orders { orders } => self.obey(from, orders),
+        }
+    }
+
+    fn obey(&mut self, from: NodeId, orders: Orders) {
+        let Self { cx, store, appends, reports, .. } = self;
+        if !reports.accept(from, &orders, store) {
+            return;
+        }
+        self.gateway.primaries = orders.live;
+        for chunk in orders.delete {
+            appends.close(store, chunk);
+            store.delete(cx, chunk);
+        }
+        for order in orders.copy {
+            appends.close(store, order.chunk);
+            self.copies.start(cx, store, &mut self.downloads, order);
+        }
+    }
+
+    fn lose(&mut self, node: NodeId) {
+        self.cx.lost.insert(node);
+        self.appends.lost(&mut self.cx, &mut self.store, node);
+        self.uploads.streams.lost(&mut self.cx, node);
+        self.downloads.fetches.lost(&mut self.cx, node);
+        self.gateway.reclaim(&mut self.cx, &mut self.uploads);
+    }
+
+    fn notice(&mut self, notice: Notice) {
+        let Self { cx, uploads, .. } = self;
+        match notice {
+            Notice::Orders(to, orders) => cx.tell(to, Head::Orders { orders: *orders }),
+            Notice::Allocated(id, Ok((chunk, chain))) => {
+                uploads.streams.allocated(cx, id, chunk, chain)
+            }
+            Notice::Allocated(id, Err(error)) => uploads.streams.refused(cx, id, error),
+            Notice::Committed(job, result) => uploads.committed(cx, job, result),
+            Notice::Located(chunk, sources) => self.downloads.fetches.located(cx, chunk, sources),
+            Notice::Compact { extents, replication } => {
+                self.download(Sink::Compaction, &extents);
+                self.compaction = Compaction::new(&self.cx, extents, replication);
+            }
+        }
+    }
+
+    fn finish_job(&mut self, DiskDone { job, result }: DiskDone) {
+        let Self { cx, store, appends, copies, .. } = self;
+        store.account(cx, &job, &result);
+        match job.work {
+            Work::Scan | Work::Probe { .. } => {}
+            Work::Remove { chunk, .. } => appends.unlock(store, chunk),
+            Work::Append { chunk, pieces, .. } => {
+                let last = pieces.last().filter(|_| result.is_ok());
+                appends.written(cx, store, chunk, last.map(|piece| piece.tail.length));
+            }
+            Work::Stage { chunk, .. } if result.is_err() => {
+                self.downloads.remove(Sink::Copy(chunk));
+                copies.abandon(cx, store, chunk);
+            }
+            Work::Stage { chunk, last: false, .. } => copies.written(chunk),
+            Work::Stage { chunk, last: true, .. } => copies.published(cx, store, chunk),
+            Work::Read { range, serial, purpose } => {
+                let bytes = store.check_read(cx, (range, serial), result).bytes;
+                if let Purpose::Serve { to, id } = purpose {
+                    cx.counters.read_bytes += bytes.len() as u64;
+                    cx.send(to, Head::Fetched { id }, bytes);
+                } else {
+                    appends.unlock(store, range.chunk);
+                    self.scrub.finished(cx, bytes.len());
+                }
+            }
+        }
+    }
+
+    fn download(&mut self, sink: Sink, extents: &[Extent]) {
+        self.downloads.add(&self.cx, sink, extents, None);
+        self.downloads.next(&mut self.cx, &self.store, sink);
+    }
+
+    fn uploaded(&mut self, job: Job, result: Result<Outcome, Error>) {
+        match job {
+            Job::Client(id) => self.gateway.ended(&mut self.cx, Transfer(id), result),
+            Job::Record(from, id) => self.cx.tell(from, gateway::recorded(id, &result)),
+            Job::Compaction(_) => self.compaction.written(matches!(result, Ok(Ok(_)))),
+        }
+    }
+
+    fn downloaded(&mut self, sink: Sink, result: Result<Bytes, Error>) {
+        let Self { cx, store, .. } = self;
+        match (sink, result) {
+            (Sink::Client(id), result) => cx.out.push(Output::Data(id, result)),
+            (Sink::Copy(chunk), Ok(bytes)) => self.copies.write(cx, store, chunk, bytes),
+            (Sink::Copy(chunk), Err(_)) => self.copies.abandon(cx, store, chunk),
+            (Sink::Compaction, Ok(bytes)) => {
+                self.compaction.read(cx, &mut self.uploads, bytes);
+                self.downloads.next(cx, store, sink);
+            }
+            (Sink::Compaction, Err(_)) => self.compaction.stop_reading(),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Sends heartbeats to all masters, and decides which of their orders count.
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{NodeId, Time};
+use quorate_namespace::ChunkId;
+
+use super::context::Context;
+use super::store::Store;
+use crate::heartbeat::{Fence, Heartbeat, Orders};
+use crate::message::Head;
+
+const CHANGES_MAX: usize = 4096;
+
+/// What one master has yet to acknowledge.
+#[derive(Default)]
+struct Session {
+    id: u64,
+    acknowledged: u64,
+    /// For each changed replica, the first and the last of the consecutive heartbeats that carried its state.
+    pending: BTreeMap<ChunkId, Option<(u64, u64)>>,
+}
+
+impl Session {
+    fn add(&mut self, store: &Store) {
+        if self.id != 0 {
+            self.pending.extend(store.changed.iter().map(|chunk| (*chunk, None)));
+        }
+    }
+
+    fn heartbeat(&mut self, common: &Heartbeat, store: &Store) -> Heartbeat {
+        let sequence = common.sequence;
+        // For a master that has long been away, a full report is shorter than the list of deletions.
+        if self.pending.len() > store.replicas.len() + 4 * CHANGES_MAX {
+            *self = Self { acknowledged: sequence, ..Self::default() };
+        }
+        let changes = self.pending.iter_mut().take(CHANGES_MAX).map(|(chunk, carried)| {
+            let run = carried.filter(|(_, last)| last + 1 == sequence);
+            *carried = Some((run.map_or(sequence, |(first, _)| first), sequence));
+            (*chunk, store.holding(*chunk))
+        });
+        let (changes, complete) = (changes.collect(), self.pending.len() <= CHANGES_MAX);
+        Heartbeat { session: self.id, changes, complete, ..common.clone() }
+    }
+
+    fn acknowledge(&mut self, orders: &Orders, store: &mut Store) {
+        self.acknowledged = orders.sequence;
+        store.has_news |= self.id != orders.session || self.pending.len() > CHANGES_MAX;
+        if std::mem::replace(&mut self.id, orders.session) != orders.session {
+            self.pending = store.replicas.keys().map(|chunk| (*chunk, None)).collect();
+        }
+        let has_arrived = |(first, last)| (first..=last).contains(&orders.sequence);
+        self.pending.retain(|_, carried| !carried.is_some_and(has_arrived));
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Reports {
+    boot: u64,
+    sequence: u64,
+    sent: Option<Time>,
+    obeyed: Fence,
+    masters: BTreeMap<NodeId, Session>,
+}
+
+impl Reports {
+    pub(super) fn new(boot: u64) -> Self {
+        Self { boot, ..Self::default() }
+    }
+
+    pub(super) fn set_masters(&mut self, masters: &[NodeId]) {
+        let keep = |node: &NodeId| (*node, self.masters.remove(node).unwrap_or_default());
+        self.masters = masters.iter().map(keep).collect();
+        self.sent = None;
+    }
+
+    pub(super) fn take_changes(&mut self, store: &mut Store) {
+        self.masters.values_mut().for_each(|session| session.add(store));
+        store.changed = Vec::new();
+    }
+
+    pub(super) fn deadline(&self, cx: &Context, store: &Store) -> Option<Time> {
+        let interval = cx.config.heartbeat / if store.has_news { 50 } else { 1 };
+        store.is_ready().then(|| self.sent.map_or(Time::ZERO, |sent| sent + interval))
+    }
+
+    pub(super) fn send(
+        &mut self,
+        cx: &mut Context,
+        store: &mut Store,
+        leases: Vec<ChunkId>,
+        copying: Vec<ChunkId>,
+    ) {
+        self.take_changes(store);
+        (self.sequence, self.sent, store.has_news) = (self.sequence + 1, Some(cx.now), false);
+        let Self { boot, sequence, obeyed, .. } = *self;
+        let (rack, disks) = (cx.config.rack.clone(), store.health());
+        let common = Heartbeat {
+            boot,
+            sequence,
+            obeyed,
+            rack,
+            disks,
+            leases,
+            copying,
+            ..Heartbeat::default()
+        };
+        for (master, session) in &mut self.masters {
+            cx.tell(*master, Head::Heartbeat { heartbeat: session.heartbeat(&common, store) });
+        }
+    }
+
+    /// Takes a master's answer, and returns whether to follow its instructions.
+    pub(super) fn accept(&mut self, from: NodeId, orders: &Orders, store: &mut Store) -> bool {
+        let is_new =
+            |it: &&mut Session| orders.boot == self.boot && orders.sequence > it.acknowledged;
+        let Some(session) = self.masters.get_mut(&from).filter(is_new) else { return false };
+        session.acknowledge(orders, store);
+        let obeys = orders.fence > self.obeyed;
+        self.obeyed = self.obeyed.max(orders.fence);
+        obeys
+    }
+}

@@ -1,0 +1,264 @@
+//! A chunkserver's disks, and its table of replicas.
+//!
+//! A damaged replica is kept and reported as short. Its other blocks stay readable, because they may be the last ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+
+use quorate_contracts::NodeId;
+use quorate_namespace::{ChunkId, Extent};
+
+use super::context::Context;
+use super::io::Output;
+use crate::config::PIECE_BYTES_MAX;
+use crate::disk::{DiskJob, Done, Purpose, Verified, Work, file_name};
+use crate::health::DiskHealth;
+use crate::heartbeat::Holding;
+use crate::message::Head;
+
+/// A disk with this many unfinished jobs refuses reads.
+const JOBS_MAX: usize = 4096;
+
+#[derive(Clone, Default)]
+struct Disk {
+    health: DiskHealth,
+    jobs: usize,
+    scanned: bool,
+    probing: bool,
+    /// Files to delete once the disk works: duplicates, and those whose deletion failed.
+    strays: Vec<(ChunkId, String)>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Replica {
+    pub(super) disk: usize,
+    pub(super) serial: u64,
+    pub(super) size: u32,
+    /// The leading bytes that are not known to be damaged.
+    pub(super) intact: u32,
+    pub(super) growing: bool,
+}
+
+impl Replica {
+    pub(super) fn new(cx: &mut Context, disk: usize, size: u32) -> Self {
+        Self { disk, serial: cx.serial(), size, intact: size, growing: false }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    disks: Vec<Disk>,
+    pub(super) replicas: BTreeMap<ChunkId, Replica>,
+    /// The chunks that are being written, copied, scrubbed or deleted. These activities exclude each other.
+    pub(super) locked: BTreeSet<ChunkId>,
+    /// The replicas to report.
+    pub(super) changed: Vec<ChunkId>,
+    /// Whether the next heartbeat should be sent early.
+    pub(super) has_news: bool,
+}
+
+impl Store {
+    pub(super) fn new(disks: usize) -> Self {
+        Self { disks: vec![Disk::default(); disks], ..Self::default() }
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.disks.iter().all(|disk| disk.scanned || disk.health.failed)
+    }
+
+    pub(super) fn health(&self) -> Vec<DiskHealth> {
+        self.disks.iter().map(|disk| disk.health).collect()
+    }
+
+    pub(super) fn is_idle(&self, disk: usize) -> bool {
+        self.disks[disk].jobs == 0
+    }
+
+    /// A replica on a failed disk counts as damaged from its first byte.
+    pub(super) fn holding(&self, chunk: ChunkId) -> Option<Holding> {
+        let replica = self.replicas.get(&chunk)?;
+        let works = !self.disks[replica.disk].health.failed;
+        let length = if works { replica.intact } else { 0 };
+        Some(Holding { length, growing: works && replica.growing })
+    }
+
+    pub(super) fn has(&self, chunk: ChunkId, length: u32) -> bool {
+        self.holding(chunk).is_some_and(|holding| holding.length >= length)
+    }
+
+    pub(super) fn has_room(&self, disk: usize) -> bool {
+        !self.disks[disk].health.failed && !self.disks[disk].health.full
+    }
+
+    /// The disk for a new replica: the least busy, and then the emptiest.
+    pub(super) fn choose_disk(&self) -> Option<usize> {
+        let usable = (0..self.disks.len()).filter(|disk| self.is_ready() && self.has_room(*disk));
+        usable.min_by_key(|disk| (self.disks[*disk].jobs, self.disks[*disk].health.used))
+    }
+
+    pub(super) fn submit(&mut self, cx: &mut Context, disk: usize, work: Work) {
+        self.disks[disk].jobs += 1;
+        cx.out.push(Output::Disk(DiskJob { disk, work }));
+    }
+
+    /// Adds, changes or removes a row of the table.
+    pub(super) fn set(&mut self, chunk: ChunkId, new: Option<Replica>) {
+        if let Some(old) = self.replicas.remove(&chunk) {
+            self.disks[old.disk].health.used -= u64::from(old.size);
+        }
+        if let Some(new) = new {
+            self.disks[new.disk].health.used += u64::from(new.size);
+            self.replicas.insert(chunk, new);
+        }
+        self.changed.push(chunk);
+    }
+
+    pub(super) fn stop_growth(&mut self, chunk: ChunkId) {
+        if let Some(replica) = self.replicas.get(&chunk).filter(|replica| replica.growing) {
+            self.set(chunk, Some(Replica { growing: false, ..*replica }));
+            self.has_news = true;
+        }
+    }
+
+    /// A busy replica stays; the leader will ask again.
+    pub(super) fn delete(&mut self, cx: &mut Context, chunk: ChunkId) {
+        let Some(replica) = self.replicas.get(&chunk).copied() else { return };
+        if self.locked.insert(chunk) {
+            self.set(chunk, None);
+            self.has_news = true;
+            self.submit(cx, replica.disk, Work::Remove { chunk, name: file_name(chunk) });
+        }
+    }
+
+    pub(super) fn serve(&mut self, cx: &mut Context, to: NodeId, id: u64, range: Extent) {
+        let can_serve = |replica: &&Replica| {
+            range.offset < replica.size && self.disks[replica.disk].jobs < JOBS_MAX
+        };
+        let Some(&Replica { disk, serial, size, .. }) =
+            self.replicas.get(&range.chunk).filter(can_serve)
+        else {
+            return cx.tell(to, Head::Fetched { id });
+        };
+        let length = range.length.min(size - range.offset).min(PIECE_BYTES_MAX);
+        let purpose = Purpose::Serve { to, id };
+        self.submit(cx, disk, Work::Read { range: Extent { length, ..range }, serial, purpose });
+    }
+
+    /// Records the damage that a read has found, if any (GFS-3).
+    pub(super) fn check_read(
+        &mut self,
+        cx: &mut Context,
+        (range, serial): (Extent, u64),
+        result: io::Result<Done>,
+    ) -> Verified {
+        let cause = result.as_ref().err().map(io::Error::to_string);
+        let read = if let Ok(Done::Read(read)) = result { read } else { Verified::default() };
+        let is_news = |it: &&Replica| it.serial == serial && read.end < range.end().min(it.intact);
+        if let Some(&replica) = self.replicas.get(&range.chunk).filter(is_news) {
+            self.set(range.chunk, Some(Replica { intact: read.end, growing: false, ..replica }));
+            self.has_news = true;
+            if !read.at_tail {
+                let cause =
+                    cause.unwrap_or_else(|| format!("wrong checksum after byte {}", read.end));
+                let (name, disk) = (file_name(range.chunk), replica.disk);
+                cx.warn(format!(
+                    "{name} on disk {disk} is damaged, and will be repaired if needed: {cause}"
+                ));
+                cx.counters.damaged_replicas += 1;
+            }
+        }
+        read
+    }
+
+    /// Lists the chunks of new disks, measures free space, and tests failed disks.
+    pub(super) fn probe(&mut self, cx: &mut Context) {
+        for index in 0..self.disks.len() {
+            let disk = &mut self.disks[index];
+            let work =
+                if disk.scanned { Work::Probe { test: disk.health.failed } } else { Work::Scan };
+            if !std::mem::replace(&mut disk.probing, true) {
+                self.submit(cx, index, work);
+            }
+            if !self.disks[index].health.failed {
+                self.delete_strays(cx, index);
+            }
+        }
+    }
+
+    fn delete_strays(&mut self, cx: &mut Context, disk: usize) {
+        for (chunk, name) in std::mem::take(&mut self.disks[disk].strays) {
+            if name == file_name(chunk)
+                && self.replicas.get(&chunk).is_some_and(|it| it.disk == disk)
+            {
+                continue;
+            }
+            if self.locked.insert(chunk) {
+                self.submit(cx, disk, Work::Remove { chunk, name });
+            } else {
+                self.disks[disk].strays.push((chunk, name));
+            }
+        }
+    }
+
+    /// Updates the state of a disk after any job.
+    pub(super) fn account(&mut self, cx: &mut Context, job: &DiskJob, result: &io::Result<Done>) {
+        let disk = &mut self.disks[job.disk];
+        let before = disk.health;
+        disk.account(job, result);
+        disk.health.full = disk.health.free <= cx.config.reserve_bytes;
+        self.has_news |= disk.health.full != before.full;
+        if disk.health.failed != before.failed {
+            self.report_disk(cx, job.disk, result.as_ref().err());
+        }
+        if let (Work::Scan, Ok(Done::Measured { chunks, .. })) = (&job.work, result) {
+            self.adopt(cx, job.disk, chunks);
+        }
+    }
+
+    fn report_disk(&mut self, cx: &mut Context, disk: usize, error: Option<&io::Error>) {
+        let affected = self.replicas.iter().filter(|(_, replica)| replica.disk == disk);
+        self.changed.extend(affected.map(|(chunk, _)| *chunk));
+        self.has_news = true;
+        cx.warn(match error {
+            Some(error) => {
+                format!("disk {disk} has failed, and its chunks will be copied: {error}")
+            }
+            None => format!("disk {disk} works again"),
+        });
+    }
+
+    /// If two disks have the same chunk, the longer file stays.
+    fn adopt(&mut self, cx: &mut Context, disk: usize, chunks: &[(ChunkId, u32)]) {
+        for &(chunk, size) in chunks {
+            let known = self.replicas.get(&chunk).copied();
+            let mut loser = Some(disk);
+            if known.is_none_or(|known| known.size < size && !self.locked.contains(&chunk)) {
+                self.set(chunk, Some(Replica::new(cx, disk, size)));
+                loser = known.map(|known| known.disk);
+            }
+            loser
+                .into_iter()
+                .for_each(|disk| self.disks[disk].strays.push((chunk, file_name(chunk))));
+        }
+        self.has_news = true;
+    }
+}
+
+impl Disk {
+    fn account(&mut self, job: &DiskJob, result: &io::Result<Done>) {
+        self.jobs -= 1;
+        if let (Work::Remove { chunk, name }, Err(_)) = (&job.work, result) {
+            self.strays.push((*chunk, name.clone()));
+        }
+        self.probing &= !matches!(job.work, Work::Scan | Work::Probe { .. });
+        match result.as_ref().map_err(io::Error::kind) {
+            Ok(Done::Measured { capacity, free, .. }) => {
+                (self.health.capacity, self.health.free, self.scanned) = (*capacity, *free, true);
+                self.health.failed &= matches!(job.work, Work::Probe { test: false });
+            }
+            Ok(_) => self.health.free = self.health.free.saturating_sub(job.work.bytes() as u64),
+            Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => self.health.free = 0,
+            Err(_) => self.health.failed |= !job.is_read(),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! All streams of a node. A large upload has its own, and small ones share a *lane*, and so its chunks and syncs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Time};
+use quorate_namespace::{ChunkId, Extent};
+
+use super::context::Context;
+use super::leases::Leases;
+use super::stream::Stream;
+use crate::error::Error;
+use crate::link::Job;
+
+const LANES_MAX: usize = 64;
+const WATCHED_FILES_MAX: usize = 1024;
+/// A file gets its own lane after this many appends in a row, each within a lease of the last.
+const HOT_APPENDS: u32 = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lane {
+    Small,
+    /// Appends to the file with this hash. Its bytes stay adjacent, so its extents merge.
+    File(u32),
+    Compaction,
+}
+
+#[derive(Default)]
+pub(super) struct Streams {
+    all: BTreeMap<u64, Stream>,
+    lanes: BTreeMap<(Lane, u16), u64>,
+    appends: BTreeMap<u32, (u32, Time)>,
+    due: BTreeSet<u64>,
+    pub(super) leases: Leases,
+    /// The uploads whose streams have given up.
+    pub(super) failed: Vec<(Job, Error)>,
+}
+
+impl Streams {
+    pub(super) fn is_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) fn create(&mut self, cx: &mut Context, replication: u16) -> u64 {
+        let id = cx.serial();
+        self.all.insert(id, Stream::new(id, replication));
+        id
+    }
+
+    /// The stream of a lane.
+    pub(super) fn share(&mut self, cx: &mut Context, lane: Lane, replication: u16) -> u64 {
+        if let Some(id) = self.lanes.get(&(lane, replication)) {
+            return *id;
+        }
+        if matches!(lane, Lane::File(file) if !self.count_append(cx.now, file)) {
+            return self.share(cx, Lane::Small, replication);
+        }
+        let id = self.create(cx, replication);
+        self.lanes.insert((lane, replication), id);
+        id
+    }
+
+    /// Returns whether the file deserves a lane.
+    fn count_append(&mut self, now: Time, file: u32) -> bool {
+        if self.appends.len() >= WATCHED_FILES_MAX {
+            self.appends.clear();
+        }
+        let count = self.appends.get(&file).map_or(1, |(count, _)| count.saturating_add(1));
+        self.appends.insert(file, (count, now));
+        count >= HOT_APPENDS && self.lanes.len() < LANES_MAX
+    }
+
+    pub(super) fn push(&mut self, now: Time, id: u64, job: Job, bytes: Bytes) {
+        if let Some(stream) = self.all.get_mut(&id).filter(|_| !bytes.is_empty()) {
+            stream.push(now, job, bytes);
+            self.due.insert(id);
+        }
+    }
+
+    pub(super) fn flush(&mut self, cx: &mut Context) {
+        while let Some(id) = self.due.pop_first() {
+            let Some(stream) = self.all.get_mut(&id) else { continue };
+            if !stream.is_idle() && stream.is_hopeless(cx) {
+                self.fail(cx, id, Error::Interrupted);
+            } else {
+                stream.close_if_full(cx, &mut self.leases);
+                stream.flush(cx);
+            }
+        }
+    }
+
+    pub(super) fn remove(&mut self, cx: &mut Context, id: u64) {
+        self.all.remove(&id).iter_mut().for_each(|stream| stream.close(cx, &mut self.leases));
+        self.lanes.retain(|_, stream| *stream != id);
+    }
+
+    fn fail(&mut self, cx: &mut Context, id: u64, error: Error) {
+        let jobs = self.all.get(&id).into_iter().flat_map(Stream::jobs);
+        self.failed.extend(jobs.map(|job| (job, error)));
+        self.remove(cx, id);
+    }
+
+    pub(super) fn allocated(
+        &mut self,
+        cx: &mut Context,
+        id: u64,
+        chunk: ChunkId,
+        chain: Vec<NodeId>,
+    ) {
+        self.leases.hold(chunk, id);
+        self.due.insert(id);
+        match self.all.get_mut(&id) {
+            Some(stream) => stream.open(cx, chunk, chain),
+            None => self.leases.release(cx, chunk),
+        }
+    }
+
+    pub(super) fn refused(&mut self, cx: &mut Context, id: u64, error: Error) {
+        if self.all.get_mut(&id).is_some_and(|stream| !stream.tolerates(cx, error)) {
+            self.fail(cx, id, error);
+        }
+    }
+
+    /// The stream that is still writing a chunk. It will be flushed.
+    fn touch(&mut self, chunk: ChunkId) -> Option<(&mut Stream, &mut Leases)> {
+        let id = self.leases.stream(chunk)?;
+        let stream = self.all.get_mut(&id).filter(|stream| stream.chunk() == Some(chunk))?;
+        self.due.insert(id);
+        Some((stream, &mut self.leases))
+    }
+
+    pub(super) fn synced(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        chunk: ChunkId,
+        length: u32,
+    ) -> Vec<(Job, Extent)> {
+        self.touch(chunk).map(|(stream, _)| stream.synced(now, from, length)).unwrap_or_default()
+    }
+
+    pub(super) fn broken(&mut self, cx: &mut Context, chunk: ChunkId, at: NodeId) {
+        if let Some((stream, leases)) = self.touch(chunk) {
+            cx.blame(at);
+            stream.replace(cx, leases, at);
+        }
+    }
+
+    /// Stops writing a chunk that the masters may have sealed.
+    pub(super) fn fenced(&mut self, cx: &mut Context, chunk: ChunkId) {
+        if let Some((stream, leases)) = self.touch(chunk) {
+            stream.close(cx, leases);
+        }
+    }
+
+    pub(super) fn lost(&mut self, cx: &mut Context, node: NodeId) {
+        self.all.values_mut().for_each(|stream| stream.replace(cx, &mut self.leases, node));
+        self.due.extend(self.all.keys());
+    }
+
+    /// Replaces slow replicas, retries allocations, and closes idle lanes.
+    pub(super) fn tick(&mut self, cx: &mut Context) {
+        self.all.values_mut().for_each(|stream| stream.replace_laggard(cx, &mut self.leases));
+        self.due.extend(self.all.keys());
+        let is_old = |time: Time| cx.now.since(time) >= cx.config.lease;
+        self.appends.retain(|_, (_, last)| !is_old(*last));
+        let is_unused =
+            |id: &u64| self.all.get(id).is_some_and(|it| it.is_idle() && is_old(it.active));
+        for id in self.lanes.values().copied().filter(is_unused).collect::<Vec<_>>() {
+            self.remove(cx, id);
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Uploads: bytes go through a stream, and once all are durable, one command makes them visible.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use crc32c::crc32c;
+use quorate_contracts::NodeId;
+use quorate_namespace::{Change, ChunkId, Command, ErrorKind, Extent, Outcome};
+
+use super::context::Context;
+use super::io::{Output, Transfer};
+use super::streams::{Lane, Streams};
+use crate::config::RECORD_BYTES_MAX;
+use crate::error::Error;
+use crate::link::{Call, Job};
+
+/// How often a body is written again after its chunk was sealed too early.
+const REWRITES_MAX: u32 = 8;
+
+#[derive(Default)]
+struct Upload {
+    replication: u16,
+    /// The whole body, unless the upload has its own stream.
+    body: Vec<Bytes>,
+    own_stream: Option<u64>,
+    /// The bytes that the upload keeps in memory.
+    held: usize,
+    /// The bytes that are not durable yet.
+    unsynced: usize,
+    extents: Vec<Extent>,
+    command: Option<Command>,
+    wants_more: bool,
+    rewrites: u32,
+}
+
+impl Upload {
+    /// The lane for a complete body, if it should share one.
+    fn lane(&self, cx: &Context) -> Option<Lane> {
+        match self.command.as_ref().filter(|_| self.own_stream.is_none())? {
+            Command::Edit(edit) if matches!(edit.change, Change::Append { .. }) => {
+                Some(Lane::File(crc32c(edit.path.as_bytes())))
+            }
+            Command::Edit(_) => {
+                (self.held <= cx.config.small_bytes as usize).then_some(Lane::Small)
+            }
+            _ => Some(Lane::Compaction),
+        }
+    }
+
+    /// Returns whether the extent is a new one, rather than the continuation of the last.
+    fn extend(&mut self, extent: Extent) -> bool {
+        self.unsynced -= extent.length as usize;
+        let continues =
+            |last: &mut Extent| (last.chunk, last.end()) == (extent.chunk, extent.offset);
+        let last = self.extents.pop_if(continues);
+        self.extents
+            .push(last.map_or(extent, |it| Extent { length: it.length + extent.length, ..it }));
+        last.is_none()
+    }
+
+    /// The command with its extents. A relocation needs them in one piece.
+    fn completed_command(&self) -> Option<Command> {
+        let mut command = self.command.clone()?;
+        match (&mut command, &self.extents[..]) {
+            (Command::Edit(edit), extents) => edit.set_extents(extents.to_vec()),
+            (Command::Relocate { to, .. }, [extent]) => *to = *extent,
+            _ => return None,
+        }
+        Some(command)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Uploads {
+    all: BTreeMap<Job, Upload>,
+    held: usize,
+    pub(super) streams: Streams,
+    pub(super) ended: Vec<(Job, Result<Outcome, Error>)>,
+}
+
+impl Uploads {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn contains(&self, job: Job) -> bool {
+        self.all.contains_key(&job)
+    }
+
+    /// Takes the next bytes of an upload. They are the last if they come with a command.
+    pub(super) fn write(
+        &mut self,
+        cx: &mut Context,
+        (job, replication): (Job, u16),
+        bytes: Bytes,
+        command: Option<Command>,
+    ) {
+        if let Some(error) = self.refusal(cx, job, &bytes) {
+            self.forget(cx, job);
+            return self.ended.push((job, Err(error)));
+        }
+        let upload =
+            self.all.entry(job).or_insert_with(|| Upload { replication, ..Upload::default() });
+        self.held += bytes.len();
+        upload.held += bytes.len();
+        upload.body.push(bytes);
+        (upload.wants_more, upload.command) = (command.is_none(), command);
+        self.dispatch(cx, job);
+    }
+
+    fn refusal(&self, cx: &Context, job: Job, bytes: &Bytes) -> Option<Error> {
+        let is_full =
+            self.all.len() >= cx.config.transfers_max || self.held > 4 * cx.config.memory_bytes;
+        let busy = (is_full && !self.contains(job)).then_some(Error::Busy);
+        (bytes.len() > RECORD_BYTES_MAX as usize).then_some(Error::TooLarge).or(busy)
+    }
+
+    /// Hands the body to a stream, once it is complete or known to be large.
+    fn dispatch(&mut self, cx: &mut Context, job: Job) {
+        let Some(upload) = self.all.get_mut(&job) else { return };
+        let is_large = upload.own_stream.is_some() || upload.held > cx.config.small_bytes as usize;
+        let (stream, parts) = match upload.lane(cx).filter(|_| upload.held > 0) {
+            Some(lane) => (self.streams.share(cx, lane, upload.replication), upload.body.clone()),
+            None if is_large => {
+                let create = || self.streams.create(cx, upload.replication);
+                (*upload.own_stream.get_or_insert_with(create), std::mem::take(&mut upload.body))
+            }
+            None => return self.proceed(cx, job),
+        };
+        for bytes in parts {
+            upload.unsynced += bytes.len();
+            self.streams.push(cx.now, stream, job, bytes);
+        }
+        self.proceed(cx, job);
+    }
+
+    /// Asks for more bytes if there is room, and commits when all are durable.
+    fn proceed(&mut self, cx: &mut Context, job: Job) {
+        let Some(upload) = self.all.get_mut(&job) else { return };
+        let has_room = upload.held < cx.config.window_bytes && self.held < cx.config.memory_bytes;
+        if let Job::Client(id) = job
+            && (has_room || upload.unsynced == 0)
+            && std::mem::take(&mut upload.wants_more)
+        {
+            cx.out.push(Output::More(Transfer(id)));
+        }
+        if upload.unsynced == 0 && upload.command.is_some() {
+            upload.own_stream.into_iter().for_each(|stream| self.streams.remove(cx, stream));
+            match upload.completed_command() {
+                Some(command) => cx.call(Call::Commit(job, command)),
+                None => self.end(cx, job, Err(Error::Interrupted)),
+            }
+        }
+    }
+
+    pub(super) fn synced(&mut self, cx: &mut Context, from: NodeId, chunk: ChunkId, length: u32) {
+        for (job, extent) in self.streams.synced(cx.now, from, chunk, length) {
+            let Some(upload) = self.all.get_mut(&job) else { continue };
+            if upload.extend(extent) {
+                self.streams.leases.share(chunk);
+            }
+            if upload.own_stream.is_some() {
+                upload.held -= extent.length as usize;
+                self.held -= extent.length as usize;
+            }
+            self.proceed(cx, job);
+        }
+    }
+
+    pub(super) fn committed(&mut self, cx: &mut Context, job: Job, result: Result<Outcome, Error>) {
+        match result {
+            Ok(Err(refusal)) if refusal.kind == ErrorKind::Fenced => self.rewrite(cx, job),
+            result => self.end(cx, job, result),
+        }
+    }
+
+    fn rewrite(&mut self, cx: &mut Context, job: Job) {
+        let can_rewrite = |it: &&mut Upload| it.own_stream.is_none() && it.rewrites < REWRITES_MAX;
+        let Some(upload) = self.all.get_mut(&job).filter(can_rewrite) else {
+            return self.end(cx, job, Err(Error::Interrupted));
+        };
+        upload.rewrites += 1;
+        for extent in std::mem::take(&mut upload.extents) {
+            self.streams.fenced(cx, extent.chunk);
+            self.streams.leases.release(cx, extent.chunk);
+        }
+        self.dispatch(cx, job);
+    }
+
+    /// Ends the uploads of streams that have given up.
+    pub(super) fn collect_failures(&mut self, cx: &mut Context) {
+        for (job, error) in std::mem::take(&mut self.streams.failed) {
+            self.end(cx, job, Err(error));
+        }
+    }
+
+    fn end(&mut self, cx: &mut Context, job: Job, result: Result<Outcome, Error>) {
+        if self.contains(job) {
+            self.forget(cx, job);
+            self.ended.push((job, result));
+        }
+    }
+
+    /// A complete body runs its course, because a lane cannot give back its bytes.
+    pub(super) fn abort(&mut self, cx: &mut Context, job: Job) {
+        if self.all.get(&job).is_some_and(|upload| upload.command.is_none()) {
+            self.forget(cx, job);
+        }
+    }
+
+    fn forget(&mut self, cx: &mut Context, job: Job) {
+        let Some(upload) = self.all.remove(&job) else { return };
+        self.held -= upload.held;
+        upload.own_stream.into_iter().for_each(|stream| self.streams.remove(cx, stream));
+        upload.extents.iter().for_each(|extent| self.streams.leases.release(cx, extent.chunk));
+    }
+}

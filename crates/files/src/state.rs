@@ -1,0 +1,206 @@
+//! The replicated state of the masters: the namespace, the list of chunkservers, and the position of each proposer.
+//!
+//! A log entry is a numbered batch of one proposer's commands. Batches apply once and in order, so a proposer can repeat
+//! them across elections. A snapshot is `format: u32 | length: u32 | tables`, followed by the namespace's snapshot.
+
+use std::convert::Infallible;
+use std::io::Read;
+
+use bytes::Bytes;
+use quorate_contracts::{
+    BadSnapshot, LogIndex, NodeId, Progress, Proposal, RequestId, StateMachine, WireReader,
+    WireWriter,
+};
+use quorate_namespace::{Command, Done, Namespace, Outcome};
+
+use crate::codec::{Field, fields};
+
+pub(crate) const FORMAT: u32 = 1;
+const RECOVERY: &[u8] = b"recovered";
+/// How many restarts of a node a delayed batch can outlive and still be recognized.
+const BOOTS_KEPT: usize = 16;
+
+/// The state machine of the masters' Raft group.
+#[derive(Default)]
+pub struct State {
+    namespace: Namespace,
+    tables: Tables,
+    /// The start of the snapshot in progress, until it is handed out.
+    preamble: Bytes,
+    restoring: bool,
+}
+
+#[derive(Default)]
+struct Tables {
+    /// Each proposer's next batch, the oldest proposer first.
+    proposers: Vec<(Proposer, u64)>,
+    /// Each chunkserver, and whether it is draining.
+    servers: Vec<(NodeId, bool)>,
+}
+
+/// One run of one master.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Proposer {
+    pub(crate) node: NodeId,
+    pub(crate) boot: u64,
+}
+
+pub(crate) struct Batch {
+    pub(crate) proposer: Proposer,
+    pub(crate) number: u64,
+    /// Whether the proposer has stopped waiting for all earlier batches.
+    pub(crate) oldest: bool,
+    pub(crate) items: Vec<Item>,
+}
+
+pub(crate) enum Item {
+    Namespace { command: Bytes },
+    Register { node: NodeId },
+    Drain { node: NodeId, draining: bool },
+    Forget { node: NodeId },
+}
+
+fields!(struct Tables { proposers, servers });
+fields!(struct Proposer { node, boot });
+fields!(struct Batch { proposer, number, oldest, items });
+fields!(enum Item {
+    1 => Namespace { command },
+    2 => Register { node },
+    3 => Drain { node, draining },
+    4 => Forget { node },
+});
+
+/// The outcomes of a batch that was applied for the first time.
+#[derive(Debug)]
+pub struct Applied {
+    pub(crate) proposer: Proposer,
+    pub(crate) number: u64,
+    pub(crate) outcomes: Vec<Outcome>,
+}
+
+impl State {
+    /// The files and the chunk table.
+    pub fn namespace(&self) -> &Namespace {
+        &self.namespace
+    }
+
+    /// Whether any command was ever applied.
+    pub fn is_used(&self) -> bool {
+        !self.tables.proposers.is_empty()
+    }
+
+    pub(crate) fn servers(&self) -> &[(NodeId, bool)] {
+        &self.tables.servers
+    }
+
+    pub(crate) fn next_batch(&self, proposer: Proposer) -> u64 {
+        let found = self.tables.proposers.iter().rfind(|(known, _)| *known == proposer);
+        found.map_or(0, |(_, next)| *next)
+    }
+
+    fn is_due(&self, batch: &Batch) -> bool {
+        let next = self.next_batch(batch.proposer);
+        batch.number == next || (batch.oldest && batch.number > next)
+    }
+
+    fn execute(&mut self, at: LogIndex, item: Item) -> Outcome {
+        let servers = &mut self.tables.servers;
+        match item {
+            Item::Namespace { command } => {
+                return self.namespace.apply(at, &command, &mut Vec::new());
+            }
+            Item::Register { node } if servers.iter().any(|(known, _)| *known == node) => {}
+            Item::Register { node } => servers.push((node, false)),
+            Item::Forget { node } => servers.retain(|(known, _)| *known != node),
+            Item::Drain { node, draining } => match servers.iter_mut().find(|row| row.0 == node) {
+                Some(row) => row.1 = draining,
+                None => return Ok(Done::Bool(false)),
+            },
+        }
+        Ok(Done::Bool(true))
+    }
+}
+
+/// The log entry that follows recovery from one survivor, whose log may be behind. It skips the chunk ids that lost
+/// entries may have allocated, so that no old file can pass for a replica of a new chunk.
+pub fn recovery_entry(node: NodeId) -> Bytes {
+    Proposal::encode(node, RequestId(0), |out| out.raw(RECOVERY)).into_data()
+}
+
+impl Tables {
+    fn advance(&mut self, proposer: Proposer, next: u64) {
+        self.proposers.retain(|(known, _)| *known != proposer);
+        self.proposers.push((proposer, next));
+        let is_same_node = |at: &usize| self.proposers[*at].0.node == proposer.node;
+        if let Some(oldest) = (0..self.proposers.len()).rev().filter(is_same_node).nth(BOOTS_KEPT) {
+            self.proposers.remove(oldest);
+        }
+    }
+
+    fn save(&self) -> Bytes {
+        let (mut tables, mut out) = (WireWriter::default(), WireWriter::default());
+        self.put(&mut tables);
+        (FORMAT, tables.finish()).put(&mut out);
+        out.finish()
+    }
+
+    fn load(reader: &mut dyn Read) -> Result<Self, BadSnapshot> {
+        let mut words = [[0; 4]; 2];
+        reader.read_exact(words.as_flattened_mut())?;
+        let [found, length] = words.map(u32::from_be_bytes);
+        if found != FORMAT {
+            return Err(BadSnapshot::Version { found, known: FORMAT });
+        }
+        let mut bytes = Vec::new();
+        reader.take(length.into()).read_to_end(&mut bytes)?;
+        Self::get(&mut WireReader::from_slice(&bytes)).map_err(|bad| BadSnapshot::Malformed(bad.0))
+    }
+}
+
+impl StateMachine for State {
+    type Outcome = Option<Applied>;
+    type Event = Infallible;
+
+    fn apply(&mut self, at: LogIndex, entry: &[u8], _: &mut Vec<Infallible>) -> Option<Applied> {
+        if entry == RECOVERY {
+            let _ = self.namespace.execute(&Command::SkipIds, &mut Vec::new());
+            return None;
+        }
+        let (format, batch) = <(u32, Batch)>::get(&mut WireReader::from_slice(entry)).ok()?;
+        if format != FORMAT || !self.is_due(&batch) {
+            return None;
+        }
+        self.tables.advance(batch.proposer, batch.number.saturating_add(1));
+        let outcomes = batch.items.into_iter().map(|item| self.execute(at, item)).collect();
+        Some(Applied { proposer: batch.proposer, number: batch.number, outcomes })
+    }
+
+    fn digest(&self) -> u64 {
+        self.namespace.digest() ^ u64::from(crc32c::crc32c(&self.tables.save()))
+    }
+
+    fn begin_snapshot(&mut self) {
+        self.preamble = self.tables.save();
+        self.namespace.begin_snapshot();
+    }
+
+    fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
+        out.extend_from_slice(&std::mem::take(&mut self.preamble));
+        self.namespace.snapshot_slice(bytes, out)
+    }
+
+    fn restore_slice(
+        &mut self,
+        reader: &mut dyn Read,
+        bytes: usize,
+    ) -> Result<Progress, BadSnapshot> {
+        if !std::mem::replace(&mut self.restoring, true) {
+            self.tables = Tables::load(reader)?;
+        }
+        self.namespace.restore_slice(reader, bytes)
+    }
+
+    fn snapshot_bytes_estimate(&self) -> u64 {
+        self.namespace.snapshot_bytes_estimate()
+    }
+}
