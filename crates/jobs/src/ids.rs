@@ -24,6 +24,11 @@ pub enum Kind {
 impl Kind {
     pub(crate) const ALL: [Self; 4] = [Self::Map, Self::Reduce, Self::Commit, Self::Cleanup];
 
+    /// Commits and cleanups are short and run no user code, so they do not wait for a slot.
+    pub fn takes_slot(self) -> bool {
+        matches!(self, Self::Map | Self::Reduce)
+    }
+
     /// The kind in lower case.
     pub fn name(self) -> &'static str {
         ["map", "reduce", "commit", "cleanup"][self as usize]
@@ -87,4 +92,11 @@ impl TryFrom<String> for AttemptId {
     fn try_from(text: String) -> Result<Self, String> {
         text.parse()
     }
+}
+
+/// One run of a node's process. Attempts and map output do not outlive it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct WorkerId {
+    pub(crate) node: u64,
+    pub(crate) session: u64,
 }

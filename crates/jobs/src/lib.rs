@@ -1,7 +1,43 @@
-//! The MapReduce coordinator and worker.
+//! The MapReduce coordinator and worker (Dean and Ghemawat, 2004), as one Raft service that runs on every node.
+//!
+//! ```text
+//!   client ──Submit, Kill──▶            ◀──Start, LoseWorker── scheduler (on the leader)
+//!                              the log                              ▲ heartbeats
+//!   every replica ◀──────────           ◀──End, LoseOutput──── worker (on every node) ──▶ task processes
+//! ```
+//!
+//! The scheduler and the workers send each other no orders. Each compares its own replica with what it knows, and
+//! proposes the difference. Every command can be repeated, so a lost message or a new leader needs no recovery.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | [`api`], [`task`] | the contracts with clients and with task processes |
+//! | `command`, `limits` | the log's entries, and their bounds |
+//! | `machine/` | jobs, tasks and attempts; which attempt wins (sections 3.2, 3.3 and 4.6 of the paper) |
+//! | `heartbeat` | which workers are alive, and how far their attempts are |
+//! | `scheduler/` | placement and backup tasks (3.4, 3.6) |
+//! | `worker`, `shuffle` | runs a node's attempts, and fetches map output |
+//! | `calls`, `status` | clients' requests |
+//! | `server`, `driver` | the service that combines them, and its inputs and outputs |
 
 pub mod api;
+mod calls;
+mod command;
+mod driver;
+mod heartbeat;
 mod ids;
+pub mod limits;
+mod machine;
+mod scheduler;
+mod server;
+mod shuffle;
+mod status;
 pub mod task;
+mod worker;
 
+pub use command::{Ending, Rejection};
+pub use driver::{Action, Answer, Call, Event, Reply, Request};
+pub use heartbeat::Heartbeat;
 pub use ids::{AttemptId, JobId, Kind};
+pub use machine::Jobs;
+pub use server::{Config, Server};

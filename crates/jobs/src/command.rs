@@ -1,0 +1,132 @@
+//! The entries of the log.
+//!
+//! ```text
+//! version 1 | the leader's time of day in ms 8 | command as JSON
+//! ```
+
+use quorate_contracts::{NodeId, Proposal, RequestId, WireReader};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::api::{Counters, JobSpec, TaskFailure};
+use crate::ids::{AttemptId, JobId, WorkerId};
+use crate::limits::{ACTIVE_MAX, add_counters};
+
+const VERSION: u8 = 1;
+const HEADER_BYTES: usize = 9;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Command {
+    Submit(Box<JobSpec>),
+    Kill(JobId),
+    Start(Vec<Start>),
+    End(AttemptId, Ending),
+    /// The worker's running attempts and its map output are gone.
+    LoseWorker(WorkerId),
+    /// A reduce cannot fetch the output of these maps.
+    LoseOutput(Vec<AttemptId>),
+}
+
+/// Assigns an attempt to a worker.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Start {
+    pub(crate) id: AttemptId,
+    pub(crate) worker: WorkerId,
+}
+
+/// How an attempt ended on its worker.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Ending {
+    /// It finished.
+    Done {
+        /// Its counters.
+        counters: Counters,
+        /// How long its process ran.
+        ran_ms: u64,
+        /// For a cleanup, whether the output had been published.
+        is_published: bool,
+    },
+    /// It failed.
+    Failed(TaskFailure),
+    /// It found the output of this map damaged.
+    BadSegment(AttemptId),
+    /// The worker stopped it.
+    Stopped,
+}
+
+impl Ending {
+    /// Bounds what a task process can put into the log.
+    pub(crate) fn shortened(mut self) -> Self {
+        match &mut self {
+            Self::Done { counters, .. } => {
+                let reported = std::mem::take(counters);
+                add_counters(counters, &reported);
+            }
+            Self::Failed(failure) => failure.shorten(),
+            Self::BadSegment(_) | Self::Stopped => {}
+        }
+        self
+    }
+}
+
+/// Why a request was not done.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum Rejection {
+    /// The request is malformed or breaks a limit.
+    #[error("{0}")]
+    Invalid(String),
+    /// The job is unknown.
+    #[error("job {0} does not exist, or has left the history")]
+    NoJob(JobId),
+    /// Too many jobs or requests are pending.
+    #[error("too many requests are waiting, or {ACTIVE_MAX} jobs are running; try again later")]
+    Busy,
+    /// Another job has the same output.
+    #[error("job {0} is writing to the same output; wait for it, or choose another output")]
+    OutputInUse(JobId),
+    /// The job cannot be killed any more.
+    #[error("job {0} has finished its tasks, so it is too late to kill it")]
+    TooLate(JobId),
+    /// There was no answer in time. A submission or a kill may still take effect.
+    #[error(
+        "the coordinator did not answer; it needs `[jobs]` on all nodes, and a majority of them up"
+    )]
+    Unknown,
+}
+
+impl Command {
+    pub(crate) fn to_proposal(&self, origin: NodeId, id: RequestId) -> Proposal {
+        encode(origin, id, 0, &to_json(self))
+    }
+
+    /// The time of day and the command.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(i64, Self)> {
+        let mut input = WireReader::from_slice(bytes);
+        input.u8().ok().filter(|version| *version == VERSION)?;
+        Some((input.u64().ok()? as i64, serde_json::from_slice(input.rest()).ok()?))
+    }
+}
+
+/// Sets a proposal's time. The leader does this, so that a job's timeline follows one clock.
+pub(crate) fn stamp(proposal: Proposal, unix_ms: i64) -> Proposal {
+    match proposal.command().split_at_checked(HEADER_BYTES) {
+        Some(([VERSION, ..], json)) => encode(proposal.origin(), proposal.id(), unix_ms, json),
+        _ => proposal,
+    }
+}
+
+fn encode(origin: NodeId, id: RequestId, unix_ms: i64, json: &[u8]) -> Proposal {
+    Proposal::encode(origin, id, |out| {
+        out.u8(VERSION);
+        out.u64(unix_ms as u64);
+        out.raw(json);
+    })
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("all keys are strings or numbers")
+}
+
+pub(crate) fn is_submission(command: &[u8]) -> bool {
+    command.get(HEADER_BYTES..).is_some_and(|json| json.starts_with(b"{\"Submit\""))
+}

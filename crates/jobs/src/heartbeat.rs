@@ -1,0 +1,78 @@
+//! While jobs run, every worker sends heartbeats to all nodes. So any node can show progress, and a new leader can
+//! schedule at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::{Malformed, Time, Wire, WireReader, WireWriter};
+use serde::{Deserialize, Serialize};
+
+use crate::command::to_json;
+use crate::ids::{AttemptId, WorkerId};
+
+pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
+
+/// The state of one worker.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Heartbeat {
+    pub(crate) worker: WorkerId,
+    pub(crate) slots: u32,
+    /// How far its replica is.
+    pub(crate) applied: u64,
+    /// The attempts that have all their input.
+    pub(crate) attempts: BTreeMap<AttemptId, Pace>,
+}
+
+/// How a task process advances.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Pace {
+    pub(crate) progress: f64,
+    pub(crate) ran_ms: u64,
+    /// The time since its progress last rose.
+    pub(crate) stalled_ms: u64,
+}
+
+impl Wire for Heartbeat {
+    fn encode(&self, out: &mut WireWriter) {
+        out.bytes(&to_json(self));
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        serde_json::from_slice(input.bytes()?).map_err(|_| Malformed("not a worker's heartbeat"))
+    }
+}
+
+/// The last heartbeat of each node.
+pub(crate) struct Workers {
+    pub(crate) timeout: Duration,
+    heard: BTreeMap<u64, (Time, Heartbeat)>,
+}
+
+impl Workers {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self { timeout, heard: BTreeMap::new() }
+    }
+
+    /// A worker whose replica is stuck behind `applied` does not see its assignments, so it counts as silent.
+    pub(crate) fn hear(&mut self, now: Time, beat: Heartbeat, applied: u64) {
+        let last = self.heard.get(&beat.worker.node).map(|(_, last)| (last.worker, last.applied));
+        if beat.applied >= applied || last != Some((beat.worker, beat.applied)) {
+            self.heard.insert(beat.worker.node, (now, beat));
+        }
+    }
+
+    pub(crate) fn heard_at(&self, node: u64) -> Time {
+        self.heard.get(&node).map_or(Time::ZERO, |(at, _)| *at)
+    }
+
+    /// The workers that get new attempts. One that is halfway to its timeout gets none.
+    pub(crate) fn live(&self, now: Time) -> impl Iterator<Item = &Heartbeat> {
+        let recent = self.heard.values().filter(move |(at, _)| now.since(*at) < self.timeout / 2);
+        recent.map(|(_, beat)| beat)
+    }
+
+    /// `None` if the attempt is fetching or has not been reported yet.
+    pub(crate) fn pace(&self, (id, worker): (AttemptId, WorkerId)) -> Option<Pace> {
+        self.heard.get(&worker.node)?.1.attempts.get(&id).copied()
+    }
+}

@@ -1,0 +1,201 @@
+//! The replicated state: running jobs, and a bounded history of ended ones (MR-5).
+
+mod job;
+mod phase;
+mod rules;
+mod snapshot;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
+use std::io::Read;
+use std::rc::Rc;
+
+use quorate_contracts::{BadSnapshot, LogIndex, Progress, Random, StateMachine};
+
+use crate::api::{JobSpec, JobState};
+use crate::command::{Command, Rejection};
+use crate::ids::{JobId, WorkerId};
+use crate::limits::{ACTIVE_MAX, HISTORY_JOBS_MAX, HISTORY_TASKS_MAX};
+pub(crate) use job::Job;
+use snapshot::{Reader, Totals, Writer};
+
+/// The coordinator's state machine.
+#[derive(Debug, Default)]
+pub struct Jobs {
+    totals: Totals,
+    active: BTreeMap<JobId, Rc<Job>>,
+    /// In the order in which they ended.
+    history: VecDeque<Rc<Job>>,
+    writer: Writer,
+    reader: Reader,
+}
+
+impl Jobs {
+    /// How many jobs were ever submitted.
+    pub fn submitted(&self) -> u64 {
+        self.totals.submitted
+    }
+
+    /// How many jobs have ever failed.
+    pub fn failed(&self) -> u64 {
+        self.totals.failed
+    }
+
+    /// How many jobs have not ended.
+    pub fn unfinished(&self) -> usize {
+        self.active.len()
+    }
+
+    /// The index of the last command.
+    pub(crate) fn applied(&self) -> u64 {
+        self.totals.applied
+    }
+
+    pub(crate) fn active(&self) -> impl Iterator<Item = &Job> {
+        self.active.values().map(Rc::as_ref)
+    }
+
+    pub(crate) fn active_job(&self, id: JobId) -> Option<&Job> {
+        self.active.get(&id).map(Rc::as_ref)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Job> {
+        self.active().chain(self.history.iter().map(Rc::as_ref))
+    }
+
+    pub(crate) fn job(&self, id: JobId) -> Result<&Job, Rejection> {
+        self.all().find(|job| job.id == id).ok_or(Rejection::NoJob(id))
+    }
+
+    /// The workers on which running jobs depend.
+    pub(crate) fn workers(&self) -> BTreeSet<WorkerId> {
+        self.active().flat_map(|job| &job.workers).copied().collect()
+    }
+
+    fn execute(&mut self, now: i64, command: Command) -> Option<Result<JobId, Rejection>> {
+        match command {
+            Command::Submit(spec) => return Some(self.submit(now, *spec)),
+            Command::Kill(id) => return Some(self.kill(now, id)),
+            Command::Start(starts) => {
+                starts.into_iter().for_each(|it| self.change(now, it.id.job, |job| job.start(it)));
+            }
+            Command::End(id, ending) => self.change(now, id.job, |job| job.end(id, ending)),
+            Command::LoseOutput(maps) => {
+                maps.into_iter().for_each(|id| self.change(now, id.job, |job| job.lose_output(id)));
+            }
+            Command::LoseWorker(worker) => {
+                let ids: Vec<_> = self.active.keys().copied().collect();
+                ids.into_iter().for_each(|id| self.change(now, id, |job| job.lose_worker(worker)));
+            }
+        }
+        None
+    }
+
+    fn submit(&mut self, now: i64, spec: JobSpec) -> Result<JobId, Rejection> {
+        spec.check().map_err(Rejection::Invalid)?;
+        if let Some(first) = self.all().find(|job| job.spec.token == spec.token) {
+            return Ok(first.id);
+        }
+        if let Some(other) = self.active().find(|job| job.spec.output == spec.output) {
+            return Err(Rejection::OutputInUse(other.id));
+        }
+        if self.active.len() >= ACTIVE_MAX {
+            return Err(Rejection::Busy);
+        }
+        self.totals.submitted += 1;
+        self.insert(Rc::new(Job::new(self.totals.submitted, spec, now)));
+        Ok(self.totals.submitted)
+    }
+
+    fn kill(&mut self, now: i64, id: JobId) -> Result<JobId, Rejection> {
+        match self.job(id)?.state {
+            JobState::Running => self.change(now, id, |job| job.state = JobState::Aborting),
+            JobState::Committing | JobState::Succeeded => return Err(Rejection::TooLate(id)),
+            JobState::Aborting | JobState::Failed | JobState::Killed => {}
+        }
+        Ok(id)
+    }
+
+    /// Changes a job unless it has ended.
+    fn change(&mut self, now: i64, id: JobId, change: impl FnOnce(&mut Job)) {
+        let Some(mut shared) = self.active.remove(&id) else { return };
+        let job = Rc::make_mut(&mut shared);
+        job.clock_ms = job.elapsed_ms(now);
+        change(job);
+        if job.state.has_ended() {
+            job.spec.definition = String::new();
+            self.totals.failed += u64::from(job.state == JobState::Failed);
+        }
+        self.insert(shared);
+    }
+
+    fn insert(&mut self, job: Rc<Job>) {
+        if !job.state.has_ended() {
+            self.active.insert(job.id, job);
+            return;
+        }
+        self.history.push_back(job);
+        while self.history.len() > 1 && self.is_history_too_long() {
+            self.history.pop_front();
+        }
+    }
+
+    fn is_history_too_long(&self) -> bool {
+        let tasks: usize = self.history.iter().map(|job| job.task_count()).sum();
+        self.history.len() > HISTORY_JOBS_MAX || tasks > HISTORY_TASKS_MAX
+    }
+}
+
+impl StateMachine for Jobs {
+    /// The job that a client's command concerns.
+    type Outcome = Option<Result<JobId, Rejection>>;
+    type Event = Infallible;
+
+    fn apply(&mut self, at: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Self::Outcome {
+        self.totals.applied = at.0;
+        let (now, command) = Command::decode(command)?;
+        self.execute(now, command)
+    }
+
+    /// Hashes a summary of each job, which takes the same time for any number of tasks.
+    fn digest(&self) -> u64 {
+        let words = self.all().flat_map(|job| {
+            let phases = job
+                .phases
+                .iter()
+                .flat_map(|it| [it.won.into(), it.won_ms, it.pending.len() as u64]);
+            [job.id, job.state as u64, job.clock_ms].into_iter().chain(phases)
+        });
+        words.fold(self.totals.submitted, |hash, word| Random::new(hash ^ word).next_u64())
+    }
+
+    fn begin_snapshot(&mut self) {
+        let jobs = self.history.iter().chain(self.active.values()).cloned().collect();
+        self.writer = Writer::new(self.totals, jobs);
+    }
+
+    fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
+        self.writer.write(bytes, out)
+    }
+
+    fn restore_slice(
+        &mut self,
+        input: &mut dyn Read,
+        bytes: usize,
+    ) -> Result<Progress, BadSnapshot> {
+        let Some((totals, jobs)) = self.reader.read(input, bytes)? else {
+            return Ok(Progress::More);
+        };
+        self.totals = totals;
+        jobs.into_iter().for_each(|job| self.insert(Rc::new(job)));
+        Ok(Progress::Done)
+    }
+
+    fn snapshot_bytes_estimate(&self) -> u64 {
+        self.all().map(|job| 250 * job.task_count() + job.spec.definition.len()).sum::<usize>()
+            as u64
+    }
+}

@@ -1,0 +1,79 @@
+//! A job's tasks of one kind, with indexes that keep scheduling independent of their number.
+
+use std::collections::BTreeSet;
+
+use super::task::Task;
+use crate::api::AttemptState;
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Phase {
+    pub(crate) tasks: Vec<Task>,
+    /// The tasks that need an attempt.
+    pub(crate) pending: BTreeSet<u32>,
+    /// The same, as pairs of a node that stores the split and the task.
+    local: BTreeSet<(u64, u32)>,
+    /// The tasks with a running attempt.
+    pub(crate) running: BTreeSet<u32>,
+    /// The number of tasks with a winner, and the total running time of these winners.
+    pub(crate) won: u32,
+    pub(crate) won_ms: u64,
+}
+
+impl Phase {
+    pub(crate) fn total(&self) -> u32 {
+        self.tasks.len() as u32
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.won == self.total()
+    }
+
+    pub(crate) fn task(&self, number: u32) -> &Task {
+        &self.tasks[number as usize]
+    }
+
+    /// The pending tasks whose split a node stores.
+    pub(crate) fn pending_on(&self, node: u64) -> impl Iterator<Item = u32> {
+        self.local.range((node, 0)..=(node, u32::MAX)).map(|(_, task)| *task)
+    }
+
+    pub(super) fn push(&mut self, task: Task) {
+        self.tasks.push(task);
+        self.index(self.total() - 1);
+    }
+
+    /// The only way to change a task.
+    pub(super) fn update(&mut self, number: u32, change: impl FnOnce(&mut Task)) {
+        self.unindex(number);
+        change(&mut self.tasks[number as usize]);
+        self.index(number);
+    }
+
+    fn index(&mut self, number: u32) {
+        let task = &self.tasks[number as usize];
+        if task.is_pending() {
+            self.pending.insert(number);
+            self.local.extend(task.split.nodes.iter().map(|node| (*node, number)));
+        }
+        if task.has(AttemptState::Running) {
+            self.running.insert(number);
+        }
+        if let Some((_, winner)) = task.winner() {
+            self.won += 1;
+            self.won_ms = self.won_ms.wrapping_add(winner.ran_ms);
+        }
+    }
+
+    fn unindex(&mut self, number: u32) {
+        let task = &self.tasks[number as usize];
+        self.pending.remove(&number);
+        self.running.remove(&number);
+        for node in &task.split.nodes {
+            self.local.remove(&(*node, number));
+        }
+        if let Some((_, winner)) = task.winner() {
+            self.won -= 1;
+            self.won_ms = self.won_ms.wrapping_sub(winner.ran_ms);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! How commands change a job. A command that is late or repeated changes nothing.
+//!
+//! ```text
+//! Running ──last task wins──▶ Committing ──commit wins──▶ Succeeded
+//!    │                            │                           ▲ the output was published after all
+//!    └──kill, or a task fails─────┴──▶ Aborting ──cleanup ends┴──▶ Failed, Killed
+//! ```
+
+use super::job::Job;
+use super::task::{Attempt, Task};
+use crate::api::{AttemptState, Counters, JobSpec, JobState, TaskFailure};
+use crate::command::{Ending, Start};
+use crate::ids::{AttemptId, JobId, Kind, WorkerId};
+use crate::limits::add_counters;
+
+/// This many failures of a job keep their stderr, and so does the one that ends it.
+const FAILED_MAX: usize = 20;
+
+impl Job {
+    pub(super) fn new(id: JobId, mut spec: JobSpec, submitted_ms: i64) -> Self {
+        let (splits, reduces) = (std::mem::take(&mut spec.splits), spec.reduces);
+        let mut job = Self { id, spec, submitted_ms, ..Self::default() };
+        let [map, reduce, commit, cleanup] = &mut job.phases;
+        splits.into_iter().for_each(|split| map.push(Task { split, ..Task::default() }));
+        (0..reduces).for_each(|_| reduce.push(Task::default()));
+        commit.push(Task::default());
+        cleanup.push(Task::default());
+        job.commit_if_done();
+        job
+    }
+
+    pub(super) fn start(&mut self, Start { id, worker }: Start) {
+        if !self.may_start(id) {
+            return;
+        }
+        let started_ms = self.clock_ms;
+        self.workers.insert(worker);
+        self.update(id, |task| {
+            task.attempts.reserve_exact(1);
+            task.attempts.push(Attempt {
+                worker,
+                state: AttemptState::Running,
+                is_backup: task.has(AttemptState::Running),
+                started_ms,
+                ended_ms: None,
+                ran_ms: 0,
+                failure: None,
+            });
+        });
+    }
+
+    /// The first attempt of a task to finish in the log's order wins (MR-3).
+    pub(super) fn end(&mut self, id: AttemptId, ending: Ending) {
+        if !self.is(id, AttemptState::Running) {
+            return;
+        }
+        match ending {
+            _ if !self.wants(id) => self.close(id, AttemptState::Stopped),
+            Ending::Stopped => self.close(id, AttemptState::Stopped),
+            Ending::Done { counters, ran_ms, is_published } => {
+                self.win(id, &counters, ran_ms);
+                self.advance(id.kind, is_published);
+            }
+            Ending::Failed(failure) => self.fail(id, failure),
+            Ending::BadSegment(map) => {
+                self.lose_output(map);
+                self.fail(id, TaskFailure::new(format!("the output of {map} is damaged")));
+            }
+        }
+    }
+
+    fn win(&mut self, id: AttemptId, counters: &Counters, ran_ms: u64) {
+        // A map that runs again was counted when it first won.
+        if self.task(id).is_some_and(|task| !task.has(AttemptState::OutputLost)) {
+            add_counters(&mut self.counters, counters);
+        }
+        self.close(id, AttemptState::Won);
+        self.update_attempt(id, |attempt| attempt.ran_ms = ran_ms);
+        self.strikes.remove(&self.node_of(id));
+    }
+
+    fn advance(&mut self, finished: Kind, is_published: bool) {
+        match finished {
+            Kind::Map | Kind::Reduce => self.commit_if_done(),
+            Kind::Commit => self.state = JobState::Succeeded,
+            Kind::Cleanup if is_published => (self.state, self.cause) = (JobState::Succeeded, None),
+            Kind::Cleanup => self.finish_aborting(),
+        }
+    }
+
+    fn commit_if_done(&mut self) {
+        if self.phase(self.last_kind()).is_done() {
+            self.state = JobState::Committing;
+        }
+    }
+
+    fn finish_aborting(&mut self) {
+        self.state = if self.cause.is_some() { JobState::Failed } else { JobState::Killed };
+    }
+
+    fn fail(&mut self, id: AttemptId, failure: TaskFailure) {
+        let (policy, record, is_permanent) =
+            (self.policy(id.kind), failure.record, failure.is_permanent);
+        self.close(id, AttemptState::Failed);
+        self.update_attempt(id, |attempt| attempt.failure = Some(Box::new(failure)));
+        match record.filter(|_| policy.skips_max > 0) {
+            Some(record) => self.update(id, |task| task.suspect(record, policy)),
+            None => *self.strikes.entry(self.node_of(id)).or_default() += 1,
+        }
+        if is_permanent || self.is_exhausted(id) {
+            self.give_up(id);
+        }
+        if self.failed.len() < FAILED_MAX {
+            self.failed.push(id);
+        } else if self.cause != Some(id) {
+            self.update_attempt(id, |it| {
+                it.failure.iter_mut().for_each(|it| it.stderr = String::new())
+            });
+        }
+    }
+
+    fn is_exhausted(&self, id: AttemptId) -> bool {
+        self.task(id).is_some_and(|task| task.is_exhausted(self.policy(id.kind)))
+    }
+
+    fn give_up(&mut self, id: AttemptId) {
+        match id.kind {
+            Kind::Cleanup => self.finish_aborting(),
+            _ => (self.state, self.cause) = (JobState::Aborting, Some(id)),
+        }
+    }
+
+    /// Finished reduces stay, because their output is in the file system (MR-4).
+    pub(super) fn lose_worker(&mut self, lost: WorkerId) {
+        let on_worker = |(id, worker)| (worker == lost).then_some(id);
+        let running: Vec<_> = self.running().filter_map(on_worker).collect();
+        let finished: Vec<_> = self.winners(Kind::Map).filter_map(on_worker).collect();
+        running.into_iter().for_each(|id| self.lose(id, AttemptState::Lost));
+        finished.into_iter().for_each(|id| self.lose_output(id));
+        self.workers.remove(&lost);
+    }
+
+    pub(super) fn lose_output(&mut self, id: AttemptId) {
+        let is_on_worker = id.kind == Kind::Map && self.spec.reduces > 0;
+        if is_on_worker && self.state == JobState::Running && self.is(id, AttemptState::Won) {
+            self.lose(id, AttemptState::OutputLost);
+        }
+    }
+
+    /// A loss is not the task's failure. But a task that takes down every worker must not run forever.
+    fn lose(&mut self, id: AttemptId, state: AttemptState) {
+        self.close(id, state);
+        if self.wants(id) && self.is_exhausted(id) {
+            let failure =
+                TaskFailure::new("the task's workers were lost too often; see the nodes' logs");
+            self.update_attempt(id, |attempt| attempt.failure = Some(Box::new(failure)));
+            self.give_up(id);
+        }
+    }
+
+    fn close(&mut self, id: AttemptId, state: AttemptState) {
+        let now = self.clock_ms;
+        self.update_attempt(id, |attempt| {
+            attempt.state = state;
+            attempt.ended_ms.get_or_insert(now);
+        });
+    }
+
+    fn node_of(&self, id: AttemptId) -> u64 {
+        self.attempt(id).map_or(0, |attempt| attempt.worker.node)
+    }
+
+    fn update(&mut self, id: AttemptId, change: impl FnOnce(&mut Task)) {
+        self.phases[id.kind as usize].update(id.task, change);
+    }
+
+    fn update_attempt(&mut self, id: AttemptId, change: impl FnOnce(&mut Attempt)) {
+        self.update(id, |task| change(&mut task.attempts[id.number as usize]));
+    }
+}

@@ -1,0 +1,82 @@
+//! A task and its attempts.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::{AttemptState, Split, TaskFailure, TaskPolicy};
+use crate::ids::WorkerId;
+use crate::limits::ATTEMPTS_MAX;
+
+/// A record is skipped once this many attempts have failed on it.
+const FAILURES_TO_SKIP: usize = 2;
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Task {
+    pub(crate) split: Split,
+    pub(crate) attempts: Vec<Attempt>,
+    /// The bad records, in ascending order.
+    pub(crate) skip: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    pub(crate) worker: WorkerId,
+    pub(crate) state: AttemptState,
+    pub(crate) is_backup: bool,
+    /// Milliseconds after the job's submission.
+    pub(crate) started_ms: u64,
+    pub(crate) ended_ms: Option<u64>,
+    /// How long the process of a winner ran.
+    pub(crate) ran_ms: u64,
+    pub(crate) failure: Option<Box<TaskFailure>>,
+}
+
+impl Task {
+    /// The attempts in a state, with their numbers.
+    pub(crate) fn with(&self, state: AttemptState) -> impl Iterator<Item = (u32, &Attempt)> {
+        (0..).zip(&self.attempts).filter(move |(_, attempt)| attempt.state == state)
+    }
+
+    pub(crate) fn has(&self, state: AttemptState) -> bool {
+        self.with(state).next().is_some()
+    }
+
+    pub(crate) fn winner(&self) -> Option<(u32, &Attempt)> {
+        self.with(AttemptState::Won).next()
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        !self.has(AttemptState::Won) && !self.has(AttemptState::Running)
+    }
+
+    /// How often the task failed on a node, or its output there was lost.
+    pub(crate) fn setbacks_on(&self, node: u64) -> usize {
+        let setbacks = self.with(AttemptState::Failed).chain(self.with(AttemptState::OutputLost));
+        setbacks.filter(|(_, attempt)| attempt.worker.node == node).count()
+    }
+
+    /// The record that each failed attempt named.
+    fn failed_records(&self) -> impl Iterator<Item = Option<u64>> {
+        self.with(AttemptState::Failed).map(|(_, attempt)| attempt.failure.as_ref()?.record)
+    }
+
+    /// Skips a record from now on, if it has failed often enough and the policy allows it (MR-7).
+    pub(super) fn suspect(&mut self, record: u64, policy: TaskPolicy) {
+        let failures = self.failed_records().filter(|it| *it == Some(record)).count();
+        if failures >= FAILURES_TO_SKIP
+            && self.skip.len() < policy.skips_max as usize
+            && let Err(at) = self.skip.binary_search(&record)
+        {
+            self.skip.insert(at, record);
+        }
+    }
+
+    /// Whether the task may not run again. The failures that identified bad records do not count.
+    pub(super) fn is_exhausted(&self, policy: TaskPolicy) -> bool {
+        let excused = FAILURES_TO_SKIP * self.skip.len();
+        // The search for one more bad record takes an attempt without tracking, and one that names the record first.
+        let search = if policy.skips_max > 0 { FAILURES_TO_SKIP } else { 0 };
+        let allowed = (policy.failures_max as usize).max(search + 1);
+        self.failed_records().count() >= allowed + excused
+            || self.attempts.len() >= ATTEMPTS_MAX + excused
+    }
+}

@@ -1,0 +1,199 @@
+//! The state machine's rules, limits and formats. The simulator tests it together with the scheduler and the workers.
+
+use quorate_contracts::{NodeId, RequestId};
+
+use super::*;
+use crate::api::{Counters, Split, TaskFailure};
+use crate::command::{Ending, Start, is_submission};
+use crate::ids::{AttemptId, Kind};
+use crate::limits::{ATTEMPTS_MAX, COUNTERS_MAX, REDUCES_MAX, STDERR_BYTES_MAX};
+
+fn spec(name: &str, maps: usize, reduces: u32) -> JobSpec {
+    let splits = vec![Split { input: "/in:0+9".into(), nodes: vec![1] }; maps];
+    let (token, user, output) = (name.into(), "ada".into(), format!("/{name}"));
+    JobSpec { token, user, output, splits, reduces, ..JobSpec::default() }
+}
+
+fn worker(node: u64) -> WorkerId {
+    WorkerId { node, session: 7 }
+}
+
+fn done() -> Ending {
+    let counters = Counters::from([("g".into(), [("n".into(), 1)].into())]);
+    Ending::Done { counters, ran_ms: 5, is_published: false }
+}
+
+fn failed(record: Option<u64>) -> Ending {
+    Ending::Failed(TaskFailure { record, ..TaskFailure::new("exit code 1") })
+}
+
+impl Jobs {
+    fn with(spec: JobSpec) -> Self {
+        let mut jobs = Self::default();
+        assert_eq!(jobs.log(Command::Submit(Box::new(spec))), Some(Ok(1)));
+        jobs
+    }
+
+    fn log(&mut self, command: Command) -> Option<Result<JobId, Rejection>> {
+        let proposal = command.to_proposal(NodeId(1), RequestId(1));
+        assert_eq!(is_submission(proposal.command()), matches!(command, Command::Submit(_)));
+        self.apply(LogIndex(self.applied() + 1), proposal.command(), &mut Vec::new())
+    }
+
+    fn start(&mut self, id: &str, node: u64) {
+        self.log(Command::Start(vec![Start { id: id.parse().unwrap(), worker: worker(node) }]));
+    }
+
+    fn end(&mut self, id: &str, ending: Ending) {
+        self.log(Command::End(id.parse().unwrap(), ending));
+    }
+
+    fn run(&mut self, id: &str, node: u64, ending: Ending) {
+        self.start(id, node);
+        self.end(id, ending);
+    }
+
+    /// The state of job 1 and of its attempts.
+    fn states(&self) -> String {
+        let attempts: Vec<_> = self.attempts(1).unwrap().iter().map(|it| it.state.name()).collect();
+        format!("{}: {}", self.job(1).unwrap().state.name(), attempts.join(", "))
+    }
+
+    fn finish_snapshot(&mut self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        while self.snapshot_slice(50, &mut bytes) == Progress::More {}
+        bytes
+    }
+}
+
+/// MR-3
+#[test]
+fn of_two_attempts_that_finish_together_one_counts() {
+    let mut jobs = Jobs::with(spec("a", 1, 1));
+    jobs.start("1-map-0.0", 1);
+    jobs.run("1-map-0.1", 2, done());
+    jobs.end("1-map-0.0", done());
+    jobs.end("1-map-0.1", done());
+    assert_eq!(jobs.states(), "running: stopped, won");
+    assert_eq!(jobs.job(1).unwrap().counters["g"]["n"], 1);
+}
+
+/// MR-4
+#[test]
+fn a_lost_worker_takes_its_maps_along_and_leaves_its_reduces() {
+    let mut jobs = Jobs::with(spec("a", 1, 2));
+    jobs.run("1-map-0.0", 1, done());
+    jobs.run("1-reduce-0.0", 1, done());
+    jobs.start("1-reduce-1.0", 1);
+    jobs.log(Command::LoseWorker(worker(1)));
+    jobs.end("1-reduce-1.0", done());
+    assert_eq!(jobs.states(), "running: output lost, won, lost");
+}
+
+/// MR-7
+#[test]
+fn a_record_is_skipped_after_two_failures_up_to_the_limit() {
+    let mut spec = spec("a", 1, 0);
+    (spec.policy.map.skips_max, spec.policy.map.failures_max) = (2, 1);
+    let mut jobs = Jobs::with(spec);
+    let steps: [(_, &[u64]); 7] = [
+        (None, &[]),
+        (Some(9), &[]),
+        (Some(9), &[9]),
+        (Some(4), &[9]),
+        (Some(4), &[4, 9]),
+        (Some(6), &[4, 9]),
+        (Some(6), &[4, 9]),
+    ];
+    for (number, (record, skip)) in steps.into_iter().enumerate() {
+        assert_eq!(jobs.job(1).unwrap().state, JobState::Running);
+        jobs.run(&format!("1-map-0.{number}"), 1, failed(record));
+        assert_eq!(jobs.job(1).unwrap().phase(Kind::Map).task(0).skip, skip);
+    }
+    assert_eq!(jobs.job(1).unwrap().state, JobState::Aborting);
+}
+
+#[test]
+fn a_task_that_takes_down_every_worker_fails_its_job() {
+    let mut jobs = Jobs::with(spec("a", 1, 0));
+    for number in 0..ATTEMPTS_MAX {
+        assert_eq!(jobs.job(1).unwrap().state, JobState::Running);
+        jobs.start(&format!("1-map-0.{number}"), 1);
+        jobs.log(Command::LoseWorker(worker(1)));
+    }
+    jobs.run("1-cleanup-0.0", 1, done());
+    assert_eq!((jobs.job(1).unwrap().state, jobs.failed()), (JobState::Failed, 1));
+}
+
+#[test]
+fn requests_are_deduplicated_and_limited() {
+    let mut jobs = Jobs::with(spec("a", 0, 0));
+    assert_eq!(jobs.submit(0, spec("a", 0, 0)), Ok(1));
+    let rival = JobSpec { token: "b".into(), ..spec("a", 0, 0) };
+    assert_eq!(jobs.submit(0, rival), Err(Rejection::OutputInUse(1)));
+    let refusal = jobs.submit(0, spec("b", 1, REDUCES_MAX + 1)).unwrap_err().to_string();
+    assert_eq!(refusal, "the number of reduces is 5001, and must be from 0 to 5000");
+    assert_eq!(jobs.kill(0, 1), Err(Rejection::TooLate(1)));
+    assert_eq!(jobs.kill(0, 2), Err(Rejection::NoJob(2)));
+    (1..ACTIVE_MAX).for_each(|it| _ = jobs.submit(0, spec(&it.to_string(), 1, 1)).unwrap());
+    assert_eq!(jobs.submit(0, spec("b", 1, 1)), Err(Rejection::Busy));
+}
+
+#[test]
+fn the_history_drops_the_jobs_that_ended_first() {
+    let mut jobs = Jobs::with(spec("long", 0, 0));
+    for id in 2..200 {
+        jobs.submit(0, spec(&id.to_string(), 0, 0)).unwrap();
+        jobs.run(&format!("{id}-commit-0.0"), 1, done());
+    }
+    jobs.run("1-commit-0.0", 1, done());
+    assert_eq!((jobs.all().count(), jobs.states().as_str()), (HISTORY_JOBS_MAX, "succeeded: won"));
+    assert_eq!(jobs.job(100), Err(Rejection::NoJob(100)));
+}
+
+#[test]
+fn endings_are_shortened() {
+    let failure = TaskFailure { stderr: "é".repeat(9_000) + "end", ..TaskFailure::default() };
+    let Ending::Failed(short) = Ending::Failed(failure).shortened() else { unreachable!() };
+    assert!(short.stderr.len() <= STDERR_BYTES_MAX && short.stderr.ends_with("éend"));
+    let counters = [("g".into(), (0..900).map(|it| (it.to_string(), it)).collect())].into();
+    let short = Ending::Done { counters, ran_ms: 0, is_published: false }.shortened();
+    assert!(matches!(short, Ending::Done { counters, .. } if counters["g"].len() == COUNTERS_MAX));
+}
+
+fn random_command(random: &mut Random) -> Command {
+    let mut draw = |bound| random.below(bound);
+    let (job, kind) = (1 + draw(2), Kind::ALL[draw(4) as usize]);
+    let id = AttemptId { job, kind, task: draw(2) as u32, number: draw(3) as u32 };
+    match draw(100) {
+        0 => Command::Kill(job),
+        1 => Command::LoseWorker(worker(draw(3))),
+        2..5 => Command::LoseOutput(vec![id]),
+        5..8 => Command::Submit(Box::new(spec(&draw(3).to_string(), 2, draw(3) as u32))),
+        8..12 => Command::End(id, Ending::BadSegment(AttemptId { kind: Kind::Map, ..id })),
+        12..25 => Command::End(id, failed(Some(draw(2)))),
+        25..60 => Command::End(id, done()),
+        _ => Command::Start(vec![Start { id, worker: worker(draw(3)) }]),
+    }
+}
+
+/// MR-5
+#[test]
+fn a_snapshot_holds_the_state_at_its_start_whatever_the_commands() {
+    for seed in 0..40 {
+        let (mut random, mut jobs) = (Random::new(seed), Jobs::default());
+        (0..seed * 20).for_each(|_| _ = jobs.log(random_command(&mut random)));
+        let before = (jobs.totals, jobs.digest(), jobs.all().cloned().collect::<Vec<_>>());
+        jobs.begin_snapshot();
+        (0..50).for_each(|_| _ = jobs.log(random_command(&mut random)));
+        let bytes = jobs.finish_snapshot();
+        let copy = Jobs::restore(&mut &bytes[..]).unwrap();
+        assert_eq!(
+            before,
+            (copy.totals, copy.digest(), copy.all().cloned().collect()),
+            "seed {seed}"
+        );
+        let cut = random.below(bytes.len() as u64) as usize;
+        assert!(Jobs::restore(&mut &bytes[..cut]).is_err(), "seed {seed}");
+    }
+}

@@ -1,0 +1,59 @@
+//! Chooses tasks for backup attempts by their estimated end, not by their progress (the LATE rule). A task that is
+//! slow but nearly done gains nothing from a second start.
+
+use std::cmp::Reverse;
+
+use crate::heartbeat::{Pace, Workers};
+use crate::ids::Kind;
+use crate::machine::Job;
+
+/// A younger process gives no usable estimate.
+const AGE_MIN_MS: u64 = 1_000;
+/// A process without progress for this long is expected to stall for as long again.
+const STALL_MS: u64 = 6_000;
+/// A straggler takes at least this many times as long as the typical task.
+const SLOWNESS: u64 = 2;
+/// Attempts of one task that run at once.
+const COPIES_MAX: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Estimate {
+    left_ms: u64,
+    total_ms: u64,
+}
+
+fn estimate(Pace { progress, ran_ms, stalled_ms }: Pace) -> Option<Estimate> {
+    let at_this_rate =
+        (progress > 0.0).then(|| (ran_ms as f64 * (1.0 - progress) / progress) as u64);
+    let left_ms = at_this_rate.max((stalled_ms >= STALL_MS).then_some(stalled_ms))?;
+    (ran_ms >= AGE_MIN_MS).then_some(Estimate { left_ms, total_ms: ran_ms.saturating_add(left_ms) })
+}
+
+/// The tasks that a new attempt would probably finish sooner, the one that ends last first.
+pub(super) fn stragglers(job: &Job, kind: Kind, workers: &Workers) -> Vec<u32> {
+    if !job.policy(kind).backups {
+        return Vec::new();
+    }
+    // A task has no estimate until all its attempts have one.
+    let best = |task| job.runs(kind, task).map(|run| estimate(workers.pace(run)?)).min().flatten();
+    let mut tasks: Vec<_> =
+        job.undecided(kind).filter_map(|task| Some((best(task)?, task))).collect();
+    let phase = job.phase(kind);
+    let totals = tasks.iter().map(|(estimate, _)| estimate.total_ms).collect();
+    let typical = median(totals, phase.won.into(), phase.won_ms);
+    tasks.retain(|(estimate, task)| {
+        estimate.left_ms > typical.max(AGE_MIN_MS)
+            && estimate.total_ms / SLOWNESS > typical
+            && job.runs(kind, *task).count() < COPIES_MAX
+    });
+    tasks.sort_by_key(|it| Reverse(*it));
+    tasks.into_iter().map(|(_, task)| task).collect()
+}
+
+/// The median time of a task. Each finished task counts with the mean of them all.
+fn median(mut running: Vec<u64>, won: u64, won_ms: u64) -> u64 {
+    let weight = (won as usize).min(running.len() + 1);
+    running.extend(std::iter::repeat_n(won_ms / won.max(1), weight));
+    running.sort_unstable();
+    running.get(running.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+}

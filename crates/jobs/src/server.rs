@@ -1,0 +1,212 @@
+//! The job service of one node. Inputs only update its knowledge; one pass after each batch of them does the work.
+//! Without jobs and calls, it has no timer.
+
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
+
+use crate::calls::{BACKOFF, Calls};
+use crate::command::{Command, is_submission, stamp};
+use crate::driver::{Reply, Request};
+use crate::heartbeat::{self, Heartbeat, Workers};
+use crate::ids::WorkerId;
+use crate::machine::Jobs;
+use crate::scheduler::Scheduler;
+use crate::status::View;
+use crate::worker::{REPEAT, Worker};
+
+type Outputs = Vec<ServiceOutput<Server>>;
+
+/// A node's settings.
+#[derive(Clone, Copy, Debug)]
+pub struct Config {
+    /// The node.
+    pub node: NodeId,
+    /// A random number that differs after each restart.
+    pub session: u64,
+    /// How many maps and reduces run here at once.
+    pub slots: u32,
+    /// A worker that is silent for this long is lost.
+    pub worker_timeout: Duration,
+}
+
+/// One node's worker, its clients' calls, and the scheduler if it leads.
+pub struct Server {
+    node: NodeId,
+    members: Vec<NodeId>,
+    is_leader: bool,
+    /// An instant, and the time of day at it.
+    wall_clock: (Time, i64),
+    last_request: RequestId,
+    calls: Calls,
+    worker: Worker,
+    workers: Workers,
+    scheduler: Option<Scheduler>,
+    /// The scheduler's unapplied proposal, and until when it waits for it. Each decision must see the one before.
+    decision: Option<(RequestId, Time)>,
+    heartbeat_at: Option<Time>,
+    has_news: bool,
+}
+
+impl Server {
+    /// The service of a node that has just started.
+    pub fn new(Config { node, session, slots, worker_timeout }: Config) -> Self {
+        Self {
+            node,
+            members: Vec::new(),
+            is_leader: false,
+            wall_clock: (Time::ZERO, 0),
+            last_request: RequestId(session & !0xffff_ffff),
+            calls: Calls::default(),
+            worker: Worker::new(WorkerId { node: node.0, session }, slots),
+            workers: Workers::new(worker_timeout),
+            scheduler: None,
+            decision: None,
+            heartbeat_at: None,
+            has_news: false,
+        }
+    }
+
+    /// How many maps and reduces run on this node.
+    pub fn busy_slots(&self) -> u32 {
+        self.worker.busy_slots()
+    }
+
+    fn unix_ms(&self, now: Time) -> i64 {
+        self.wall_clock.1 + now.since(self.wall_clock.0).as_millis() as i64
+    }
+
+    fn next_request(&mut self) -> RequestId {
+        self.last_request = self.last_request.next();
+        self.last_request
+    }
+
+    fn propose(&mut self, command: &Command, out: &mut Outputs) -> RequestId {
+        let id = self.next_request();
+        out.push(ServiceOutput::Propose(command.to_proposal(self.node, id)));
+        id
+    }
+
+    fn change_leader(&mut self, now: Time, leader: Option<NodeId>) {
+        (self.is_leader, self.scheduler, self.decision) = (leader == Some(self.node), None, None);
+        self.worker.report_again();
+        self.calls.send_again(now);
+    }
+
+    fn refused(&mut self, now: Time, id: RequestId) {
+        self.calls.refused(now, id);
+        if self.decision.is_some_and(|(pending, _)| pending == id) {
+            self.decision = Some((id, now + BACKOFF));
+        }
+    }
+
+    fn act(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
+        self.has_news = false;
+        self.work(now, jobs, out);
+        self.send_heartbeat(now, jobs, out);
+        self.schedule(now, jobs, out);
+        self.serve_calls(now, jobs, out);
+    }
+
+    fn work(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
+        self.worker.reconcile(now, jobs);
+        out.extend(self.worker.actions.drain(..).map(Reply::Action).map(ServiceOutput::Reply));
+        for command in std::mem::take(&mut self.worker.commands) {
+            self.propose(&command, out);
+        }
+    }
+
+    fn send_heartbeat(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
+        if jobs.unfinished() == 0 {
+            self.heartbeat_at = None;
+        } else if self.heartbeat_at.is_none_or(|at| at <= now) {
+            self.heartbeat_at = Some(now + heartbeat::INTERVAL);
+            let beat = self.worker.heartbeat(now, jobs);
+            let others = self.members.iter().filter(|to| **to != self.node);
+            out.extend(others.map(|&to| ServiceOutput::Tell { to, message: beat.clone() }));
+            self.workers.hear(now, beat, jobs.applied());
+        }
+    }
+
+    fn schedule(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
+        if !self.is_leader || jobs.unfinished() == 0 {
+            self.scheduler = None;
+            return;
+        }
+        let scheduler = self.scheduler.get_or_insert_with(|| Scheduler::new(now));
+        scheduler.observe(now, &self.workers);
+        if self.decision.is_none_or(|(_, until)| until <= now)
+            && let Some(command) = scheduler.decide(now, jobs, &self.workers, self.members.len())
+        {
+            self.decision = Some((self.propose(&command, out), now + REPEAT));
+        }
+    }
+
+    fn serve_calls(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
+        let slots = self.workers.live(now).map(|beat| beat.slots).fold(0, u32::saturating_add);
+        let view = View { jobs, workers: &self.workers, slots, unix_ms: self.unix_ms(now) };
+        out.extend(self.calls.take_answers(now, &view).into_iter().map(ServiceOutput::Reply));
+        out.extend(self.calls.take_sends(now).into_iter().map(|(id, command)| match command {
+            Some(command) => ServiceOutput::Propose(command.to_proposal(self.node, id)),
+            None => ServiceOutput::ReadBarrier { id },
+        }));
+    }
+}
+
+impl Service for Server {
+    type Machine = Jobs;
+    type Message = Heartbeat;
+    type Request = Request;
+    type Reply = Reply;
+
+    /// Jobs must be able to end when disks are nearly full, because that frees their space.
+    fn is_vital(command: &[u8]) -> bool {
+        !is_submission(command)
+    }
+
+    fn before_append(&self, now: Time, proposal: Proposal, _: Option<&[u8]>, _: &Jobs) -> Proposal {
+        stamp(proposal, self.unix_ms(now))
+    }
+
+    fn deadline(&self) -> Option<(Time, &'static str)> {
+        let deadlines = [
+            (self.has_news.then_some(Time::ZERO), "news of jobs"),
+            (self.heartbeat_at, "worker's heartbeat"),
+            (self.scheduler.as_ref().and_then(Scheduler::deadline), "first attempts"),
+            (self.calls.deadline(), "client's call"),
+        ];
+        deadlines.into_iter().filter_map(|(at, why)| Some((at?, why))).min()
+    }
+
+    fn step(&mut self, now: Time, input: ServiceInput<Self>, jobs: &Jobs, out: &mut Outputs) {
+        match input {
+            ServiceInput::Wake => return self.act(now, jobs, out),
+            ServiceInput::WallClock { unix_ms } => return self.wall_clock = (now, unix_ms),
+            ServiceInput::Refused { id, .. } | ServiceInput::ReadRefused { id, .. } => {
+                return self.refused(now, id);
+            }
+            ServiceInput::Received { message, .. } => {
+                self.has_news |= self.is_leader;
+                return self.workers.hear(now, message, jobs.applied());
+            }
+            ServiceInput::Requested(Request::Call(number, call)) => {
+                let id = self.next_request();
+                self.calls.add(now, id, number, call);
+            }
+            ServiceInput::Requested(Request::Event(id, event)) => {
+                self.worker.handle(now, id, event)
+            }
+            ServiceInput::Applied { id: Some(id), outcome: Some(outcome), .. } => {
+                self.calls.applied(id, outcome)
+            }
+            ServiceInput::Applied { id, .. } => _ = self.decision.take_if(|it| Some(it.0) == id),
+            ServiceInput::ReadReady { id } => self.calls.confirm(id),
+            ServiceInput::Leader { leader, .. } => self.change_leader(now, leader),
+            ServiceInput::Members { voters, learners, .. } => {
+                self.members = [voters, learners].concat()
+            }
+            ServiceInput::Restored => {}
+        }
+        self.has_news = true;
+    }
+}

@@ -1,0 +1,91 @@
+//! Decides what a reduce fetches from where. It gets each map exactly once, from the attempt that is the winner at the
+//! time. One fetch per node runs at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_contracts::Time;
+
+use crate::api::TaskFailure;
+use crate::driver::Action;
+use crate::ids::{AttemptId, Kind};
+use crate::limits::FETCH_MAPS_MAX;
+use crate::machine::Job;
+
+const RETRY: Duration = Duration::from_millis(150);
+/// After this many fruitless fetches in a row, the output is reported lost.
+const FAILURES_MAX: u32 = 3;
+/// If this many attempts of one map cannot be fetched, the fault probably lies with this node.
+const REPORTS_MAX: usize = 3;
+
+pub(crate) struct Shuffle {
+    /// The maps that are neither here nor on their way.
+    missing: BTreeSet<u32>,
+    sources: BTreeMap<u64, Source>,
+    reported: BTreeSet<AttemptId>,
+}
+
+#[derive(Default)]
+struct Source {
+    in_flight: Vec<AttemptId>,
+    failures: u32,
+    retry_at: Time,
+}
+
+impl Shuffle {
+    pub(crate) fn new(maps: u32) -> Self {
+        Self { missing: (0..maps).collect(), sources: BTreeMap::new(), reported: BTreeSet::new() }
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.missing.is_empty() && self.sources.values().all(|source| source.in_flight.is_empty())
+    }
+
+    pub(crate) fn fetch(&mut self, now: Time, reduce: AttemptId, job: &Job, out: &mut Vec<Action>) {
+        let mut batches: BTreeMap<u64, Vec<AttemptId>> = BTreeMap::new();
+        for (map, worker) in self.missing.iter().filter_map(|map| job.winner(Kind::Map, *map)) {
+            let source = self.sources.entry(worker.node).or_default();
+            if source.in_flight.is_empty() && source.retry_at <= now {
+                batches.entry(worker.node).or_default().push(map);
+            }
+        }
+        for (node, mut maps) in batches {
+            maps.truncate(FETCH_MAPS_MAX);
+            maps.iter().for_each(|map| _ = self.missing.remove(&map.task));
+            self.sources.entry(node).or_default().in_flight.clone_from(&maps);
+            out.push(Action::Fetch { reduce, node, maps });
+        }
+    }
+
+    /// Notes that the first `count` maps from `node` have arrived. Returns the maps to report as lost.
+    pub(crate) fn fetched(
+        &mut self,
+        now: Time,
+        node: u64,
+        count: usize,
+    ) -> Result<Vec<AttemptId>, TaskFailure> {
+        let source = self.sources.entry(node).or_default();
+        let rest: Vec<_> = source.in_flight.drain(..).skip(count).collect();
+        self.missing.extend(rest.iter().map(|map| map.task));
+        if count > 0 {
+            source.failures = 0;
+            return Ok(Vec::new());
+        }
+        source.retry_at = now + RETRY;
+        source.failures = (source.failures + 1) % FAILURES_MAX;
+        if source.failures > 0 {
+            return Ok(Vec::new());
+        }
+        self.reported.extend(&rest);
+        match rest.iter().find(|map| self.reports_of(**map) >= REPORTS_MAX) {
+            Some(map) => Err(TaskFailure::new(format!(
+                "cannot fetch the output of {map} from node {node}, nor that of earlier attempts; check the network"
+            ))),
+            None => Ok(rest),
+        }
+    }
+
+    fn reports_of(&self, map: AttemptId) -> usize {
+        self.reported.range(AttemptId { number: 0, ..map }..=map).count()
+    }
+}

@@ -1,0 +1,93 @@
+//! Describes jobs to clients, from the replica and the heartbeats.
+
+use crate::api::{AttemptStatus, JobState, JobStatus, TaskCounts};
+use crate::command::Rejection;
+use crate::heartbeat::Workers;
+use crate::ids::{AttemptId, JobId, Kind};
+use crate::machine::{Job, Jobs};
+
+/// What one node knows at one moment.
+pub(crate) struct View<'a> {
+    pub(crate) jobs: &'a Jobs,
+    pub(crate) workers: &'a Workers,
+    pub(crate) slots: u32,
+    pub(crate) unix_ms: i64,
+}
+
+impl View<'_> {
+    pub(crate) fn list(&self) -> Vec<JobStatus> {
+        let mut list: Vec<_> = self.jobs.all().map(|job| self.summary(job)).collect();
+        list.sort_by_key(|job| job.id);
+        list
+    }
+
+    pub(crate) fn status(&self, id: JobId) -> Result<JobStatus, Rejection> {
+        let job = self.jobs.job(id)?;
+        Ok(JobStatus {
+            counters: job.counters.clone(),
+            failed: job.failed.iter().filter_map(|id| describe(job, *id)).collect(),
+            cause: job.cause.and_then(|id| describe(job, id)),
+            ..self.summary(job)
+        })
+    }
+
+    fn summary(&self, job: &Job) -> JobStatus {
+        JobStatus {
+            id: job.id,
+            name: job.spec.name.clone(),
+            user: job.spec.user.clone(),
+            output: job.spec.output.clone(),
+            state: job.state,
+            submitted_ms: job.submitted_ms,
+            elapsed_ms: job.elapsed_ms(self.unix_ms),
+            maps: self.counts(job, Kind::Map),
+            reduces: self.counts(job, Kind::Reduce),
+            slots: self.slots,
+            ..JobStatus::default()
+        }
+    }
+
+    fn counts(&self, job: &Job, kind: Kind) -> TaskCounts {
+        let (total, done) = (job.phase(kind).total(), job.phase(kind).won);
+        // A job can finish without the map output that was lost after the shuffle.
+        if total == 0 || matches!(job.state, JobState::Committing | JobState::Succeeded) {
+            return TaskCounts { total, done: total, running: 0, progress: 1.0 };
+        }
+        let partial: f64 = job.undecided(kind).map(|task| self.progress(job, kind, task)).sum();
+        let progress = (f64::from(done) + partial) / f64::from(total);
+        TaskCounts { total, done, running: job.undecided(kind).count() as u32, progress }
+    }
+
+    fn progress(&self, job: &Job, kind: Kind, task: u32) -> f64 {
+        let paces = job.runs(kind, task).filter_map(|run| self.workers.pace(run));
+        paces.map(|pace| pace.progress).fold(0.0, f64::max)
+    }
+}
+
+impl Jobs {
+    /// All attempts of a job, in the order of their names.
+    pub fn attempts(&self, id: JobId) -> Result<Vec<AttemptStatus>, Rejection> {
+        let job = self.job(id)?;
+        let tasks = Kind::ALL.into_iter().flat_map(|kind| {
+            (0..job.phase(kind).total()).map(move |task| job.next_attempt(kind, task))
+        });
+        let ids =
+            tasks.flat_map(|next| (0..next.number).map(move |number| AttemptId { number, ..next }));
+        Ok(ids.filter_map(|id| describe(job, id)).collect())
+    }
+}
+
+fn describe(job: &Job, id: AttemptId) -> Option<AttemptStatus> {
+    let (split, attempt) = (&job.task(id)?.split, job.attempt(id)?);
+    Some(AttemptStatus {
+        id,
+        node: attempt.worker.node,
+        state: attempt.state,
+        is_backup: attempt.is_backup,
+        is_local: split.nodes.contains(&attempt.worker.node),
+        started_ms: attempt.started_ms,
+        ended_ms: attempt.ended_ms,
+        input: split.input.clone(),
+        failure: attempt.failure.as_deref().cloned(),
+    })
+}

@@ -1,0 +1,207 @@
+//! Makes a node's processes match its replica: starts what is assigned here, stops what is not wanted, and reports each
+//! ending until the log has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_contracts::Time;
+
+use crate::api::AttemptState;
+use crate::command::{Command, Ending};
+use crate::driver::{Action, Event};
+use crate::heartbeat::{Heartbeat, Pace};
+use crate::ids::{AttemptId, JobId, Kind, WorkerId};
+use crate::machine::{Job, Jobs};
+use crate::shuffle::Shuffle;
+
+/// How long a proposal may stay unapplied before it is repeated.
+pub(crate) const REPEAT: Duration = Duration::from_millis(500);
+
+enum Stage {
+    Fetching(Shuffle),
+    /// It waits for a slot.
+    Queued,
+    Running {
+        since: Time,
+        progress: f64,
+        advanced: Time,
+    },
+    /// Its process is being killed, and still has the slot.
+    Stopping,
+    Ended {
+        ending: Ending,
+        report_at: Time,
+    },
+}
+
+impl Stage {
+    fn ended(ending: Ending) -> Self {
+        Self::Ended { ending: ending.shortened(), report_at: Time::ZERO }
+    }
+
+    fn has_process(&self) -> bool {
+        matches!(self, Self::Running { .. } | Self::Stopping)
+    }
+
+    fn pace(&self, now: Time) -> Option<Pace> {
+        let ms = |since: Time| now.since(since).as_millis() as u64;
+        match *self {
+            Self::Fetching(_) => None,
+            Self::Running { since, progress, advanced } => {
+                Some(Pace { progress, ran_ms: ms(since), stalled_ms: ms(advanced) })
+            }
+            Self::Ended { ending: Ending::Done { .. }, .. } => {
+                Some(Pace { progress: 1.0, ..Pace::default() })
+            }
+            _ => Some(Pace::default()),
+        }
+    }
+}
+
+pub(crate) struct Worker {
+    id: WorkerId,
+    slots: u32,
+    attempts: BTreeMap<AttemptId, Stage>,
+    /// The jobs that have files on this node.
+    held: BTreeSet<JobId>,
+    /// When to report this node's earlier sessions again.
+    disown_at: Time,
+    pub(crate) actions: Vec<Action>,
+    pub(crate) commands: Vec<Command>,
+}
+
+impl Worker {
+    pub(crate) fn new(id: WorkerId, slots: u32) -> Self {
+        let (attempts, held, disown_at, actions, commands) = Default::default();
+        Self { id, slots, attempts, held, disown_at, actions, commands }
+    }
+
+    pub(crate) fn busy_slots(&self) -> u32 {
+        let busy = self.attempts.iter().filter(|(id, it)| id.kind.takes_slot() && it.has_process());
+        busy.count() as u32
+    }
+
+    pub(crate) fn heartbeat(&self, now: Time, jobs: &Jobs) -> Heartbeat {
+        let paces = self.attempts.iter().filter_map(|(id, stage)| Some((*id, stage.pace(now)?)));
+        let (worker, slots) = (self.id, self.slots);
+        Heartbeat { worker, slots, applied: jobs.applied(), attempts: paces.collect() }
+    }
+
+    /// Makes all unapplied reports due, because the leader has changed.
+    pub(crate) fn report_again(&mut self) {
+        self.disown_at = Time::ZERO;
+        for stage in self.attempts.values_mut() {
+            if let Stage::Ended { report_at, .. } = stage {
+                *report_at = Time::ZERO;
+            }
+        }
+    }
+
+    pub(crate) fn handle(&mut self, now: Time, id: AttemptId, event: Event) {
+        let Some(stage) = self.attempts.get_mut(&id) else { return };
+        match (event, &mut *stage) {
+            (_, Stage::Ended { .. }) => {}
+            (Event::Ended(ending), Stage::Fetching(_)) => {
+                self.actions.push(Action::Stop(id));
+                *stage = Stage::ended(ending);
+            }
+            (Event::Ended(ending), _) => *stage = Stage::ended(ending),
+            (Event::Progress(share), Stage::Running { progress, advanced, .. })
+                if share.min(1.0) > *progress =>
+            {
+                (*progress, *advanced) = (share.min(1.0), now);
+            }
+            (Event::Fetched { node, count }, Stage::Fetching(shuffle)) => {
+                match shuffle.fetched(now, node, count) {
+                    Ok(lost) if lost.is_empty() => {}
+                    Ok(lost) => self.commands.push(Command::LoseOutput(lost)),
+                    Err(failure) => self.handle(now, id, Event::Ended(Ending::Failed(failure))),
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn reconcile(&mut self, now: Time, jobs: &Jobs) {
+        self.disown_earlier_sessions(now, jobs);
+        jobs.active().for_each(|job| self.adopt(job));
+        self.advance(now, jobs);
+        self.report(now, jobs);
+        self.release(jobs);
+    }
+
+    /// A restart has ended this node's earlier attempts and deleted their output.
+    fn disown_earlier_sessions(&mut self, now: Time, jobs: &Jobs) {
+        let is_earlier = |it: &WorkerId| it.node == self.id.node && *it != self.id;
+        if self.disown_at <= now
+            && let Some(earlier) = jobs.workers().into_iter().find(is_earlier)
+        {
+            self.commands.push(Command::LoseWorker(earlier));
+            self.disown_at = now + REPEAT;
+        }
+    }
+
+    fn adopt(&mut self, job: &Job) {
+        for (id, _) in job.running().filter(|(_, worker)| *worker == self.id) {
+            self.held.insert(job.id);
+            self.attempts.entry(id).or_insert_with(|| match id.kind {
+                Kind::Reduce => Stage::Fetching(Shuffle::new(job.phase(Kind::Map).total())),
+                _ => Stage::Queued,
+            });
+        }
+    }
+
+    fn advance(&mut self, now: Time, jobs: &Jobs) {
+        let mut busy = self.busy_slots();
+        for (&id, stage) in &mut self.attempts {
+            let Some(job) = awaiting(jobs, id).filter(|job| job.wants(id)) else {
+                stop(id, stage, &mut self.actions);
+                continue;
+            };
+            if let Stage::Fetching(shuffle) = stage {
+                shuffle.fetch(now, id, job, &mut self.actions);
+                if shuffle.is_complete() {
+                    *stage = Stage::Queued;
+                }
+            }
+            if matches!(stage, Stage::Queued) && (busy < self.slots || !id.kind.takes_slot()) {
+                busy += u32::from(id.kind.takes_slot());
+                *stage = Stage::Running { since: now, progress: 0.0, advanced: now };
+                self.actions.push(Action::Run(Box::new(job.assignment(id))));
+            }
+        }
+    }
+
+    fn report(&mut self, now: Time, jobs: &Jobs) {
+        self.attempts.retain(|id, stage| stage.has_process() || awaiting(jobs, *id).is_some());
+        for (id, stage) in &mut self.attempts {
+            if let Stage::Ended { ending, report_at } = stage
+                && *report_at <= now
+            {
+                *report_at = now + REPEAT;
+                self.commands.push(Command::End(*id, ending.clone()));
+            }
+        }
+    }
+
+    fn release(&mut self, jobs: &Jobs) {
+        let is_over = |job: &JobId| {
+            jobs.active_job(*job).is_none() && self.attempts.keys().all(|id| id.job != *job)
+        };
+        self.actions.extend(self.held.extract_if(.., is_over).map(Action::Release));
+    }
+}
+
+/// The attempt's job, if the log has no ending for the attempt.
+fn awaiting(jobs: &Jobs, id: AttemptId) -> Option<&Job> {
+    jobs.active_job(id.job).filter(|job| job.is(id, AttemptState::Running))
+}
+
+fn stop(id: AttemptId, stage: &mut Stage, actions: &mut Vec<Action>) {
+    *stage = match stage {
+        Stage::Fetching(_) | Stage::Queued => Stage::ended(Ending::Stopped),
+        Stage::Running { .. } => Stage::Stopping,
+        Stage::Stopping | Stage::Ended { .. } => return,
+    };
+    actions.push(Action::Stop(id));
+}
