@@ -88,9 +88,7 @@ pub enum Rejection {
     #[error("job {0} has finished its tasks, so it is too late to kill it")]
     TooLate(JobId),
     /// There was no answer in time. A submission or a kill may still take effect.
-    #[error(
-        "the coordinator did not answer; it needs `[jobs]` on all nodes, and a majority of them up"
-    )]
+    #[error("the coordinator did not answer; check with `quorate status` that a majority is up")]
     Unknown,
 }
 

@@ -124,6 +124,15 @@ pub(crate) fn node_config(directory: &Path, id: u64) -> PathBuf {
     node_directory(directory, id).join("serve.toml")
 }
 
+/// Divides the cores among the nodes' task slots, and hides every node's data from all tasks.
+fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let jobs = &mut config.services.jobs;
+    jobs.slots.get_or_insert(cores.div_ceil(nodes) as u32);
+    jobs.hidden.extend((1..=nodes as u64).map(|id| node_directory(directory, id)));
+    jobs.hidden.extend(config.source.clone());
+}
+
 /// The configuration of a local node: `base`, plus its id, its directory and the members.
 pub(crate) fn local_config(
     base: &ServeConfig,
@@ -143,6 +152,7 @@ pub(crate) fn local_config(
         observer: false,
     };
     let mut base = base.clone();
+    share_machine(&mut base, directory, all.len());
     base.services.redis.listen = entry.redis;
     base.services.redis.sentinel_listen = entry.sentinel;
     ServeConfig {

@@ -96,6 +96,9 @@ pub struct ServeConfig {
     /// it.
     #[serde(skip)]
     pub disk_delay_file: Option<PathBuf>,
+    /// The file that these settings were read from.
+    #[serde(skip)]
+    pub source: Option<PathBuf>,
     /// Groups that hold nothing, hosted only to measure what a group costs (`quorate bench groups`).
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups: u64,
@@ -154,6 +157,7 @@ impl Default for ServeConfig {
             dashboard_data: true,
             dashboard_edits: dashboard::DashboardEdits::Off,
             disk_delay_file: None,
+            source: None,
             idle_groups: 0,
             services: ServicesConfig::default(),
         }
@@ -184,6 +188,7 @@ impl ServeConfig {
         let mut config = parse(&text)
             .map_err(|error| ConfigError::Syntax { path: path.to_path_buf(), error })?;
         config.resolve(&directory_of(path));
+        config.source = Some(crate::data_dir::absolute(path));
         config.data_dir = DataDir::locate(&directory_of(path), &config.data_dir);
         Ok(config)
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod etcd;
 pub(crate) mod file_system;
+pub(crate) mod jobs;
 mod published;
 pub(crate) mod redis;
 mod service;
@@ -51,6 +52,7 @@ services! {
     #[serde(rename = "kv")]
     etcd: etcd::Etcd,
     redis: redis::Redis,
+    jobs: jobs::JobService,
 }
 
 /// The Raft groups of all services.

@@ -1,0 +1,99 @@
+//! `[jobs]` in the configuration.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::config::{ConfigError, ServeConfig, units};
+use crate::data_dir::absolute;
+
+const SLOTS_MAX: u32 = 1_024;
+
+/// How this node runs jobs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// How many tasks run here at once. With 0, the node only coordinates. Without it the service is off.
+    pub slots: Option<u32>,
+    /// The resident memory of one attempt's processes.
+    pub task_memory_bytes: u64,
+    /// The local files of one attempt.
+    pub task_disk_bytes: u64,
+    /// The niceness of tasks, from 0 to 19.
+    pub task_nice: u8,
+    /// A worker that is silent for this long is lost.
+    pub worker_timeout_ms: u64,
+    /// Further files and folders that tasks cannot read.
+    pub hidden: Vec<PathBuf>,
+    /// Further folders to which tasks can write.
+    pub writable: Vec<PathBuf>,
+    /// Whether tasks run even if the kernel cannot confine them.
+    pub allow_unconfined: bool,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            slots: None,
+            task_memory_bytes: 1 << 30,
+            task_disk_bytes: 64 << 30,
+            task_nice: 10,
+            worker_timeout_ms: 3_000,
+            hidden: Vec::new(),
+            writable: Vec::new(),
+            allow_unconfined: false,
+        }
+    }
+}
+
+impl Config {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let bounded = [
+            ("slots", self.slots.unwrap_or(0), SLOTS_MAX),
+            ("task_nice", self.task_nice.into(), 19),
+        ];
+        if let Some((key, _, max)) = bounded.into_iter().find(|(_, value, max)| value > max) {
+            return Err(ConfigError::Invalid(format!("`{key}` of `[jobs]` must be at most {max}")));
+        }
+        units::check([
+            units::bytes("task_memory_bytes", self.task_memory_bytes, 16 << 20),
+            units::bytes("task_disk_bytes", self.task_disk_bytes, 1 << 20),
+            units::ms("worker_timeout_ms", self.worker_timeout_ms, 1_000),
+        ])
+    }
+
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        self.hidden.iter_mut().chain(&mut self.writable).for_each(|it| *it = directory.join(&it));
+    }
+}
+
+/// What tasks must not read: the data, the configuration file, and the files that it names.
+pub(super) fn private_paths(config: &ServeConfig) -> Vec<PathBuf> {
+    let mut paths = config.services.jobs.hidden.clone();
+    paths.push(config.data_dir.clone());
+    paths.extend(config.source.clone());
+    add_named_files(&serde_json::to_value(config).unwrap_or_default(), &mut paths);
+    paths.iter().map(|path| absolute(path)).collect()
+}
+
+/// Looks at all settings, so that a new one with a secret file is covered too. A list of authorities is public, and may
+/// be the system's.
+fn add_named_files(setting: &Value, paths: &mut Vec<PathBuf>) {
+    match setting {
+        Value::String(text) if Path::new(text).is_file() => paths.push(text.into()),
+        Value::Array(list) => list.iter().for_each(|it| add_named_files(it, paths)),
+        Value::Object(table) => {
+            for (key, value) in table {
+                match key.as_str() {
+                    "ca" | "writable" => {}
+                    "directories" => {
+                        paths.extend(Vec::<PathBuf>::deserialize(value).unwrap_or_default())
+                    }
+                    _ => add_named_files(value, paths),
+                }
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,160 @@
+// The Jobs page: the list of jobs, and one job's attempts on a timeline with a row for each slot.
+
+import { byId, clock, draw, fillTable, make, say, span, whole } from "./dom.js";
+
+/**
+ * @typedef {{ total: number, done: number }} Tasks
+ * @typedef {{ id: string, node: number, state: string, is_backup: boolean, is_local: boolean, started_ms: number, ended_ms: number | null,
+ *   input: string, failure: { message: string, stderr: string } | null }} Attempt
+ * @typedef {{ id: number, name: string, user: string, output: string, state: string, submitted_ms: number, elapsed_ms: number, maps: Tasks,
+ *   reduces: Tasks, counters: Record<string, Record<string, number>>, cause: Attempt | null }} Job
+ * @typedef {{ nodes: { jobs?: { slots: number | null, busy_slots: number, running: number, submitted: number } }[] }} Cluster
+ */
+
+/** @type {Record<string, string>} */
+const TONES = { succeeded: "good", failed: "bad", aborting: "warn", killed: "warn" };
+/** @type {Record<string, string>} */
+const COLOURS = {
+  map: "--t0", reduce: "--t2", "run again": "--line0", backup: "--line3", "output lost": "--t1", "failed or lost": "--bad", stopped: "--line", "commit, cleanup": "--soft",
+};
+const [WIDTH, LEFT, TOP, ROW] = [1100, 40, 30, 22];
+/** @type {[string, (job: Job) => string | Node, string?][]} */
+const COLUMNS = [
+  ["Job", ({ id }) => make("a", { href: "#jobs", text: `Job ${id}`, click: () => choose(id) })],
+  ["Name", ({ name }) => name], ["User", ({ user }) => user],
+  ["State", ({ state }) => make("span", { class: `pill ${TONES[state] ?? ""}`, text: state })],
+  ["Maps", ({ maps }) => fraction(maps), "right"], ["Reduces", ({ reduces }) => fraction(reduces), "right"],
+  ["Submitted", (job) => clock(job.submitted_ms), "right"], ["Time", (job) => span(job.elapsed_ms), "right"], ["Output", ({ output }) => output],
+];
+
+/** The chosen job (0 follows the newest), and what is on the page. */
+const shown = { id: 0, list: "", job: "", nextLoad: 0 };
+
+/** @param {Cluster} cluster */
+export function summarize({ nodes }) {
+  const on = nodes.flatMap(({ jobs }) => (jobs && jobs.slots !== null ? [jobs] : []));
+  if (on.length === 0) return { state: "off", text: "Jobs are off.", next: "Set slots in the [jobs] table of each node." };
+  const slots = on.reduce((sum, node) => sum + (node.slots ?? 0), 0);
+  const busy = on.reduce((sum, node) => sum + node.busy_slots, 0);
+  const running = Math.max(...on.map((node) => node.running));
+  if (on.every((node) => node.submitted === 0)) return { state: "unused", text: "No job has run yet.", next: "Start one with quorate mr run." };
+  if (running === 0) return { state: "healthy", text: "No job is running." };
+  if (slots === 0) return { state: "failing", text: "Jobs are waiting for a worker.", next: "Start a node that has slots." };
+  return { state: "busy", text: `${running === 1 ? "One job uses" : `${running} jobs use`} ${busy} of ${slots} slots.` };
+}
+
+/** @param {Cluster} cluster */
+export function updatePage(cluster) {
+  const { state, text, next } = summarize(cluster);
+  const note = `${text} ${next ?? ""}`;
+  if (state === "off" || state === "unused") say(byId("jobs-note"), note);
+  else if (Date.now() >= shown.nextLoad) refresh(note);
+}
+
+/** @param {number} id */
+function choose(id) {
+  shown.id = id;
+  refresh(byId("jobs-note")?.textContent ?? "");
+  scrollTo(0, 0);
+}
+
+/** A large job takes longer to load, so it is loaded less often. @param {string} note */
+async function refresh(note) {
+  const began = Date.now();
+  shown.nextLoad = Infinity;
+  say(byId("jobs-note"), await load().then(() => note, (error) => `Cannot list the jobs: ${error.message}.`));
+  shown.nextLoad = Date.now() + Math.min(10000, 500 + 10 * (Date.now() - began));
+}
+
+/** @param {string} path */
+async function get(path) {
+  const response = await fetch(path);
+  const body = await response.json();
+  if (!response.ok) throw new Error(body.error);
+  return body;
+}
+
+async function load() {
+  /** @type {Job[]} */
+  const jobs = (await get("/jobs")).reverse();
+  const job = jobs.find(({ id }) => id === shown.id) ?? jobs[0];
+  const now = { list: JSON.stringify(jobs), job: JSON.stringify(job) };
+  if (now.list !== shown.list) fillTable(byId("jobs-list"), COLUMNS, jobs, "No job has run yet.");
+  if (job && now.job !== shown.job) showJob(await get(`/jobs/${job.id}/attempts`), await get(`/jobs/${job.id}`));
+  Object.assign(shown, now);
+}
+
+/** @param {Tasks} tasks */
+function fraction({ done, total }) {
+  return `${whole(done)} of ${whole(total)}`;
+}
+
+/** @param {Attempt[]} attempts @param {Job} job */
+function showJob(attempts, job) {
+  byId("jobs-detail")?.removeAttribute("hidden");
+  say(byId("jobs-title"), `Job ${job.id}${job.name && `: ${job.name}`}`);
+  say(byId("jobs-facts"), `${fraction(job.maps)} maps and ${fraction(job.reduces)} reduces in ${span(job.elapsed_ms)}; ${job.state}. Each bar is an attempt, and links to its log.`);
+  const failure = job.cause ? [make("p", { text: describe(job.cause) }), make("pre", { class: "scroll", text: job.cause.failure?.stderr ?? "" })] : [];
+  byId("jobs-failure")?.replaceChildren(...failure);
+  byId("jobs-timeline")?.replaceChildren(timeline(job, attempts));
+  const counters = Object.entries(job.counters).flatMap(([group, all]) => Object.entries(all).map(([name, value]) => [group, name, whole(value)]));
+  /** @type {[string, (row: string[]) => string, string?][]} */
+  const columns = [["Group", (row) => row[0]], ["Counter", (row) => row[1]], ["Value", (row) => row[2], "right"]];
+  fillTable(byId("jobs-counters"), columns, counters, "There are no counters.");
+}
+
+/** @param {Attempt} attempt */
+function describe({ id, node, state, input, failure }) {
+  return `${id} on n${node}${input && `, reading ${input}`}: ${failure?.message ?? state.replace("_", " ")}`;
+}
+
+/** @param {Attempt} attempt */
+function category({ id, state, is_backup }) {
+  const kind = id.split("-")[1];
+  if (state === "failed" || state === "lost") return "failed or lost";
+  if (state === "stopped" || state === "output_lost") return state.replace("_", " ");
+  if (!id.endsWith(".0")) return is_backup ? "backup" : "run again";
+  return kind in COLOURS ? kind : "commit, cleanup";
+}
+
+/** Puts each attempt into the first row of its node that is free. @param {Attempt[]} attempts */
+function rowsOf(attempts) {
+  /** @type {Attempt[][]} */
+  const rows = [];
+  for (const attempt of [...attempts].sort((a, b) => a.node - b.node || a.started_ms - b.started_ms)) {
+    const free = rows.find((row) => row[0].node === attempt.node && (row.at(-1)?.ended_ms ?? Infinity) <= attempt.started_ms);
+    if (free) free.push(attempt);
+    else rows.push([attempt]);
+  }
+  return rows;
+}
+
+/** @param {number} x @param {number} y @param {string} text */
+function label(x, y, text, anchor = "start") {
+  return draw("text", { x, y, text, fill: "var(--soft)", "font-size": 12, "text-anchor": anchor });
+}
+
+/** @param {Job} job @param {Attempt[]} attempts */
+function timeline(job, attempts) {
+  const rows = rowsOf(attempts);
+  const [end, bottom] = [Math.max(job.elapsed_ms, 10), TOP + rows.length * ROW];
+  const x = (/** @type {number} */ ms) => LEFT + (ms / end) * (WIDTH - 2 * LEFT);
+  const picture = draw("svg", { viewBox: `0 0 ${WIDTH} ${bottom + 24}`, role: "group", "aria-label": "Attempts by node and time" });
+  Object.entries(COLOURS).forEach(([name, colour], at) => {
+    picture.append(draw("rect", { x: LEFT + at * 120, y: 4, width: 12, height: 12, rx: 2, fill: `var(${colour})` }), label(LEFT + at * 120 + 17, 14, name));
+  });
+  const step = [1, 2, 5, 10].map((digit) => digit * 10 ** Math.floor(Math.log10(end / 10))).find((ms) => end / ms <= 10) ?? end;
+  for (let ms = 0; ms <= end; ms += step) {
+    picture.append(draw("path", { d: `M${x(ms)} ${TOP}V${bottom}`, stroke: "var(--line)" }), label(x(ms), bottom + 16, `${ms / 1000} s`, "middle"));
+  }
+  rows.forEach((row, at) => {
+    const y = TOP + at * ROW;
+    if (rows[at - 1]?.[0].node !== row[0].node) picture.append(label(0, y + 14, `n${row[0].node}`));
+    for (const attempt of row) {
+      const width = Math.max(1, x(attempt.ended_ms ?? end) - x(attempt.started_ms) - 1);
+      const bar = draw("rect", { x: x(attempt.started_ms), y, width, height: ROW - 4, rx: 2, fill: `var(${COLOURS[category(attempt)]})` });
+      picture.append(draw("a", { href: `/jobs/${job.id}/logs/${attempt.id}`, tabindex: attempt.failure ? 0 : -1 }, draw("title", { text: describe(attempt) }), bar));
+    }
+  });
+  return picture;
+}

@@ -1,0 +1,25 @@
+//! MapReduce jobs: the coordinator's Raft group on the control thread, and the worker on a thread of its own.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `config` | `[jobs]` in the configuration |
+//! | `service` | starts the group |
+//! | `routes` | the HTTP API, and who may use it |
+//! | `front` | connects the routes and the worker to `quorate_jobs::Server` |
+//! | `worker/` | task processes, their limits and files, and the transfer of map output |
+//! | `sandbox` | what a task process does to confine itself |
+//! | `status` | status and metrics |
+//! | `dashboard/` | the page with jobs and their timelines |
+
+mod config;
+mod front;
+mod routes;
+mod sandbox;
+mod service;
+mod status;
+mod worker;
+
+pub use config::Config;
+pub use sandbox::enter_task;
+pub(crate) use service::JobService;
+pub use status::Status;

@@ -1,0 +1,117 @@
+//! A task process confines itself before it runs any of the job's code. Its children inherit the confinement.
+//!
+//! Landlock can only allow whole folders. To hide a path, the rules allow its siblings, and those of its ancestors.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use landlock::{
+    ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError, RulesetStatus,
+    Scope, path_beneath_rules,
+};
+use quorate_jobs::task::TaskOrder;
+use rustix::process::{Resource, Rlimit, Signal, kill_process_group, setrlimit};
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
+use serde::{Deserialize, Serialize};
+
+/// Programs expect to write here, whatever TMPDIR says. `mrjob` has a lock file in `/tmp`.
+pub(super) const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
+/// The rest of `/dev` is hidden, because a disk's device holds the data too.
+const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
+
+/// What a task may touch. It can read everything that is not hidden.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Sandbox {
+    pub(super) hidden: Vec<PathBuf>,
+    /// Exceptions below hidden folders.
+    pub(super) readable: Vec<PathBuf>,
+    pub(super) writable: Vec<PathBuf>,
+    pub(super) allow_unconfined: bool,
+}
+
+/// Reads the node's order from stdin and confines this process. Call it before starting any thread. The process and
+/// its children are killed when the node dies.
+pub fn enter_task() -> io::Result<TaskOrder> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    let (sandbox, order): (Sandbox, TaskOrder) = serde_json::from_str(&line)?;
+    // Some containers forbid this. The node enforces the memory limit anyway.
+    _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    let status = sandbox.restrict().map_err(io::Error::other)?;
+    if status == RulesetStatus::NotEnforced && !sandbox.allow_unconfined {
+        return Err(io::Error::other(
+            "this kernel has no Landlock, so a task could read the node's data and secrets; \
+             enable Landlock (Linux 5.19 or later), or set `allow_unconfined = true` in `[jobs]`",
+        ));
+    }
+    drop_capabilities()?;
+    std::thread::Builder::new().spawn(die_with_node)?;
+    Ok(order)
+}
+
+/// The node holds the other end of stdin for as long as it lives.
+fn die_with_node() {
+    _ = io::copy(&mut io::stdin(), &mut io::sink());
+    _ = kill_process_group(rustix::process::getpid(), Signal::KILL);
+}
+
+/// Landlock has set `no_new_privs`, so even root does not get them back by starting a program.
+fn drop_capabilities() -> io::Result<()> {
+    let none = CapabilitySet::empty();
+    if capabilities(None)?.permitted != none {
+        set_capabilities(
+            None,
+            CapabilitySets { effective: none, permitted: none, inheritable: none },
+        )?;
+    }
+    Ok(())
+}
+
+impl Sandbox {
+    /// The writable folders that contain a hidden path. A task can overwrite files in them, but not read hidden ones.
+    pub(super) fn exposed(&self) -> Vec<PathBuf> {
+        let hidden = real(&self.hidden);
+        real(&self.writable).into_iter().filter(|folder| contains_any(folder, &hidden)).collect()
+    }
+
+    fn restrict(&self) -> Result<RulesetStatus, RulesetError> {
+        let (all, read) = (AccessFs::from_all(ABI::V5), AccessFs::from_read(ABI::V5));
+        let create = AccessFs::MakeReg | AccessFs::WriteFile | AccessFs::Truncate;
+        let hidden = [real(&self.hidden), vec!["/dev".into()]].concat();
+        let writable = real(&self.writable).into_iter().flat_map(|folder| around(folder, &hidden));
+        let rules = Ruleset::default()
+            .handle_access(all)?
+            .scope(Scope::Signal)?
+            .create()?
+            .add_rules(path_beneath_rules(["/"], AccessFs::ReadDir))?
+            .add_rules(path_beneath_rules(around("/".into(), &hidden), read))?
+            .add_rules(path_beneath_rules(&self.readable, read))?
+            .add_rules(path_beneath_rules(writable.chain(DEVICES.map(PathBuf::from)), all))?
+            .add_rules(path_beneath_rules(self.exposed(), create))?;
+        Ok(rules.restrict_self()?.ruleset)
+    }
+}
+
+/// The paths that exist, without symbolic links.
+fn real(paths: &[PathBuf]) -> Vec<PathBuf> {
+    paths.iter().filter_map(|path| path.canonicalize().ok()).collect()
+}
+
+fn contains_any(folder: &Path, paths: &[PathBuf]) -> bool {
+    paths.iter().any(|path| path.starts_with(folder))
+}
+
+/// The largest parts of `root` that contain nothing hidden. A rule for a link would apply to its target, so links get
+/// none.
+fn around(root: PathBuf, hidden: &[PathBuf]) -> Vec<PathBuf> {
+    if hidden.contains(&root) {
+        return Vec::new();
+    }
+    if !contains_any(&root, hidden) {
+        return vec![root];
+    }
+    let entries = std::fs::read_dir(root).into_iter().flatten().flatten();
+    let entries = entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()));
+    entries.flat_map(|entry| around(entry.path(), hidden)).collect()
+}

@@ -1,0 +1,40 @@
+//! The job service in `/status` and `/metrics`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::Metrics;
+
+/// The jobs of the cluster, and this node's part in them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// This node's slots; `None` if the service is off.
+    pub slots: Option<u32>,
+    /// The slots with a task process.
+    pub busy_slots: u32,
+    /// Jobs that have not ended.
+    pub running: u64,
+    /// Jobs that were ever submitted.
+    pub submitted: u64,
+    /// Jobs that have ever failed.
+    pub failed: u64,
+}
+
+impl Status {
+    pub(super) fn add_metrics(&self, metrics: &mut Metrics) {
+        let Some(slots) = self.slots else { return };
+        metrics.gauge("quorate_jobs_slots", "Task slots of this node.", slots);
+        metrics.gauge("quorate_jobs_busy_slots", "Slots with a task process.", self.busy_slots);
+        metrics.gauge("quorate_jobs_running", "Jobs that have not ended.", self.running);
+        metrics.counter(
+            "quorate_jobs_submitted_total",
+            "Jobs submitted to the cluster.",
+            self.submitted,
+        );
+        metrics.counter(
+            "quorate_jobs_failed_total",
+            "Jobs of the cluster that failed.",
+            self.failed,
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! Carries out the service's actions, and reports what becomes of them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_jobs::api::TaskFailure;
+use quorate_jobs::task::{Assignment, Segment, TaskOrder};
+use quorate_jobs::{Action, AttemptId, Ending, Event, Request};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::folders::discard;
+use super::process::Process;
+use super::setup::Setup;
+use super::transfer::{FetchError, fetch_segments};
+
+/// What a reduce has fetched, and its last fetch from each node.
+#[derive(Default)]
+struct Input {
+    segments: Vec<Segment>,
+    fetches: BTreeMap<u64, JoinHandle<()>>,
+}
+
+pub(super) struct Attempts {
+    setup: Arc<Setup>,
+    events: mpsc::UnboundedSender<Request>,
+    inputs: RefCell<BTreeMap<AttemptId, Input>>,
+    /// The signal that stops each process.
+    stops: RefCell<BTreeMap<AttemptId, Rc<Notify>>>,
+}
+
+pub(super) fn failed(message: impl Into<String>) -> Event {
+    Event::Ended(Ending::Failed(TaskFailure::new(message)))
+}
+
+impl Attempts {
+    pub(super) fn new(setup: Arc<Setup>, events: mpsc::UnboundedSender<Request>) -> Self {
+        Self { setup, events, inputs: RefCell::default(), stops: RefCell::default() }
+    }
+
+    pub(super) fn act(self: &Rc<Self>, action: Action) {
+        match action {
+            Action::Fetch { reduce, node, maps } => {
+                let fetch = spawn_local(self.clone().fetch(reduce, node, maps));
+                self.inputs.borrow_mut().entry(reduce).or_default().fetches.insert(node, fetch);
+            }
+            Action::Run(assignment) => {
+                let input = self.inputs.borrow_mut().remove(&assignment.id).unwrap_or_default();
+                let stop = self.stops.borrow_mut().entry(assignment.id).or_default().clone();
+                spawn_local(self.clone().run(*assignment, input.segments, stop));
+            }
+            Action::Stop(id) => self.stop(id),
+            Action::Release(job) => self.setup.folders.release(job),
+        }
+    }
+
+    fn stop(&self, id: AttemptId) {
+        if let Some(stop) = self.stops.borrow().get(&id) {
+            stop.notify_one();
+        }
+        if let Some(input) = self.inputs.borrow_mut().remove(&id) {
+            input.fetches.values().for_each(JoinHandle::abort);
+            discard(self.setup.folders.attempt(id));
+        }
+    }
+
+    fn report(&self, id: AttemptId, event: Event) {
+        // This fails only while the node stops.
+        _ = self.events.send(Request::Event(id, event));
+    }
+
+    async fn fetch(self: Rc<Self>, reduce: AttemptId, node: u64, maps: Vec<AttemptId>) {
+        let mut segments = Vec::new();
+        match fetch_segments(&self.setup, reduce, (node, maps), &mut segments).await {
+            Err(FetchError::Here(cause)) => return self.report(reduce, failed(cause)),
+            Err(FetchError::Source(error)) => {
+                tracing::info!(%reduce, node, %error, "cannot fetch map output")
+            }
+            Ok(()) => {}
+        }
+        self.report(reduce, Event::Fetched { node, count: segments.len() });
+        segments.retain(|segment| segment.length > 0);
+        self.inputs.borrow_mut().entry(reduce).or_default().segments.extend(segments);
+    }
+
+    async fn run(self: Rc<Self>, assignment: Assignment, segments: Vec<Segment>, stop: Rc<Notify>) {
+        let id = assignment.id;
+        let event = match self.execute(assignment, segments, &stop).await {
+            Ok(ending) => Event::Ended(ending),
+            Err(error) => failed(format!("node {} cannot run the task: {error}", self.setup.node)),
+        };
+        self.stops.borrow_mut().remove(&id);
+        self.report(id, event);
+        discard(self.setup.folders.attempt(id));
+    }
+
+    async fn execute(
+        &self,
+        assignment: Assignment,
+        mut segments: Vec<Segment>,
+        stop: &Notify,
+    ) -> io::Result<Ending> {
+        let (id, setup) = (assignment.id, &*self.setup);
+        let file_system = setup.file_system.as_ref().ok_or_else(|| {
+            io::Error::other(
+                "its file service is off; configure `[files]`, or set `slots = 0` in `[jobs]`",
+            )
+        })?;
+        let grant = tokio::select! {
+            grant = file_system.grant(&assignment.user) => grant?,
+            () = stop.notified() => return Ok(Ending::Stopped),
+        };
+        segments.sort_by_key(|segment| segment.map);
+        let order = TaskOrder {
+            assignment,
+            file_system: format!("http://{}", grant.address),
+            token: grant.token.clone(),
+            folder: setup.folders.attempt(id).join("work"),
+            shared: setup.folders.job(id.job).join("shared"),
+            map_output: setup.folders.attempt(id).join("output"),
+            segments,
+            memory_bytes: setup.config.task_memory_bytes,
+        };
+        Process::run(setup, &order, stop, &|share| self.report(id, Event::Progress(share))).await
+    }
+}

@@ -1,0 +1,145 @@
+//! The worker's thread. It starts with its first order, and has the low priority that its task processes inherit.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `setup` | what the thread knows about its node |
+//! | `attempts` | carries out the service's actions |
+//! | `process` | runs one task process |
+//! | `usage` | measures memory and disk space |
+//! | `folders` | where map output and logs are kept |
+//! | `transfer` | sends those between nodes |
+
+mod attempts;
+mod folders;
+mod process;
+mod setup;
+mod transfer;
+mod usage;
+
+use std::cell::OnceCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_jobs::{Action, AttemptId, Request};
+use quorate_roster::Roster;
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+use crate::channel::Detached;
+use crate::inbox::Door;
+use crate::node::ServeError;
+use crate::services::Starting;
+use attempts::Attempts;
+pub(super) use setup::LANE;
+use setup::Setup;
+
+/// Work for the thread. Its amount is bounded by the cluster's slots.
+pub(super) enum Order {
+    Act(Action),
+    /// Answer another node.
+    Serve(Box<Detached>),
+    Log(LogRequest),
+}
+
+/// Asks for the log of an attempt that ran on `node`.
+pub(super) struct LogRequest {
+    pub(super) id: AttemptId,
+    pub(super) node: u64,
+    pub(super) answer: oneshot::Sender<io::Result<Vec<u8>>>,
+}
+
+/// The control thread's way to the worker.
+pub(super) struct WorkerThread {
+    setup: Arc<Setup>,
+    door: Door<Request>,
+    orders: OnceCell<mpsc::UnboundedSender<Order>>,
+}
+
+impl WorkerThread {
+    pub(super) fn new(
+        node: &Starting<'_>,
+        session: u64,
+        door: Door<Request>,
+    ) -> Result<Self, ServeError> {
+        Ok(Self { setup: Arc::new(Setup::new(node, session)?), door, orders: OnceCell::new() })
+    }
+
+    pub(super) fn set_members(&self, roster: &Roster) {
+        self.setup.roster.send_replace(roster.clone());
+    }
+
+    /// If the thread could not start, attempts fail, and run on other nodes.
+    pub(super) fn order(&self, order: Order) {
+        let Err(unsent) = self.orders.get_or_init(|| self.start()).send(order) else { return };
+        let id = match unsent.0 {
+            Order::Act(Action::Run(assignment)) => assignment.id,
+            Order::Act(Action::Fetch { reduce: id, .. } | Action::Stop(id)) => id,
+            _ => return,
+        };
+        self.door.push(Request::Event(
+            id,
+            attempts::failed("the node's worker has stopped; see its log"),
+        ));
+    }
+
+    fn start(&self) -> mpsc::UnboundedSender<Order> {
+        let (sender, orders) = mpsc::unbounded_channel();
+        let (events, mut reported) = mpsc::unbounded_channel();
+        let (setup, door) = (self.setup.clone(), self.door.clone());
+        spawn_local(async move {
+            while let Some(event) = reported.recv().await {
+                door.push(event);
+            }
+        });
+        let (ready, is_ready) = std::sync::mpsc::channel();
+        let thread = std::thread::Builder::new().name("jobs".into()).spawn(move || {
+            let runtime =
+                Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
+            _ = ready.send(());
+            runtime.block_on(work(setup, orders, events));
+            io::Result::Ok(())
+        });
+        if is_ready.recv().is_err() {
+            let error = thread.and_then(|thread| thread.join().unwrap_or(Ok(()))).err();
+            tracing::error!(
+                ?error,
+                "cannot start the worker for jobs; fix the cause and restart the node"
+            );
+        }
+        sender
+    }
+}
+
+async fn work(
+    setup: Arc<Setup>,
+    mut orders: mpsc::UnboundedReceiver<Order>,
+    events: mpsc::UnboundedSender<Request>,
+) {
+    // On Linux this concerns only the calling thread. It fails if the node's priority is lower still.
+    _ = rustix::process::setpriority_process(None, setup.config.task_nice.into());
+    for folder in setup.sandbox.exposed() {
+        tracing::warn!(
+            ?folder,
+            "tasks can overwrite the node's data or secrets in this folder; move them elsewhere"
+        );
+    }
+    let attempts = Rc::new(Attempts::new(setup.clone(), events));
+    while let Some(order) = orders.recv().await {
+        let setup = setup.clone();
+        match order {
+            Order::Act(action) => attempts.act(action),
+            Order::Serve(channel) => drop(spawn_local(async move {
+                if let Err(error) = transfer::serve(&setup, *channel).await {
+                    tracing::debug!(%error, "did not send map output or a log");
+                }
+            })),
+            Order::Log(LogRequest { id, node, answer }) => {
+                spawn_local(
+                    async move { answer.send(transfer::fetch_log(&setup, node, id).await) },
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Runs one task process (`quorate_jobs::task`): reads its reports and its stderr, enforces its limits, and kills its
+//! process group at the end.
+
+use std::collections::VecDeque;
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use quorate_jobs::api::TaskFailure;
+use quorate_jobs::task::{Report, TaskOrder};
+use quorate_jobs::{Ending, Kind};
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStderr, ChildStdout, Command};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::setup::Setup;
+use super::usage::{check_disk, check_memory};
+
+/// How often limits are checked, and progress and the log are passed on.
+const TICK: Duration = Duration::from_millis(200);
+/// How long a process may take to read its order.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const LOG_BYTES_MAX: usize = 256 << 10;
+const REPORT_BYTES_MAX: u64 = 4 << 20;
+
+pub(super) struct Process<'a> {
+    setup: &'a Setup,
+    order: &'a TaskOrder,
+    pid: u32,
+    started: Instant,
+    reported: Instant,
+    progress: f64,
+    record: Option<u64>,
+    log: VecDeque<u8>,
+    is_log_saved: bool,
+}
+
+impl<'a> Process<'a> {
+    pub(super) async fn run(
+        setup: &'a Setup,
+        order: &'a TaskOrder,
+        stop: &Notify,
+        progress: &dyn Fn(f64),
+    ) -> io::Result<Ending> {
+        let started = Instant::now();
+        let mut child = start(setup, order).await?;
+        let (Some(pid), Some(stdout), Some(mut stderr)) =
+            (child.id(), child.stdout.take(), child.stderr.take())
+        else {
+            unreachable!("the process has pipes, and was not waited for")
+        };
+        let mut process = Self {
+            setup,
+            order,
+            pid,
+            started,
+            reported: started,
+            progress: 0.0,
+            record: None,
+            log: VecDeque::new(),
+            is_log_saved: true,
+        };
+        let ending = tokio::select! {
+            ending = process.watch(stdout, &mut stderr, progress) => ending,
+            () = stop.notified() => Some(Ending::Stopped),
+        };
+        // The process has not been waited for, so no other group can have its number.
+        _ = Pid::from_raw(pid as i32).map(|group| kill_process_group(group, Signal::KILL));
+        let status = child.wait().await?;
+        _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
+        Ok(process.conclude(ending, status))
+    }
+
+    /// Returns `None` if the process ends without a result.
+    async fn watch(
+        &mut self,
+        stdout: ChildStdout,
+        stderr: &mut ChildStderr,
+        progress: &dyn Fn(f64),
+    ) -> Option<Ending> {
+        let mut reports = BufReader::new(stdout).take(REPORT_BYTES_MAX).lines();
+        let (mut tick, mut has_stderr) = (self.started + TICK, true);
+        loop {
+            let step = tokio::select! {
+                line = reports.next_line() => {
+                    reports.get_mut().set_limit(REPORT_BYTES_MAX);
+                    self.hear(&line.ok()??)
+                }
+                is_open = self.read_log(stderr), if has_stderr => {
+                    has_stderr = is_open;
+                    Ok(None)
+                }
+                () = sleep_until(tick) => {
+                    progress(self.progress);
+                    self.save_log();
+                    let began = Instant::now();
+                    let checked = self.check_limits();
+                    // A task with very many files is checked less often.
+                    tick = began + (20 * began.elapsed()).clamp(TICK, 10 * TICK);
+                    checked.map(|()| None)
+                }
+            };
+            if let Some(ending) = step.unwrap_or_else(|cause| Some(self.failure(cause))) {
+                return Some(ending);
+            }
+        }
+    }
+
+    fn hear(&mut self, line: &str) -> Result<Option<Ending>, String> {
+        self.reported = Instant::now();
+        match serde_json::from_str(line)
+            .map_err(|error| format!("the task's report is not valid: {error}"))?
+        {
+            Report::Progress(share) => self.progress = share,
+            Report::Record(record) => self.record = Some(record),
+            Report::Failed(failure) => return Ok(Some(Ending::Failed(failure))),
+            Report::BadSegment(map) => return Ok(Some(Ending::BadSegment(map))),
+            Report::Done { counters, partitions, is_published } => {
+                self.record = None;
+                self.keep_output(&partitions)
+                    .map_err(|error| format!("cannot keep the map's output: {error}"))?;
+                let ran_ms = self.started.elapsed().as_millis() as u64;
+                return Ok(Some(Ending::Done { counters, ran_ms, is_published }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn keep_output(&self, partitions: &[u64]) -> io::Result<()> {
+        let work = &self.order.assignment;
+        if work.id.kind != Kind::Map || work.reduces == 0 {
+            return Ok(());
+        }
+        if partitions.len() != work.reduces as usize {
+            return Err(io::Error::other("it does not have one partition for each reduce"));
+        }
+        self.setup.folders.keep_output(work.id, &self.order.map_output, partitions)
+    }
+
+    fn check_limits(&mut self) -> Result<(), String> {
+        let work = &self.order.assignment;
+        let limit = Duration::from_millis(work.timeout_ms);
+        if !limit.is_zero() && self.reported.elapsed() > limit {
+            return Err(format!(
+                "the task made no progress for {limit:?}, which is the job's task timeout"
+            ));
+        }
+        check_memory(self.setup, self.pid)?;
+        // A full disk is no reason to skip a record.
+        check_disk(self.setup, &self.setup.folders.attempt(work.id), 0)
+            .inspect_err(|_| self.record = None)
+    }
+
+    /// Returns false at the end of stderr.
+    async fn read_log(&mut self, stderr: &mut ChildStderr) -> bool {
+        let mut piece = [0; 8 << 10];
+        let count = stderr.read(&mut piece).await.unwrap_or(0);
+        self.log.drain(..(self.log.len() + count).saturating_sub(LOG_BYTES_MAX));
+        self.log.extend(&piece[..count]);
+        self.is_log_saved &= count == 0;
+        count > 0
+    }
+
+    fn save_log(&mut self) {
+        if !self.is_log_saved {
+            let id = self.order.assignment.id;
+            self.is_log_saved =
+                self.setup.folders.write_log(id, self.log.make_contiguous()).is_ok();
+        }
+    }
+
+    fn failure(&self, cause: String) -> Ending {
+        Ending::Failed(TaskFailure { record: self.record, ..TaskFailure::new(cause) })
+    }
+
+    fn conclude(mut self, ending: Option<Ending>, status: ExitStatus) -> Ending {
+        self.save_log();
+        let mut ending = ending.unwrap_or_else(|| {
+            self.failure(format!("the task's process ended without a result ({status})"))
+        });
+        if let Ending::Failed(failure) = &mut ending {
+            failure.stderr = String::from_utf8_lossy(self.log.make_contiguous()).into();
+        }
+        ending
+    }
+}
+
+async fn start(setup: &Setup, order: &TaskOrder) -> io::Result<Child> {
+    let (id, mut sandbox) = (order.assignment.id, setup.sandbox.clone());
+    sandbox.readable.push(setup.folders.job(id.job));
+    sandbox.writable.extend([setup.folders.attempt(id), order.shared.clone()]);
+    let line = serde_json::to_string(&(sandbox, order))? + "\n";
+    std::fs::create_dir_all(&order.folder)?;
+    std::fs::create_dir_all(&order.shared)?;
+    let mut child = command(order).spawn()?;
+    if let Some(stdin) = &mut child.stdin {
+        // If the process has died, its exit status and stderr say more than a broken pipe.
+        _ = timeout(START_TIMEOUT, stdin.write_all(line.as_bytes())).await?;
+    }
+    Ok(child)
+}
+
+/// Runs the node's own build, even if an upgrade has replaced the file. The node's environment may hold secrets.
+fn command(order: &TaskOrder) -> Command {
+    let is_public = |name: &str| ["PATH", "LANG", "TZ"].contains(&name) || name.starts_with("LC_");
+    let mut command = Command::new("/proc/self/exe");
+    command
+        .arg0("quorate")
+        .arg("mr-task")
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_public)))
+        .envs([("HOME", &order.folder), ("TMPDIR", &order.folder)])
+        .current_dir(&order.folder)
+        .process_group(0)
+        .kill_on_drop(true)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    command
+}

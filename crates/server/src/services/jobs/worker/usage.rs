@@ -1,0 +1,61 @@
+//! Measures what an attempt uses. Sampling needs no privileges, unlike control groups, and does not break runtimes that
+//! reserve much address space, unlike `RLIMIT_AS`.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::folders::{entries, walk};
+use super::setup::Setup;
+
+/// Says how the processes break the memory limit, if they do.
+pub(super) fn check_memory(setup: &Setup, process: u32) -> Result<(), String> {
+    check("memory", memory_bytes(process), setup.config.task_memory_bytes)
+}
+
+/// Says how the files in a folder, and `more` bytes, break a limit on disk space, if they do.
+pub(super) fn check_disk(setup: &Setup, folder: &Path, more: u64) -> Result<(), String> {
+    let mut used = more;
+    walk(folder, |_, file| used = used.saturating_add(file.blocks() * 512));
+    check("disk", used, setup.config.task_disk_bytes)?;
+    let free = rustix::fs::statvfs(folder).map_or(u64::MAX, |disk| disk.f_bavail * disk.f_frsize);
+    // Tasks without sizeable files go on. Among them are the cleanups.
+    if used > 1 << 20 && free.saturating_sub(more) < setup.free_bytes_min {
+        return Err(format!(
+            "the disk of node {} is nearly full, with {} MiB free",
+            setup.node,
+            free >> 20
+        ));
+    }
+    Ok(())
+}
+
+fn check(what: &str, used: u64, limit: u64) -> Result<(), String> {
+    if used <= limit {
+        return Ok(());
+    }
+    let (used, limit) = (used.div_ceil(1 << 20), limit >> 20);
+    Err(format!(
+        "the task needed {used} MiB of {what}, and `task_{what}_bytes` of `[jobs]` allows {limit} MiB"
+    ))
+}
+
+/// The resident memory of a process and its descendants, without mapped files.
+fn memory_bytes(root: u32) -> u64 {
+    let (mut processes, mut pages) = (vec![u64::from(root)], 0);
+    while let Some(process) = processes.pop() {
+        let folder = PathBuf::from(format!("/proc/{process}"));
+        if let [_, resident, mapped, ..] = numbers(&folder.join("statm"))[..] {
+            pages += resident.saturating_sub(mapped);
+        }
+        let threads = entries(&folder.join("task"));
+        processes.extend(threads.flat_map(|thread| numbers(&thread.path().join("children"))));
+    }
+    pages * rustix::param::page_size() as u64
+}
+
+/// The numbers in a file; none if its process has ended.
+fn numbers(path: &Path) -> Vec<u64> {
+    let text = fs::read_to_string(path).unwrap_or_default();
+    text.split_whitespace().filter_map(|word| word.parse().ok()).collect()
+}
