@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_scenarios::{
-    RunOptions, Situation, chain, kv, labs, lessons, raft, roster, together, views, zk,
+    RunOptions, Situation, chain, jobs, kv, labs, lessons, raft, roster, together, views, zk,
 };
 
 use crate::failure::{Done, Failure, tell};
@@ -43,6 +43,10 @@ pub(crate) enum Sim {
     Redis(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
     Together(Storm),
+    /// Test MapReduce jobs under faults for exact output and counters
+    Jobs(Storm),
+    /// Run the tests from the MIT 6.824 MapReduce lab (1), and the experiments of the MapReduce paper
+    JobsLab(Catalogue),
     /// Run the public tests from the MIT 6.824 Raft labs (2A to 2D) with their original limits
     Lab(Catalogue),
     /// Run the public tests from the MIT 6.824 key-value labs (3A and 3B)
@@ -119,6 +123,8 @@ impl Sim {
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
             Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
             Self::Together(storm) => storm.run(together::NAME, None, &together::run),
+            Self::Jobs(storm) => storm.run(jobs::NAME, None, &jobs::run),
+            Self::JobsLab(tests) => tests.run(jobs::labs::NAME, jobs::labs::CATALOGUE),
             Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),
             Self::Lab(tests) => tests.run(labs::NAME, labs::CATALOGUE),
             Self::Lesson(tests) => tests.run(lessons::NAME, lessons::CATALOGUE),

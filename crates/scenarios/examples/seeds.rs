@@ -8,7 +8,7 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Report, RunOptions, Situations, Summary, Test, TraceHash, chain, kv, labs, lessons, raft,
+    Report, RunOptions, Situations, Summary, Test, TraceHash, chain, jobs, kv, labs, lessons, raft,
     roster, together, views, zk,
 };
 
@@ -53,10 +53,14 @@ fn main() -> ExitCode {
 
 fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Report>> {
     let options = RunOptions::default();
+    if let Some(lab) = jobs::labs::CATALOGUE.iter().find(|lab| lab.name() == scenario) {
+        return lab.run(seed, &options);
+    }
     match scenario {
         chain::NAME => chain::run(seed, &options),
         chain::redis::NAME => chain::redis::run(seed, &options),
         kv::NAME => kv::run(seed, &options),
+        jobs::NAME => jobs::run(seed, &options),
         raft::NAME => raft::run_over(nodes, seed, &options),
         roster::NAME => roster::run(seed, &options),
         roster::UPGRADE => roster::run_upgrade(seed, &options),

@@ -11,6 +11,7 @@
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
+//! | [`jobs`] | MapReduce jobs under all faults, MIT 6.824 lab 1, and the paper's experiments |
 //! | [`together`] | the system group, coordination and key/value on the same servers, with one log for all |
 //! | [`kv::labs`] | every test of MIT 6.824 lab 3, under its own name |
 //!
@@ -20,6 +21,7 @@
 //! shrunk.
 
 pub mod chain;
+pub mod jobs;
 mod judged;
 pub mod kv;
 pub mod labs;

@@ -1,0 +1,290 @@
+//! The tests of MIT 6.824 lab 1 under their own names, and the experiments of the MapReduce paper (section 5) in virtual
+//! time. `rig` checks the output and the counters of every job. A trace shows the measured figures.
+
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_jobs::Kind;
+use quorate_jobs::api::{AttemptState, AttemptStatus, JobStatus};
+use quorate_sim::WorldOptions;
+
+use super::program::Program;
+use super::rig::Rig;
+use crate::{Failure, Report, RunOptions, Summary, Test, guarded};
+
+/// The catalogue's name.
+pub const NAME: &str = "jobs-lab";
+
+type Outcome = Result<(), Failure>;
+
+/// A test: its name, the slots of each node, and its steps. Node 1 leads at the start.
+pub struct Lab(&'static str, &'static [u32], fn(&mut Rig) -> Outcome);
+
+const TWO: &[u32] = &[0, 1, 1];
+const THREE: &[u32] = &[1; 3];
+const NINE: &[u32] = &[1; 9];
+
+/// All tests.
+pub const CATALOGUE: &[Lab] = &[
+    Lab("wc", THREE, |rig| rig.job(lab((50, 300))).map(drop)),
+    Lab("indexer", TWO, |rig| rig.job(Program { is_indexer: true, ..lab((50, 300)) }).map(drop)),
+    Lab("map-parallelism", TWO, |rig| parallelism(rig, Kind::Map)),
+    Lab("reduce-parallelism", TWO, |rig| parallelism(rig, Kind::Reduce)),
+    Lab("job-count", &[0, 1, 1, 1, 1], job_count),
+    Lab("early-exit", THREE, early_exit),
+    Lab("crash", &[0, 1, 1, 1, 1], crash),
+    Lab("locality", NINE, locality),
+    Lab("killed-worker", NINE, killed_worker),
+    Lab("slow-worker", NINE, slow_worker),
+    Lab("killed-leader", &[0, 2, 2], killed_leader),
+    Lab("paused-worker", THREE, paused_worker),
+    Lab("lost-map-output", THREE, lost_map_output),
+    Lab("failing-node", THREE, failing_node),
+    Lab("blocked-shuffle", THREE, blocked_shuffle),
+    Lab("fair-share", THREE, fair_share),
+    Lab("ten-thousand-maps", &[32; 3], ten_thousand_maps),
+];
+
+impl Test for Lab {
+    fn name(&self) -> &'static str {
+        self.0
+    }
+
+    fn run(&self, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+        let Self(name, slots, test) = self;
+        let options = WorldOptions { trace: options.trace, ..WorldOptions::default() };
+        let mut rig = Rig::new(seed, options, slots.to_vec());
+        guarded(|| rig.let_first_lead().and_then(|()| test(&mut rig))).map_err(|failure| {
+            Report::of(
+                format!("{NAME} --name {name}"),
+                seed,
+                format!("slots {slots:?}"),
+                failure,
+                &rig.world,
+            )
+        })?;
+        Ok(Summary::of(seed, &rig.world))
+    }
+}
+
+impl Rig {
+    fn let_first_lead(&mut self) -> Outcome {
+        self.run_for(3_000)?;
+        if let Some(leader) = self.world.leader().filter(|leader| *leader != NodeId(1)) {
+            self.world.transfer(leader, Some(NodeId(1)))?;
+        }
+        self.wait("the first node leads", |rig| rig.world.leader() == Some(NodeId(1)))
+    }
+
+    fn begin(&mut self, program: Program) {
+        self.submit(program, self.world.now(), None);
+    }
+
+    fn job(&mut self, program: Program) -> Result<JobStatus, Failure> {
+        self.begin(program);
+        self.finish()
+    }
+
+    fn reach(&mut self, kind: Kind) -> Outcome {
+        self.wait("every job ends", |rig| rig.hosts.running(kind) > 0)
+    }
+
+    /// Kills a node, and restarts it a second later.
+    fn bounce(&mut self, node: NodeId) -> Outcome {
+        self.world.crash(node, true);
+        self.run_for(1_000)?;
+        self.world.restart(node);
+        Ok(())
+    }
+
+    fn count(&self, job: &JobStatus, counts: impl Fn(&AttemptStatus) -> bool) -> u64 {
+        self.attempts(job.id).into_iter().filter(counts).count() as u64
+    }
+
+    /// Notes a figure in the trace, and fails unless the property holds.
+    fn expect(&mut self, property: &str, holds: bool, figure: String) -> Outcome {
+        self.world.say(None, || format!("{property}: {figure}"));
+        if holds { Ok(()) } else { Err(Failure::safety(property, figure)) }
+    }
+
+    /// Checks how much longer than `base_ms` a job took, in percent.
+    fn expect_cost(
+        &mut self,
+        property: &str,
+        job: &JobStatus,
+        base_ms: u64,
+        holds: fn(f64) -> bool,
+    ) -> Outcome {
+        let cost = 100.0 * (job.elapsed_ms as f64 / base_ms as f64 - 1.0);
+        self.expect(
+            property,
+            holds(cost),
+            format!("{} ms against {base_ms} ms, {cost:+.1} %", job.elapsed_ms),
+        )
+    }
+
+    fn expect_single_attempts(&mut self, job: &JobStatus) -> Outcome {
+        let again = self.count(job, |attempt| attempt.id.number > 0);
+        self.expect("no task runs twice", again == 0, format!("{again} further attempts"))
+    }
+}
+
+/// The lab's jobs have eight input files and ten reduces, and report no progress.
+fn lab(task_ms: (u64, u64)) -> Program {
+    Program { is_silent: true, ..Program::new(8, 10, task_ms) }
+}
+
+/// Like the paper's sort, it has about eight maps for each worker, and spends most of its time on reduces.
+fn sort() -> Program {
+    Program::new(72, 108, (800, 1_200))
+}
+
+fn parallelism(rig: &mut Rig, kind: Kind) -> Outcome {
+    rig.job(lab((1_000, 1_000)))?;
+    let peak = rig.hosts.peaks[&kind];
+    rig.expect("workers run in parallel", peak == 2, format!("{peak} at once"))
+}
+
+fn job_count(rig: &mut Rig) -> Outcome {
+    let late = [NodeId(4), NodeId(5)];
+    late.into_iter().for_each(|node| rig.world.crash(node, true));
+    rig.begin(lab((2_000, 5_000)));
+    rig.run_for(4_000)?;
+    late.into_iter().for_each(|node| rig.world.restart(node));
+    let job = rig.finish()?;
+    rig.expect_single_attempts(&job)
+}
+
+/// The output is complete when the client hears of the end, and does not change afterwards.
+fn early_exit(rig: &mut Rig) -> Outcome {
+    rig.begin(lab((10, 3_000)));
+    rig.wait("every job ends", |rig| rig.is_done())?;
+    let first = rig.hosts.folders[&1].published.clone();
+    rig.run_for(5_000)?;
+    let folder = &rig.hosts.folders[&1];
+    let is_same = folder.published == first && folder.temporary.is_empty();
+    rig.expect("exact output", is_same, "compared five seconds after the end".into())
+}
+
+fn crash(rig: &mut Rig) -> Outcome {
+    rig.begin(lab((50, 300)).unreliable(333_000));
+    for _ in 0..10 {
+        let node = rig.any_node();
+        rig.run_for(1_500)?;
+        rig.bounce(node)?;
+    }
+    rig.finish().map(drop)
+}
+
+fn locality(rig: &mut Rig) -> Outcome {
+    let job = rig.job(Program::new(200, 0, (50, 150)))?;
+    let local = rig.count(&job, |attempt| attempt.is_local);
+    rig.expect("maps run near their input", local >= 180, format!("{local} of 200"))
+}
+
+/// As in the paper, the worker's process is killed and started again. The seed chooses the moment.
+fn killed_worker(rig: &mut Rig) -> Outcome {
+    let base_ms = rig.job(sort())?.elapsed_ms;
+    rig.begin(sort());
+    let moment = rig.random.below(base_ms * 9 / 10);
+    rig.run_for(moment)?;
+    rig.bounce(NodeId(5))?;
+    let job = rig.finish()?;
+    rig.expect_cost("a killed worker costs little", &job, base_ms, |cost| cost <= 10.0)
+}
+
+fn slow_worker(rig: &mut Rig) -> Outcome {
+    let mut program = sort();
+    let base_ms = rig.job(program.clone())?.elapsed_ms;
+    rig.hosts.slow = Some(5);
+    let with = rig.job(program.clone())?;
+    rig.expect_cost("a slow worker costs little", &with, base_ms, |cost| cost <= 25.0)?;
+    (program.policy.map.backups, program.policy.reduce.backups) = (false, false);
+    let without = rig.job(program)?;
+    rig.expect_cost("backups make the difference", &without, with.elapsed_ms, |cost| cost >= 30.0)
+}
+
+fn killed_leader(rig: &mut Rig) -> Outcome {
+    let program = Program::new(16, 8, (500, 500));
+    let base_ms = rig.job(program.clone())?.elapsed_ms;
+    for (kind, within_ms) in [(Kind::Map, 2_000), (Kind::Reduce, 1_000), (Kind::Commit, 2)] {
+        let began = rig.world.now();
+        rig.begin(program.clone());
+        rig.reach(kind)?;
+        let moment = rig.random.below(within_ms);
+        rig.run_for(moment)?;
+        rig.world.crash(NodeId(1), true);
+        rig.wait("every job ends", |rig| rig.world.up().all(|it| it.machine().unfinished() == 0))?;
+        // The leaders' clocks differ, so the job's own time is of no use.
+        let lost = (rig.world.now().since(began).as_millis() as u64).saturating_sub(base_ms);
+        rig.world.restart(NodeId(1));
+        let job = rig.finish()?;
+        rig.expect_single_attempts(&job)?;
+        rig.expect(
+            "a new leader goes on",
+            lost < 1_000,
+            format!("{lost} ms lost in a {}", kind.name()),
+        )?;
+        rig.let_first_lead()?;
+    }
+    Ok(())
+}
+
+/// The job ends without the worker, whose attempt finishes unseen and is reported too late.
+fn paused_worker(rig: &mut Rig) -> Outcome {
+    rig.begin(lab((300, 600)));
+    rig.run_for(800)?;
+    rig.world.pause(NodeId(2), Duration::from_secs(30));
+    let ms = rig.finish()?.elapsed_ms;
+    rig.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
+}
+
+/// A live worker loses its files while reduces hold all slots.
+fn lost_map_output(rig: &mut Rig) -> Outcome {
+    rig.begin(lab((300, 300)));
+    rig.reach(Kind::Reduce)?;
+    let deleted = std::mem::take(&mut rig.hosts.host(2).outputs).len() as u64;
+    let job = rig.finish()?;
+    let again = rig.count(&job, |attempt| attempt.id.number > 0);
+    rig.expect("only lost maps run again", again == deleted, format!("{again} for {deleted} lost"))
+}
+
+fn failing_node(rig: &mut Rig) -> Outcome {
+    rig.hosts.broken = Some(2);
+    let job = rig.job(Program::new(30, 4, (200, 400)))?;
+    let failed = rig.count(&job, |attempt| attempt.state == AttemptState::Failed);
+    rig.expect("a failing node is left out", failed == 3, format!("{failed} failures"))
+}
+
+/// One node's reduces blame the map output of all others.
+fn blocked_shuffle(rig: &mut Rig) -> Outcome {
+    rig.hosts.walled = Some(2);
+    rig.job(lab((50, 300))).map(drop)
+}
+
+fn fair_share(rig: &mut Rig) -> Outcome {
+    rig.begin(Program::new(100, 0, (400, 600)));
+    rig.run_for(1_000)?;
+    let ms = rig.job(Program::new(2, 1, (50, 50)))?.elapsed_ms;
+    rig.expect("a small job does not wait for a large one", ms < 2_000, format!("it took {ms} ms"))
+}
+
+/// Compares with workers that never wait for the coordinator.
+fn ten_thousand_maps(rig: &mut Rig) -> Outcome {
+    let job = rig.job(Program { is_silent: true, ..Program::new(10_000, 4, (800, 1_200)) })?;
+    let ideal_ms = 10_000 * 1_000 / 96 + 1_000;
+    rig.expect_cost("the coordinator keeps up", &job, ideal_ms, |cost| cost <= 5.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// MR-6, MR-11. The last test is too large for a debug build.
+    #[test]
+    fn the_lab_and_the_experiments_pass() {
+        for lab in &CATALOGUE[..CATALOGUE.len() - 1] {
+            lab.run(1, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Several jobs at once, while nodes crash, pause and lose each other, tasks crash and hang, map output is damaged, and
+//! users kill jobs. Every job must end, with exactly the sequential output or with none.
+
+use std::time::Duration;
+
+use quorate_contracts::{Random, Time};
+use quorate_sim::MessageFault;
+
+use super::program::{Program, RECORDS};
+use super::rig::Rig;
+use crate::raft::STORM;
+use crate::raft::plan::{Deed, Planned};
+use crate::raft::weather::Weather;
+use crate::script::{self, Keep, Script, Scripted};
+use crate::{Failure, Report, RunOptions, Summary};
+
+/// The scenario's name.
+pub const NAME: &str = "jobs";
+
+const JOBS: usize = 6;
+
+/// Runs one seed, shrinking any failure if `options` allows it.
+pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    script::run(Script::draw(NAME.to_string(), seed, weather), options, Storm::new)
+}
+
+struct Storm {
+    script: Script,
+    rig: Rig,
+}
+
+/// `ppm` in one of three draws, and otherwise 0.
+fn sometimes(random: &mut Random, ppm: u32) -> u32 {
+    if random.below(3) == 0 { ppm } else { 0 }
+}
+
+fn draw_program(random: &mut Random) -> Program {
+    let (maps, reduces) = (random.between(1, 12), random.below(8) as u32);
+    let task_ms = (5, random.between(10, 800));
+    let mut program =
+        Program::new(maps as u32, reduces, task_ms).unreliable(sometimes(random, 150_000));
+    program.is_indexer = random.below(4) == 0;
+    program.damage_ppm = sometimes(random, 100_000);
+    program.commit_failure_ppm = sometimes(random, 700_000);
+    if random.below(4) == 0 {
+        program.bad_records =
+            (0..3).map(|_| (random.below(maps) as u32, random.below(RECORDS))).collect();
+        program.policy.map.skips_max = 3 - sometimes(random, 3);
+        (program.policy.map.failures_max, program.crash_ppm, program.hang_ppm) = (4, 0, 0);
+    }
+    program
+}
+
+impl Storm {
+    fn new(script: Script, keep: Keep) -> Self {
+        let mut random = Random::new(script.seed).derive("programs");
+        let slots = (0..script.weather.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
+        let mut rig = Rig::new(script.seed, script.weather.world(keep.trace), slots.collect());
+        script.prepare(keep, &mut rig.world);
+        rig.hosts.fetch_failure_ppm = sometimes(&mut random, 200_000);
+        for _ in 0..JOBS {
+            let at = Time::from_millis(random.below(STORM.as_millis() as u64 * 3 / 4));
+            let kill_at =
+                (random.below(5) == 0).then(|| at + Duration::from_millis(random.below(3_000)));
+            rig.submit(draw_program(&mut random), at, kill_at);
+        }
+        Self { script, rig }
+    }
+}
+
+impl Scripted for Storm {
+    fn run(&mut self) -> Result<(), Failure> {
+        let is_fault =
+            |it: &Planned| !matches!(it.deed, Deed::Members { .. } | Deed::Shrink { .. });
+        for planned in self.script.plan.drain(..).filter(is_fault) {
+            self.rig.run_until(planned.at)?;
+            planned.deed.harm(&mut self.rig.world, &self.script.weather)?;
+        }
+        self.rig.run_until(Time::ZERO + STORM)?;
+        self.rig.world.stop_faults();
+        self.rig.wait("every job ends", |rig| {
+            rig.world.restore_refused();
+            rig.world.ids().into_iter().for_each(|id| rig.world.restart(id));
+            rig.is_done()
+        })?;
+        self.rig.finish().map(drop)
+    }
+
+    fn now(&self) -> Time {
+        self.rig.world.now()
+    }
+
+    fn mishaps(&mut self) -> Vec<MessageFault> {
+        self.rig.world.network().recorded().to_vec()
+    }
+
+    fn history(&self) -> Option<String> {
+        None
+    }
+
+    fn summary(&self) -> Summary {
+        Summary::of(self.script.seed, &self.rig.world)
+    }
+
+    fn report(&self, failure: Failure) -> Report {
+        let setting = self.script.weather.to_string();
+        Report::of(NAME.into(), self.script.seed, setting, failure, &self.rig.world)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// MR-3, MR-4, MR-5, MR-7: a few seeds; the command line runs thousands.
+    #[test]
+    fn every_job_ends_with_exact_output_or_none() {
+        for seed in 1..=10 {
+            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        }
+    }
+}
