@@ -5,7 +5,7 @@
 //! write or read.
 
 use std::cell::RefCell;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -103,6 +103,11 @@ impl Channel {
         self.tls.is_some()
     }
 
+    /// The socket, for its options.
+    pub(crate) fn socket(&self) -> &TcpStream {
+        &self.stream
+    }
+
     /// The peer's verified certificate.
     pub(crate) fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
         let tls = self.tls.as_ref()?.borrow();
@@ -122,17 +127,22 @@ impl Channel {
     /// Reads into the buffer's spare capacity. Returns 0 at the end of the stream, or `WouldBlock`. TLS may buffer
     /// more, so wait for [`readable`](Self::readable) only after `WouldBlock`.
     pub(crate) fn try_read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return self.try_read_plain(buffer) };
+        if self.tls.is_none() {
+            return self.try_read_plain(buffer);
+        }
+        let mut plain = [0; 8 << 10];
+        let room = plain.len().min(buffer.capacity() - buffer.len());
+        let count = self.try_read_slice(&mut plain[..room])?;
+        buffer.extend_from_slice(&plain[..count]);
+        Ok(count)
+    }
+
+    fn try_read_slice(&self, out: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return self.stream.try_read(out) };
         loop {
-            let mut plain = [0; 8 << 10];
-            let room = plain.len().min(buffer.capacity() - buffer.len());
-            match tls.borrow_mut().reader().read(&mut plain[..room]) {
+            match tls.borrow_mut().reader().read(out) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                read => {
-                    let count = read?;
-                    buffer.extend_from_slice(&plain[..count]);
-                    return Ok(count);
-                }
+                read => return read,
             }
             if self.take_ciphertext()? == 0 {
                 return Ok(0);
@@ -155,11 +165,19 @@ impl Channel {
 
     /// Writes what can be written now.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return self.stream.try_write(bytes) };
+        match self.tls {
+            None => self.stream.try_write(bytes),
+            Some(_) => self.try_write_vectored(&[IoSlice::new(bytes)]),
+        }
+    }
+
+    /// Like [`Self::try_write`], for consecutive buffers.
+    pub(crate) fn try_write_vectored(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return self.stream.try_write_vectored(parts) };
         if !self.try_flush()? {
             return Err(ErrorKind::WouldBlock.into());
         }
-        let written = tls.borrow_mut().writer().write(bytes)?;
+        let written = tls.borrow_mut().writer().write_vectored(parts)?;
         self.try_flush()?;
         Ok(written)
     }
@@ -180,17 +198,15 @@ impl Channel {
 
     /// Reads until the buffer is full.
     pub(crate) async fn read_exact(&self, out: &mut [u8]) -> io::Result<()> {
-        let mut buffer = BytesMut::with_capacity(out.len());
-        while buffer.len() < out.len() {
-            let mut rest = BytesMut::with_capacity(out.len() - buffer.len());
-            match self.try_read(&mut rest) {
+        let mut filled = 0;
+        while filled < out.len() {
+            match self.try_read_slice(&mut out[filled..]) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(_) => buffer.unsplit(rest),
+                Ok(count) => filled += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable().await?,
                 Err(error) => return Err(error),
             }
         }
-        out.copy_from_slice(&buffer);
         Ok(())
     }
 

@@ -291,6 +291,11 @@ impl DataDir {
         Introduction { identity: self.identity, joined: self.joined, lane: Lane::CONTROL }
     }
 
+    /// Whether `quorate recover` has given the directory a new cluster id.
+    pub(crate) fn was_recovered(&self) -> bool {
+        self.home != self.path
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

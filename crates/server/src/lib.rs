@@ -91,6 +91,7 @@ pub use recover::{GroupStanding, RecoverError, Recovery, Survivor};
 pub use services::etcd::{
     Config as EtcdConfig, EtcdJwt, JwtError, Status as EtcdStatus, hash_password,
 };
+pub use services::files::{Config as FilesConfig, State as FilesState, Status as FilesStatus};
 pub use services::jobs::{Config as JobsConfig, Status as JobsStatus, enter_task};
 pub use services::redis::{
     CHAIN as REDIS_CHAIN, Config as RedisConfig, State as RedisState, Status as RedisStatus,

@@ -259,6 +259,9 @@ impl Survivor {
             let nonce = RequestId(life.identity.incarnation.0);
             entries.push((EntryKind::Command, replacement(node, nonce, &self.alone())));
         }
+        let commands =
+            services::ALL.iter().filter_map(|service| service.recovery_entry(group, node));
+        entries.extend(commands.map(|command| (EntryKind::Command, command)));
         // If clients remember log positions, skip past any that they may have seen.
         let of_service = services::groups().find(|of_service| of_service.id == group);
         let leap = of_service.map_or(0, |of_service| of_service.leap);

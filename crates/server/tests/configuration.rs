@@ -99,7 +99,14 @@ fn every_key_is_on_the_page_with_its_default() {
         ("[tracing]".to_owned(), taken::<TracingConfig>("otlp = \"http://a:1\"")),
         ("[etcd.jwt]".to_owned(), taken::<EtcdJwt>("algorithm = \"HS256\"")),
     ]);
-    for name in ["[zookeeper.tls]", "[etcd.tls]", "[redis.tls]", "[admin_tls]", "[metrics_tls]"] {
+    for name in [
+        "[zookeeper.tls]",
+        "[etcd.tls]",
+        "[redis.tls]",
+        "[files.tls]",
+        "[admin_tls]",
+        "[metrics_tls]",
+    ] {
         code.insert(name.to_owned(), taken::<ClientTls>(files));
     }
     for (name, defaults) in table(&Ok(ServicesConfig::default())) {

@@ -105,7 +105,11 @@ fn sha256(bytes: &[u8]) -> [u8; 32] {
 fn read(path: &Path) -> Result<Vec<Token>, ConfigError> {
     let text = fs::read_to_string(path)
         .map_err(|error| ConfigError::Unreadable { path: path.to_path_buf(), error })?;
-    let lines = text.lines().enumerate().map(|(at, line)| (at + 1, line.trim()));
+    let lines = text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .enumerate()
+        .map(|(at, line)| (at + 1, line.trim()));
     lines
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         .map(|(at, line)| {
@@ -136,7 +140,7 @@ fn token(line: &str) -> Result<Token, String> {
 
 /// The token file, reloaded on change. Removing a line revokes the token without a restart.
 #[derive(Debug)]
-struct Tokens {
+pub(crate) struct Tokens {
     path: PathBuf,
     read: Mutex<(Option<Stamp>, Arc<[Token]>)>,
 }
@@ -144,7 +148,7 @@ struct Tokens {
 type Stamp = (SystemTime, u64);
 
 impl Tokens {
-    fn open(path: &Path) -> Result<Self, ConfigError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, ConfigError> {
         let (stamp, tokens) = (stamp(path), read(path)?);
         Ok(Self { path: path.to_path_buf(), read: Mutex::new((stamp, tokens.into())) })
     }
@@ -159,7 +163,8 @@ impl Tokens {
                 Ok(tokens) => {
                     tracing::info!(
                         tokens = tokens.len(),
-                        "read the changed tokens of the admin port"
+                        file = %self.path.display(),
+                        "read the changed tokens"
                     );
                     known.1 = tokens.into();
                 }
@@ -172,7 +177,7 @@ impl Tokens {
     }
 
     /// Looks up a token's owner in constant time.
-    fn owner(&self, token: &str) -> Option<Caller> {
+    pub(crate) fn owner(&self, token: &str) -> Option<Caller> {
         let shown = sha256(token.as_bytes());
         let differs =
             |known: &[u8; 32]| known.iter().zip(shown).fold(0, |sum, (a, b)| sum | (a ^ b));
@@ -240,7 +245,7 @@ impl Access {
 }
 
 /// The request's token: a bearer token, or the Basic password with any user name.
-fn shown_token(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn shown_token(headers: &HeaderMap) -> Option<String> {
     let (scheme, value) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some(value.trim().to_owned());

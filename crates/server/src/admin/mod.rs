@@ -49,7 +49,7 @@ pub(crate) use backup::{Backups, refuse as refuse_backup};
 pub(crate) use metrics::Metrics;
 pub use status::{ClientsStatus, GroupStatus, NodeStatus, RoomName};
 
-pub(crate) use access::{Access, Caller};
+pub(crate) use access::{Access, Caller, Tokens, shown_token};
 pub use access::{AdminAccess, Role, token_line};
 pub(crate) use entrance::Peer;
 use up_to_date::Behind;

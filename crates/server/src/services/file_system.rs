@@ -31,7 +31,7 @@ pub(crate) struct Grant {
 }
 
 /// What the file service receives. An empty `user` is the superuser.
-pub(super) enum FileOrder {
+pub(crate) enum FileOrder {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
     Grant { user: String, answer: Answer<Grant> },
 }

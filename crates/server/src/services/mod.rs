@@ -3,6 +3,7 @@
 
 pub(crate) mod etcd;
 pub(crate) mod file_system;
+pub(crate) mod files;
 pub(crate) mod jobs;
 mod published;
 pub(crate) mod redis;
@@ -52,6 +53,7 @@ services! {
     #[serde(rename = "kv")]
     etcd: etcd::Etcd,
     redis: redis::Redis,
+    files: files::Files,
     jobs: jobs::JobService,
 }
 

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::pin::Pin;
 
 use axum::Router;
-use quorate_contracts::GroupId;
+use bytes::Bytes;
+use quorate_contracts::{GroupId, NodeId};
 use serde_json::Value;
 
 use super::{Opening, ServicesConfig, ServicesStatus, Start};
@@ -55,6 +56,11 @@ pub(crate) trait Service: Sync {
     /// Its Raft groups. Their state is in every backup.
     fn groups(&self) -> &'static [ServiceGroup] {
         &[]
+    }
+
+    /// A command that `quorate recover` appends to this group's log, whose end may be lost.
+    fn recovery_entry(&self, _: GroupId, _survivor: NodeId) -> Option<Bytes> {
+        None
     }
 
     /// The text to publish for a member in the member list, if any. See `published`.

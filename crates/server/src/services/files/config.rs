@@ -1,0 +1,175 @@
+//! `[files]` in the configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_files::CHUNK_BYTES_MAX;
+use quorate_webhdfs::Settings;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::Tokens;
+use crate::config::ConfigError;
+use crate::config::units::{self, KIB, bytes, ms};
+use crate::tls::ClientTls;
+
+/// This node's part in the file system. Without `listen` and `directories`, it only replicates the namespace.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// Where WebHDFS clients connect.
+    pub listen: Option<SocketAddr>,
+    /// Whether this node stores chunks.
+    pub chunkserver: bool,
+    /// One directory for chunks on each disk. The default is inside the data directory.
+    pub directories: Vec<PathBuf>,
+    /// The node's failure domain.
+    pub rack: Option<String>,
+    /// The replicas of a file whose creator names no number.
+    pub replication: u8,
+    /// With fewer working chunkservers, writes are refused.
+    pub min_replicas: u8,
+    /// The size at which a chunk is closed.
+    pub chunk_bytes: u32,
+    /// A disk with less free space takes no new chunks.
+    pub reserve_bytes: u64,
+    /// How long deleted files can be restored.
+    pub trash_ms: u64,
+    /// A chunkserver that is silent for this long has its chunks copied elsewhere.
+    pub dead_after_ms: u64,
+    /// The rate at which this node copies chunks.
+    pub repair_bytes_per_second: u64,
+    /// The rate at which this node verifies its chunks.
+    pub scrub_bytes_per_second: u64,
+    /// The pause between two passes over all chunks.
+    pub scrub_pause_ms: u64,
+    /// The limit on client connections.
+    pub connections_max: usize,
+    /// A file of tokens, as `quorate token` writes it.
+    pub tokens: Option<PathBuf>,
+    /// Whether clients on other hosts may connect without a token or a certificate.
+    pub allow_anonymous: bool,
+    /// Users who pass all permission checks. Without authentication, an empty list means everyone.
+    pub superusers: Vec<String>,
+    /// The users in each group.
+    pub groups: BTreeMap<String, Vec<String>>,
+    /// HTTPS. The common name in a client's certificate is its user.
+    pub tls: Option<ClientTls>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        let (core, settings) = (quorate_files::Config::default(), Settings::default());
+        Self {
+            listen: None,
+            chunkserver: true,
+            directories: Vec::new(),
+            rack: None,
+            replication: settings.replication as u8,
+            min_replicas: core.min_replicas,
+            chunk_bytes: core.chunk_bytes,
+            reserve_bytes: 1 << 30,
+            trash_ms: settings.trash_ms,
+            dead_after_ms: core.dead_after.as_millis() as u64,
+            repair_bytes_per_second: core.repair_rate,
+            scrub_bytes_per_second: core.scrub_rate,
+            scrub_pause_ms: core.scrub_pause.as_millis() as u64,
+            connections_max: 4096,
+            tokens: None,
+            allow_anonymous: false,
+            superusers: Vec::new(),
+            groups: BTreeMap::new(),
+            tls: None,
+        }
+    }
+}
+
+impl Config {
+    pub(super) fn is_on(&self) -> bool {
+        self.listen.is_some() || !self.directories.is_empty()
+    }
+
+    /// Where the node stores chunks.
+    pub fn chunk_directories(&self, data_dir: &Path) -> Vec<PathBuf> {
+        match self.directories[..] {
+            [] if self.is_on() && self.chunkserver => vec![home(data_dir).join("chunks")],
+            _ => self.directories.clone(),
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let distinct: BTreeSet<_> = self.directories.iter().collect();
+        let rules = [
+            (self.replication > 0, "`replication` must be at least 1"),
+            (self.min_replicas > 0, "`min_replicas` must be at least 1"),
+            (self.connections_max > 0, "`connections_max` must be at least 1"),
+            (self.chunk_bytes <= CHUNK_BYTES_MAX, "`chunk_bytes` must be at most 67108864"),
+            (distinct.len() == self.directories.len(), "`directories` names a directory twice"),
+            (self.chunkserver || distinct.is_empty(), "`directories` needs `chunkserver = true`"),
+        ];
+        if let Some((_, rule)) = rules.iter().find(|(holds, _)| !holds) {
+            return Err(ConfigError::Invalid(format!("in `[files]`, {rule}")));
+        }
+        self.tokens.as_deref().map(Tokens::open).transpose()?;
+        units::check([
+            bytes("chunk_bytes", self.chunk_bytes.into(), KIB * KIB),
+            bytes("reserve_bytes", self.reserve_bytes, 64 * KIB).or_zero(),
+            bytes("repair_bytes_per_second", self.repair_bytes_per_second, 64 * KIB),
+            bytes("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 * KIB),
+            ms("trash_ms", self.trash_ms, 1_000).or_zero(),
+            ms("dead_after_ms", self.dead_after_ms, 5_000),
+            ms("scrub_pause_ms", self.scrub_pause_ms, 1_000),
+        ])
+    }
+
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        self.tls.iter_mut().for_each(|tls| tls.resolve(directory));
+        for path in self.directories.iter_mut().chain(&mut self.tokens) {
+            *path = directory.join(&path);
+        }
+    }
+
+    pub(super) fn core(&self) -> quorate_files::Config {
+        quorate_files::Config {
+            rack: self.rack.clone().unwrap_or_default(),
+            chunk_bytes: self.chunk_bytes,
+            min_replicas: self.min_replicas,
+            reserve_bytes: self.reserve_bytes,
+            dead_after: Duration::from_millis(self.dead_after_ms),
+            repair_rate: self.repair_bytes_per_second,
+            scrub_rate: self.scrub_bytes_per_second,
+            scrub_pause: Duration::from_millis(self.scrub_pause_ms),
+            ..quorate_files::Config::default()
+        }
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        Settings { replication: self.replication.into(), trash_ms: self.trash_ms }
+    }
+}
+
+/// The service's directory inside the node's.
+pub(super) fn home(data_dir: &Path) -> PathBuf {
+    data_dir.join("files")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, complaint) in [
+            ("replication = 0", "at least 1"),
+            ("chunk_bytes = 64", "were MiB meant?"),
+            ("chunk_bytes = 134217728", "at most"),
+            ("dead_after_ms = 600", "were seconds meant?"),
+            ("directories = ['/a', '/a/']", "twice"),
+            ("directories = ['/a']\nchunkserver = false", "needs `chunkserver = true`"),
+        ] {
+            let error = toml::from_str::<Config>(text).unwrap().check().unwrap_err();
+            assert!(error.to_string().contains(complaint), "{text}: {error}");
+        }
+    }
+}

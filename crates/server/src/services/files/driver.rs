@@ -1,0 +1,114 @@
+//! The loop of the data thread. Each round gives the `DataNode` everything that has arrived, and then wakes it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_contracts::Time;
+use quorate_files::{DataNode, Input, Output, Reply, Request};
+use tokio::time::Instant;
+
+use super::disks::Disks;
+use super::hub::{Hub, Order, Orders};
+use super::links::Links;
+
+const TIDY_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) struct Driver {
+    node: DataNode,
+    hub: Rc<Hub>,
+    links: Links,
+    disks: Disks,
+    outputs: Vec<Output>,
+    now: Time,
+    tidy_at: Time,
+}
+
+impl Driver {
+    pub(super) fn new(node: DataNode, hub: Rc<Hub>, links: Links, disks: Disks) -> Self {
+        Self { node, hub, links, disks, outputs: Vec::new(), now: Time::ZERO, tidy_at: Time::ZERO }
+    }
+
+    pub(super) async fn run(mut self, mut orders: Orders) {
+        let started = Instant::now();
+        let mut timer = std::pin::pin!(tokio::time::sleep_until(started));
+        loop {
+            // The sockets are read before any timer fires.
+            tokio::task::yield_now().await;
+            self.now = Time::ZERO + started.elapsed();
+            self.round(&mut orders);
+            let deadline = self.node.deadline().unwrap_or(self.tidy_at);
+            if deadline <= self.now {
+                continue;
+            }
+            let due = started + deadline.since(Time::ZERO);
+            if timer.is_elapsed() || due < timer.deadline() {
+                timer.as_mut().reset(due);
+            }
+            tokio::select! {
+                biased;
+                () = self.hub.shared.bell.notified() => {}
+                () = timer.as_mut() => {}
+            }
+        }
+    }
+
+    fn round(&mut self, orders: &mut Orders) {
+        while let Ok(order) = orders.try_recv() {
+            self.obey(order);
+        }
+        self.hub.inputs.take().into_iter().for_each(|input| self.step(input));
+        if self.node.deadline().is_some_and(|deadline| deadline <= self.now) {
+            self.step(Input::Wake);
+        }
+        if !self.hub.requests.borrow().is_empty() {
+            self.hub.flush();
+        }
+        self.hub.shared.activity().counters = self.node.counters();
+        if self.tidy_at <= self.now {
+            self.tidy_at = self.now + TIDY_EVERY;
+            self.hub.buffers.shrink();
+        }
+    }
+
+    fn obey(&mut self, order: Order) {
+        match order {
+            Order::Replies(replies) => replies.into_iter().for_each(|reply| self.hear(reply)),
+            Order::Connection(member, channel) => self.links.receive_from(member, *channel),
+            Order::Members(members) => {
+                let masters = members.keys().copied().collect();
+                self.links.set_members(&members);
+                self.hub.members.replace(members);
+                self.step(Input::Masters(masters));
+            }
+        }
+    }
+
+    fn hear(&mut self, reply: Reply) {
+        match reply {
+            Reply::Data(message) => self.step(Input::Master(message)),
+            Reply::Changed(ticket, _)
+            | Reply::Answered(ticket, _)
+            | Reply::Located(ticket, _)
+            | Reply::Health(ticket, _)
+            | Reply::Draining(ticket, _)
+            | Reply::Failed(ticket, _) => self.hub.answer(ticket, reply),
+        }
+    }
+
+    fn step(&mut self, input: Input) {
+        self.node.step(self.now, input, &mut self.outputs);
+        for output in self.outputs.drain(..) {
+            match output {
+                Output::Send(to, message) => self.links.send(to, message.encode()),
+                Output::Master(message) => {
+                    self.hub.requests.borrow_mut().push(Request::Data(message))
+                }
+                Output::Disk(job) => self.disks.submit(job, self.hub.clone()),
+                Output::More(id) | Output::Written(id, _) | Output::Data(id, _) => {
+                    self.hub.deliver(id, output)
+                }
+                Output::Warning(text) => tracing::warn!(service = "files", "{text}"),
+            }
+        }
+    }
+}

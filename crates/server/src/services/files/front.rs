@@ -1,0 +1,127 @@
+//! Connects the master to the data thread. Requests and replies cross in batches, one for each round.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_contracts::{GroupId, Time};
+use quorate_files::{Master, Reply, Request};
+use quorate_raft::Replica;
+use quorate_roster::Roster;
+use tokio::sync::mpsc;
+
+use super::hub::{Order, Shared};
+use super::status::{State, Status};
+use crate::admin::{GroupStatus, NodeStatus, reachable};
+use crate::dashboard::{Look, Looking};
+use crate::group::{Front, Inspect};
+use crate::inbox::Door;
+use crate::services::Starting;
+use crate::services::file_system::FileSystem;
+
+pub(super) const GROUP: GroupId = GroupId(5);
+
+/// The dashboard's request for a way to the file system.
+pub(super) struct Visit(pub(super) mpsc::Sender<FileSystem>);
+
+pub(super) struct MasterFront {
+    door: Door<Vec<Request>>,
+    replies: Vec<Reply>,
+    shared: Arc<Shared>,
+    file_system: FileSystem,
+    is_on: bool,
+    address: String,
+    /// The group's clock, at most a second old.
+    now: Cell<Time>,
+}
+
+impl MasterFront {
+    pub(super) fn start(
+        node: &Starting<'_>,
+        shared: Arc<Shared>,
+        mut requests: mpsc::UnboundedReceiver<Vec<Request>>,
+        file_system: FileSystem,
+    ) -> Self {
+        let door = Door::new(GROUP, node.inbox.clone());
+        let entrance = door.clone();
+        tokio::task::spawn_local(async move {
+            while let Some(batch) = requests.recv().await {
+                entrance.push(batch);
+            }
+        });
+        let config = &node.config.services.files;
+        let address = config.listen.zip(node.config.own_address());
+        let address = address.map(|(listen, own)| reachable(&listen.to_string(), &own.member));
+        Self {
+            door,
+            replies: Vec::new(),
+            shared,
+            file_system,
+            is_on: config.is_on(),
+            address: address.unwrap_or_default(),
+            now: Cell::new(Time::ZERO),
+        }
+    }
+}
+
+impl Front<Master> for MasterFront {
+    fn requests(&mut self, requests: &mut Vec<Request>) {
+        requests.extend(self.door.take().into_iter().flatten());
+    }
+
+    fn reply(&mut self, reply: Reply) {
+        self.replies.push(reply);
+    }
+
+    fn flush(&mut self) {
+        if !self.replies.is_empty() {
+            self.shared.order(Order::Replies(std::mem::take(&mut self.replies)));
+        }
+    }
+
+    fn facts(&self, replica: &Replica<Master>, uptime: Duration) -> Option<Request> {
+        self.now.set(Time::ZERO + uptime);
+        self.shared.activity().leader = replica.raft().leader();
+        if replica.machine().is_used() {
+            self.shared.needed.notify_one();
+        }
+        None
+    }
+
+    fn members(&mut self, roster: &Roster) {
+        let addresses = roster.members.iter().map(|(id, member)| (*id, member.address.clone()));
+        self.shared.order(Order::Members(addresses.collect()));
+    }
+
+    fn is_busy(&self, _: &Replica<Master>) -> bool {
+        self.shared.activity().connections > 0
+    }
+}
+
+impl Inspect<Master> for MasterFront {
+    fn report(&self, replica: &Replica<Master>, node: &mut NodeStatus) {
+        let machine = replica.machine();
+        let state = match () {
+            () if self.shared.has_failed() => State::Failed,
+            () if !self.is_on => State::Off,
+            () if machine.is_used() => State::Serving,
+            () => State::Unused,
+        };
+        let mut status = Status { state, address: self.address.clone(), ..Status::default() };
+        if machine.is_used() {
+            let health = replica.service().health(self.now.get(), machine);
+            status.count(node.id, machine.namespace().usage(), &health);
+            node.groups.push(GroupStatus::new("files", &replica.status()));
+        }
+        node.services.files = status;
+    }
+
+    fn look(&mut self, replica: &Replica<Master>, looking: Looking) {
+        if let Look::Own(own) = &looking.look
+            && let Some(Visit(visitor)) = own.downcast_ref()
+            && replica.machine().is_used()
+        {
+            _ = visitor.try_send(self.file_system.clone());
+        }
+    }
+}

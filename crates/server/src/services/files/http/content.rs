@@ -1,0 +1,73 @@
+//! Replies, whole or streamed.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::stream::{LocalBoxStream, StreamExt};
+use http_body::{Body, Frame, SizeHint};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderValue};
+use quorate_webhdfs::Response;
+
+use super::api::Handled;
+
+pub(super) type Reply = hyper::Response<Content>;
+
+/// The body of a reply. The first part is fetched before the head is sent, so that most errors get a status.
+pub(super) struct Content {
+    pub(super) first: Bytes,
+    /// An error here cuts the connection.
+    pub(super) rest: Option<LocalBoxStream<'static, Handled<Bytes>>>,
+}
+
+pub(super) fn whole(response: Response, user_agent: &[u8]) -> Reply {
+    let content_type = response.content_type(user_agent).map(HeaderValue::from_static);
+    let location = response.location.and_then(|location| HeaderValue::try_from(location).ok());
+    let retry = (response.status == 503).then(|| HeaderValue::from_static("1"));
+    let mut reply = Reply::new(Content { first: response.body.into(), rest: None });
+    *reply.status_mut() =
+        StatusCode::from_u16(response.status).expect("WebHDFS has valid statuses");
+    for (name, value) in [
+        (header::CONTENT_TYPE, content_type),
+        (header::LOCATION, location),
+        (header::RETRY_AFTER, retry),
+    ] {
+        if let Some(value) = value {
+            reply.headers_mut().insert(name, value);
+        }
+    }
+    reply
+}
+
+impl Body for Content {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        if !self.first.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.first)))));
+        }
+        let Some(rest) = &mut self.rest else { return Poll::Ready(None) };
+        rest.poll_next_unpin(context).map_ok(Frame::data).map_err(|refusal| {
+            let reason = String::from_utf8_lossy(&refusal.body);
+            tracing::warn!(%reason, "cut off a WebHDFS reply");
+            io::Error::other(reason)
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.first.is_empty() && self.rest.is_none()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.rest {
+            None => SizeHint::with_exact(self.first.len() as u64),
+            Some(_) => SizeHint::default(),
+        }
+    }
+}

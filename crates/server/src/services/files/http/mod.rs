@@ -1,0 +1,25 @@
+//! WebHDFS over HTTP/1.1. `quorate_webhdfs` parses requests and words replies; this module carries them out.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `connections`, `local` | requests from the network, and from the node's other services |
+//! | `access` | who the user is |
+//! | `routing` | carries out an operation |
+//! | `api` | calls to the master |
+//! | `upload`, `download`, `content` | streams of bytes |
+//! | `reports` | health, `fsck` and the locations of chunks |
+
+mod access;
+mod api;
+mod connections;
+mod content;
+mod download;
+mod local;
+mod reports;
+mod routing;
+mod upload;
+
+pub(super) use access::Access;
+pub(super) use api::Api;
+pub(super) use connections::{Port, accept};
+pub(super) use local::serve_services;

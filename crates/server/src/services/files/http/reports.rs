@@ -1,0 +1,136 @@
+//! Operations on what the master knows about chunkservers and replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::NodeId;
+use quorate_files::{DiskHealth, Liveness, Replicas, Reply, Request, ServerHealth};
+use quorate_namespace::{Answer, Ask, ChunkId, Query};
+use quorate_webhdfs::{Location, LocationsReply, Response};
+use serde_json::{Value, json};
+
+use super::api::{Api, Handled, failure};
+
+const PROBLEMS_MAX: usize = 1_000;
+/// The chunks in one request, so that the control thread is never held up for long.
+const LOCATED_MAX: usize = 4_096;
+
+pub(super) async fn health(api: &Api) -> Handled<Response> {
+    let root = Query { caller: api.access.trusted(""), path: "/".into(), ask: Ask::Status };
+    let Answer::Status(root) = api.query(root).await?? else {
+        unreachable!("the query asks for a status")
+    };
+    let (usage, health) = (root.usage(), api.health().await?);
+    let (census, estimate) = (health.census, health.repair_estimate);
+    let seconds_left = estimate.map(|estimate| estimate.as_secs_f64().max(0.001));
+    let leader = api.hub.shared.activity().leader;
+    Ok(as_json(&json!({"Health": {
+        "leader": leader.map(|leader| leader.0), "loading": health.loading,
+        "files": usage.files, "directories": usage.directories, "bytes": usage.length,
+        "chunks": census.chunks, "underReplicated": census.under_replicated, "missing": census.missing,
+        "misplaced": census.misplaced, "damaged": census.damaged, "surplus": census.surplus,
+        "repairBytesDone": health.repaired_bytes, "repairBytesLeft": census.repair_bytes,
+        "repairBytesPerSecond": seconds_left.map_or(0, |left| (census.repair_bytes as f64 / left) as u64),
+        "repairSecondsLeft": seconds_left.map(|left| left.ceil() as u64),
+        "servers": health.servers.iter().map(describe).collect::<Value>(),
+    }})))
+}
+
+fn describe(server: &ServerHealth) -> Value {
+    let state = match server.liveness {
+        Liveness::Stale => "stale",
+        Liveness::Dead => "dead",
+        Liveness::Live if server.draining && server.chunks == 0 => "drained",
+        Liveness::Live if server.draining => "draining",
+        Liveness::Live => "live",
+    };
+    let disks = server.disks.iter().map(|DiskHealth { capacity, free, used, full, failed }| {
+        json!({"capacity": capacity, "free": free, "used": used, "full": full, "failed": failed})
+    });
+    let (used, free) = space(&server.disks);
+    json!({
+        "node": server.node.0, "rack": server.rack, "state": state, "chunks": server.chunks, "used": used, "free": free,
+        "failedDisks": server.disks.iter().filter(|disk| disk.failed).count(), "disks": disks.collect::<Value>(),
+    })
+}
+
+/// The used and the free bytes of the working disks.
+fn space<'a>(disks: impl IntoIterator<Item = &'a DiskHealth>) -> (u64, u64) {
+    let working = disks.into_iter().filter(|disk| !disk.failed);
+    working.fold((0, 0), |(used, free), disk| (used + disk.used, free + disk.free))
+}
+
+pub(super) async fn capacity(api: &Api) -> Handled<Response> {
+    let servers = api.health().await?.servers;
+    let alive = servers.iter().filter(|server| server.liveness != Liveness::Dead);
+    let (used, free) = space(alive.flat_map(|server| &server.disks));
+    Ok(Response::capacity(used, free))
+}
+
+pub(super) async fn drain(api: &Api, node: NodeId, cancel: bool) -> Handled<Response> {
+    match api.hub.ask(|ticket| Request::Drain(ticket, node, !cancel)).await {
+        Reply::Draining(_, true) => Ok(Response::empty()),
+        Reply::Draining(_, false) => Err(Response::bad_request(&format!(
+            "{node} is not a chunkserver; `quorate fs health` lists them"
+        ))),
+        other => Err(failure(other)),
+    }
+}
+
+pub(super) async fn fsck(api: &Api, query: Query) -> Handled<Response> {
+    let (mut next, mut seen, mut problems) = (Some(query), BTreeSet::new(), Vec::new());
+    let [mut count, mut bytes, mut under_replicated, mut missing] = [0_u64; 4];
+    while let Some(Answer::Walked { files, .. }) = api.next_page(&mut next).await? {
+        let located =
+            locate(api, files.iter().flat_map(|file| &file.chunks).copied().collect()).await?;
+        for (_, Replicas { intact, wanted, .. }) in
+            located.iter().filter(|(chunk, _)| seen.insert(**chunk))
+        {
+            under_replicated += u64::from(intact.len() < *wanted);
+            missing += u64::from(intact.is_empty() && *wanted > 0);
+        }
+        for file in &files {
+            (count, bytes) = (count + 1, bytes.saturating_add(file.length));
+            for chunk in &file.chunks {
+                let Replicas { intact, wanted, .. } = &located[chunk];
+                if intact.len() < *wanted && problems.len() < PROBLEMS_MAX {
+                    problems.push(json!({"path": file.path, "chunk": chunk.0, "replicas": intact.len(), "wanted": wanted}));
+                }
+            }
+        }
+    }
+    Ok(as_json(&json!({"Fsck": {
+        "files": count, "bytes": bytes, "chunks": seen.len(),
+        "underReplicated": under_replicated, "missing": missing, "problems": problems,
+    }})))
+}
+
+pub(super) async fn locations(api: &Api, query: Query, form: LocationsReply) -> Handled<Response> {
+    let mut next = Some(query);
+    let Some(Answer::Slice(mut slice)) = api.next_page(&mut next).await? else {
+        unreachable!("the query asks for a slice")
+    };
+    while let Some(Answer::Slice(more)) = api.next_page(&mut next).await? {
+        slice.extents.extend(more.extents);
+    }
+    let located = locate(api, slice.extents.iter().map(|extent| extent.chunk).collect()).await?;
+    let servers = api.health().await?.servers;
+    let members = api.hub.members.borrow();
+    let location = |node: &NodeId| {
+        let (host, port) = members.get(node)?.rsplit_once(':')?;
+        let rack = servers.iter().find(|server| server.node == *node)?.rack.clone();
+        Some(Location { node: *node, host: host.into(), port: port.parse().ok()?, rack })
+    };
+    Ok(form.reply(&slice, &|chunk| located[&chunk].intact.iter().filter_map(location).collect()))
+}
+
+async fn locate(api: &Api, chunks: BTreeSet<ChunkId>) -> Handled<BTreeMap<ChunkId, Replicas>> {
+    let mut located = BTreeMap::new();
+    for batch in Vec::from_iter(chunks).chunks(LOCATED_MAX) {
+        located.extend(batch.iter().copied().zip(api.locate(batch.to_vec()).await?));
+    }
+    Ok(located)
+}
+
+fn as_json(value: &Value) -> Response {
+    Response::json(value.to_string().into())
+}

@@ -1,0 +1,158 @@
+//! How the control thread and the data thread's tasks talk to the data thread's loop.
+//!
+//! The queues need no limits of their own: a connection has one request in flight, and the protocol has flow control.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_contracts::NodeId;
+use quorate_files::{Error, Input, Output, Reply, Request, Ticket, Transfer};
+use rustc_hash::FxHashMap;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+use super::buffers::Buffers;
+use super::status::Activity;
+use crate::channel::Detached;
+
+/// What the control thread tells the data thread.
+pub(super) enum Order {
+    Replies(Vec<Reply>),
+    Members(BTreeMap<NodeId, String>),
+    Connection(NodeId, Box<Detached>),
+}
+
+pub(super) type Orders = mpsc::UnboundedReceiver<Order>;
+pub(super) type ToMaster = mpsc::UnboundedSender<Vec<Request>>;
+
+/// What both threads share.
+pub(super) struct Shared {
+    orders: mpsc::UnboundedSender<Order>,
+    activity: Mutex<Activity>,
+    /// Wakes the loop.
+    pub(super) bell: Notify,
+    /// Starts the data thread.
+    pub(super) needed: Notify,
+    /// Whether the node is shutting down.
+    pub(super) closing: watch::Sender<bool>,
+}
+
+impl Shared {
+    pub(super) fn new() -> (Arc<Self>, Orders) {
+        let (orders, receiver) = mpsc::unbounded_channel();
+        let (activity, bell, needed, closing) = Default::default();
+        (Arc::new(Self { orders, activity, bell, needed, closing }), receiver)
+    }
+
+    pub(super) fn order(&self, order: Order) {
+        _ = self.orders.send(order);
+        self.bell.notify_one();
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.orders.is_closed()
+    }
+
+    pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What the tasks of the data thread share.
+pub(super) struct Hub {
+    pub(super) shared: Arc<Shared>,
+    pub(super) buffers: Buffers,
+    /// The address of each member.
+    pub(super) members: RefCell<BTreeMap<NodeId, String>>,
+    pub(super) inputs: RefCell<Vec<Input>>,
+    /// The next batch for the master.
+    pub(super) requests: RefCell<Vec<Request>>,
+    to_master: ToMaster,
+    tickets: RefCell<FxHashMap<Ticket, oneshot::Sender<Reply>>>,
+    transfers: RefCell<FxHashMap<Transfer, mpsc::UnboundedSender<Box<Output>>>>,
+    last_id: Cell<u64>,
+}
+
+impl Hub {
+    pub(super) fn new(shared: Arc<Shared>, to_master: ToMaster) -> Rc<Self> {
+        let (buffers, members, inputs, requests, tickets, transfers, last_id) = Default::default();
+        Rc::new(Self {
+            shared,
+            buffers,
+            members,
+            inputs,
+            requests,
+            to_master,
+            tickets,
+            transfers,
+            last_id,
+        })
+    }
+
+    pub(super) fn input(&self, input: Input) {
+        self.inputs.borrow_mut().push(input);
+        self.shared.bell.notify_one();
+    }
+
+    /// Asks this node's master.
+    pub(super) async fn ask(&self, request: impl FnOnce(Ticket) -> Request) -> Reply {
+        let (ticket, (sender, reply)) = (self.next_id(), oneshot::channel());
+        self.tickets.borrow_mut().insert(ticket, sender);
+        self.requests.borrow_mut().push(request(ticket));
+        self.shared.bell.notify_one();
+        reply.await.unwrap_or(Reply::Failed(ticket, Error::Unknown))
+    }
+
+    /// Sends the batch of requests. Even an empty one wakes the control thread.
+    pub(super) fn flush(&self) {
+        _ = self.to_master.send(self.requests.take());
+    }
+
+    pub(super) fn answer(&self, ticket: Ticket, reply: Reply) {
+        if let Some(asker) = self.tickets.borrow_mut().remove(&ticket) {
+            _ = asker.send(reply);
+        }
+    }
+
+    pub(super) fn begin_transfer(self: &Rc<Self>) -> Transferring {
+        let (id, (sender, outputs)) = (Transfer(self.next_id()), mpsc::unbounded_channel());
+        self.transfers.borrow_mut().insert(id, sender);
+        Transferring { id, outputs, hub: self.clone() }
+    }
+
+    pub(super) fn deliver(&self, id: Transfer, output: Output) {
+        if let Some(transfer) = self.transfers.borrow().get(&id) {
+            _ = transfer.send(Box::new(output));
+        }
+    }
+
+    fn next_id(&self) -> u64 {
+        self.last_id.set(self.last_id.get() + 1);
+        self.last_id.get()
+    }
+}
+
+/// An upload or a download. Dropping it abandons what is left of it.
+pub(super) struct Transferring {
+    id: Transfer,
+    outputs: mpsc::UnboundedReceiver<Box<Output>>,
+    hub: Rc<Hub>,
+}
+
+impl Transferring {
+    /// Gives an input and waits for its answer. If the transfer has failed meanwhile, returns that instead.
+    pub(super) async fn step(&mut self, input: impl FnOnce(Transfer) -> Input) -> Output {
+        if self.outputs.is_empty() {
+            self.hub.input(input(self.id));
+        }
+        *self.outputs.recv().await.expect("the hub keeps the sender")
+    }
+}
+
+impl Drop for Transferring {
+    fn drop(&mut self) {
+        self.hub.transfers.borrow_mut().remove(&self.id);
+        self.hub.input(Input::Abort(self.id));
+    }
+}

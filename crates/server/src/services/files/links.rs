@@ -1,0 +1,140 @@
+//! Data connections between members. As on the control lane, a node writes on the connections that it dials, and reads
+//! from those that it accepts. Every loss of messages is reported to the `DataNode`.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_files::{Input, Message};
+use tokio::sync::Notify;
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::frames::{Frame, FrameReader, SendQueue};
+use super::hub::Hub;
+use crate::channel::{Channel, Detached};
+use crate::members::{Introduction, Trust, dial};
+
+/// Messages for a member that is this far behind are dropped.
+const BACKLOG_BYTES_MAX: usize = 128 << 20;
+/// A connection whose bytes stay unacknowledged for this long is dialled again. TCP alone would back off for minutes.
+const STALL_MS: u32 = 10_000;
+const REDIAL_PAUSE: Duration = Duration::from_millis(20);
+
+pub(super) struct Links {
+    hub: Rc<Hub>,
+    own: Introduction,
+    trust: Trust,
+    outgoing: BTreeMap<NodeId, (Rc<Link>, Task)>,
+    incoming: BTreeMap<NodeId, Task>,
+}
+
+/// A task that ends when it is dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The way to one member.
+struct Link {
+    to: NodeId,
+    address: String,
+    queue: RefCell<SendQueue>,
+    queued: Notify,
+}
+
+impl Links {
+    pub(super) fn new(hub: Rc<Hub>, own: Introduction, trust: Trust) -> Self {
+        Self { hub, own, trust, outgoing: BTreeMap::new(), incoming: BTreeMap::new() }
+    }
+
+    pub(super) fn set_members(&mut self, members: &BTreeMap<NodeId, String>) {
+        self.outgoing.retain(|to, (link, _)| members.get(to) == Some(&link.address));
+        self.incoming.retain(|from, _| members.contains_key(from));
+        for (&to, address) in members {
+            self.outgoing.entry(to).or_insert_with(|| {
+                let (queue, queued) = Default::default();
+                let link = Rc::new(Link { to, address: address.clone(), queue, queued });
+                let sending = link.clone().run(self.own, self.trust.clone(), self.hub.clone());
+                (link, Task(spawn_local(sending)))
+            });
+        }
+    }
+
+    pub(super) fn send(&self, to: NodeId, frame: Frame) {
+        match self.outgoing.get(&to) {
+            Some((link, _)) if link.queue.borrow().bytes() < BACKLOG_BYTES_MAX => {
+                link.queue.borrow_mut().push(frame);
+                link.queued.notify_one();
+            }
+            _ => self.hub.input(Input::Lost(to)),
+        }
+    }
+
+    /// Reads a member's new connection instead of its old one, so that messages stay in order.
+    pub(super) fn receive_from(&mut self, member: NodeId, channel: Detached) {
+        let hub = self.hub.clone();
+        let task = spawn_local(async move {
+            let Err(error) = receive(&hub, member, channel).await;
+            if error.kind() == ErrorKind::InvalidData {
+                tracing::warn!(%member, %error, "closed a member's connection for files");
+            }
+            hub.input(Input::Lost(member));
+        });
+        if self.incoming.insert(member, Task(task)).is_some_and(|old| !old.0.is_finished()) {
+            self.hub.input(Input::Lost(member));
+        }
+    }
+}
+
+async fn receive(hub: &Hub, member: NodeId, channel: Detached) -> io::Result<Infallible> {
+    let mut frames = FrameReader::new(channel.attach()?, hub.buffers.clone());
+    loop {
+        let (header, payload) = frames.next().await?;
+        let is_bulk = payload.len() >= 256 << 10;
+        let message = Message::decode(&header, payload);
+        let message = message.map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason.0))?;
+        hub.input(Input::Received(member, message));
+        if is_bulk {
+            // The payload is checked and passed on while it is still in the cache.
+            tokio::task::yield_now().await;
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
+impl Link {
+    /// Dials whenever there is something to send and no connection.
+    async fn run(self: Rc<Self>, own: Introduction, trust: Trust, hub: Rc<Hub>) {
+        loop {
+            while self.queue.borrow().bytes() == 0 {
+                self.queued.notified().await;
+            }
+            if let Ok(channel) = dial(own, &trust, self.to, &self.address).await {
+                // The member sends nothing but a rejection, which the control lane reports.
+                let mut rejection = [0];
+                tokio::select! {
+                    _ = channel.read_exact(&mut rejection) => {}
+                    _ = self.write(&channel) => {}
+                }
+            }
+            self.queue.take();
+            hub.input(Input::Lost(self.to));
+            tokio::time::sleep(REDIAL_PAUSE).await;
+        }
+    }
+
+    async fn write(&self, channel: &Channel) -> io::Result<Infallible> {
+        rustix::net::sockopt::set_tcp_user_timeout(channel.socket(), STALL_MS)?;
+        loop {
+            let is_sent = self.queue.borrow_mut().write_to(channel)?;
+            if is_sent { self.queued.notified().await } else { channel.writable().await? }
+        }
+    }
+}
