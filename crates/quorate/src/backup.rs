@@ -1,4 +1,4 @@
-//! `quorate backup` saves every service's state to a file, and `quorate restore` makes a new cluster from it (ZK-19,
+//! `quorate backup` saves the znodes and keys to a file, and `quorate restore` makes a new cluster from it (ZK-19,
 //! KV-8).
 
 use std::fs::File;
@@ -15,7 +15,8 @@ use quorate_zk::tree::{Founding, Tree};
 use serde_json::json;
 
 use crate::admin::{self, Address};
-use crate::failure::{Done, Failure, Kind, tell};
+use crate::cluster::ask_status_within;
+use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::import::{Founded, count_keys, found_cluster};
 
 /// Save the znodes and keys of a running cluster to a file
@@ -25,7 +26,7 @@ use crate::import::{Founded, count_keys, found_cluster};
 
 Writes continue during a backup. The file is complete or does not exist. It contains every znode and key, all users and the hashes of
 their passwords, regardless of access control lists. So a node sends it only over loopback or to an admin of `[admin_access]`. It does
-not contain configurations, certificates or the list of members.")]
+not contain configurations, certificates or the list of members, nor the file system: copy that with `quorate fs get`.")]
 pub(crate) struct Backup {
     /// Admin address of any running node
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
@@ -71,14 +72,23 @@ impl Backup {
         let what = format!("back up {}", self.admin);
         let aside = self.to.with_extension("unfinished");
         let backup = Contents::download(&self.admin, &aside)?;
+        let status = ask_status_within(Address::resolve(&self.admin)?, Duration::from_secs(10));
+        let files = status.ok().map(|status| status.services.files.files);
         std::fs::rename(&aside, &self.to).map_err(|error| {
             Failure::new(Kind::Data, &what, error, "is the directory writable?")
         })?;
-        tell(&if self.json {
-            backup.json().to_string()
+        if self.json {
+            let mut report = backup.json();
+            report["files_not_saved"] = json!(files);
+            tell(&report.to_string());
         } else {
-            format!("{}: {}, {} bytes", self.to.display(), backup.text(), backup.bytes)
-        });
+            tell(&format!("{}: {}, {} bytes", self.to.display(), backup.text(), backup.bytes));
+            if let Some(files @ 1..) = files {
+                say(&format!(
+                    "the {files} files of the file system are not in the backup: copy them with `quorate fs get`"
+                ));
+            }
+        }
         Ok(Done::Yes)
     }
 }

@@ -40,6 +40,8 @@ pub(crate) struct NodeEntry {
     pub(crate) redis: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sentinel: Option<SocketAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) webhdfs: Option<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) member: SocketAddr,
     /// The node's real member port, if a relay of `quorate up --playground` listens at `member`.
@@ -59,6 +61,7 @@ impl NodeEntry {
             etcd: None,
             redis: None,
             sentinel: None,
+            webhdfs: None,
             admin: unset,
             member: unset,
             member_listen: None,
@@ -155,6 +158,10 @@ pub(crate) fn local_config(
     share_machine(&mut base, directory, all.len());
     base.services.redis.listen = entry.redis;
     base.services.redis.sentinel_listen = entry.sentinel;
+    base.services.files.listen = entry.webhdfs;
+    for disk in &mut base.services.files.directories {
+        *disk = node_directory(disk, entry.id);
+    }
     ServeConfig {
         node: entry.id,
         data_dir: node_directory(directory, entry.id),

@@ -115,6 +115,7 @@ impl Plan {
     tell how many there are. Writes that were never acknowledged may take effect.
   - node {node} becomes the only member of a cluster with ANOTHER id, which refuses the old members.
   - revisions of lost keys are used again for other keys: restart clients that cache keys by revision.
+  - the file system keeps its names, but only the chunks that are stored here; docs/backup.md says how to add others.
   - the old files stay beside the new ones; this needs free space for a second copy.
 
 Do this only if the other disks are lost for good. If the members can be started, start them instead. If a backup is
@@ -135,8 +136,8 @@ Nothing was changed. To do it:
 
 What to do next:
   quorate serve --config {config}
-  quorate member add HOST:PORT          for each new member; prints the next steps there. Remove a lost member's
-                                        directory, and make a new one with `quorate format --cluster {cluster:x}`
+  quorate member add HOST:PORT          for each new member; prints the next steps there. Move a lost member's
+                                        directory away, and make a new one with `quorate format --cluster {cluster:x}`
   rm -r {files}    the old files, once everything works",
             node = self.node,
             cluster = recovery.cluster.0,

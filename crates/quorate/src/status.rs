@@ -1,6 +1,7 @@
 //! `quorate status`: shows the state of each node.
 
 mod chain;
+mod files;
 mod listed;
 pub(crate) mod nodes;
 pub(crate) mod tables;

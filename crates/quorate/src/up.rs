@@ -46,7 +46,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     nodes: u16,
 
-    /// Add this to every port. Without it, ports that are in use move to free ones; with it, only those of Redis do
+    /// Add this to every port. Without it, ports that are in use move to free ones; with it, those of ZooKeeper, etcd, members and admins stay
     #[arg(long, value_name = "K")]
     port_offset: Option<u16>,
 

@@ -11,12 +11,12 @@ use serde_json::json;
 
 use crate::failure::{Done, Failure, Kind, say, tell};
 
-/// Generate an access token for the admin port
+/// Generate an access token for the admin port or WebHDFS
 #[derive(Args)]
 #[command(after_help = "Example:
   quorate token --role viewer --name grafana --file admins.tokens > grafana.token
 
-The token is printed to stdout, and only its hash is saved in FILE. Copy FILE to every node (`tokens` in `[admin_access]`).
+The token is printed to stdout, and only its hash is saved in FILE. Copy FILE to every node (`tokens` in `[admin_access]` or `[files]`).
 Nodes reload the file when it changes. To revoke a token, delete its line. In a browser, enter any user name and the token as the password.")]
 pub(crate) struct Token {
     /// User role: viewer (read-only) or admin (read-write)

@@ -40,7 +40,7 @@ impl Port {
 
 /// The default admin port of node 1.
 pub(crate) const ADMIN_PORT: u16 = 8080;
-/// This port is far above the others, so a large offset leaves it out.
+const WEBHDFS_PORT: u16 = 9870;
 const SENTINEL_PORT: u16 = 26379;
 const MEMBER: &str = "member";
 const PLAYGROUND: &str = "playground";
@@ -59,7 +59,11 @@ const PORTS: &[Port] = &[
         .for_clients(|all| format!("redis-cli -p {} set greeting hello", all[0].port())),
     Port::new("Sentinel", SENTINEL_PORT, |node, at| node.sentinel = Some(at))
         .always_moving()
-        .only_if(|shape| shape.offset.unwrap_or(0) < u16::MAX - SENTINEL_PORT - STEP),
+        .only_if(|shape| shape.has_room_for(SENTINEL_PORT)),
+    Port::new("WebHDFS", WEBHDFS_PORT, |node, at| node.webhdfs = Some(at))
+        .always_moving()
+        .only_if(|shape| shape.has_room_for(WEBHDFS_PORT))
+        .for_clients(|all| format!("quorate fs --servers {} ls /", joined(all))),
     Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
     Port::new(MEMBER, 7400, |node, at| node.member = at),
     // In the playground, a relay listens on the member port and forwards to this one.
@@ -78,6 +82,13 @@ pub(crate) struct Shape {
     pub(crate) playground: bool,
     /// The member port of node 1, if it must not change.
     pub(crate) member_port: Option<u16>,
+}
+
+impl Shape {
+    /// A large offset leaves out the ports above the admin port.
+    fn has_room_for(&self, port: u16) -> bool {
+        self.offset.unwrap_or(0) < u16::MAX - port - STEP
+    }
 }
 
 /// The ports that were chosen for a cluster.
@@ -193,12 +204,15 @@ mod tests {
     }
 
     #[test]
-    fn with_an_offset_only_the_ports_of_redis_move() {
+    fn with_an_offset_only_the_ports_of_newer_services_move() {
         let shape = Shape { offset: Some(0), ..three() };
-        for busy in [2182, 2379, 8080, 7402, 6379, 26381] {
+        for busy in [2182, 2379, 8080, 7402, 6379, 9871, 26381] {
             let layout = Layout::avoiding(&shape, |port| port == busy).unwrap();
-            let expected =
-                if [6379, 26381].contains(&busy) { (1, None) } else { (0, Some(loopback(busy))) };
+            let expected = if [6379, 9871, 26381].contains(&busy) {
+                (1, None)
+            } else {
+                (0, Some(loopback(busy)))
+            };
             assert_eq!((layout.moves.len(), layout.conflict), expected);
         }
     }

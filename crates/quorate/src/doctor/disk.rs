@@ -1,4 +1,4 @@
-//! Checks the log's disk: free space, file system and sync latency.
+//! Checks the disks of the log and of chunks: free space, file system and sync latency.
 
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind};
@@ -37,7 +37,31 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
             found.bad(what, mend(&error, &directory));
         }
     }
+    let files = &config.services.files;
+    for directory in files.chunk_directories(&config.data_dir) {
+        chunks(&mut found, &existing(&directory), files.reserve_bytes);
+    }
     found
+}
+
+/// The node starts without such a disk, so nothing here is more than a warning.
+fn chunks(found: &mut Findings, directory: &Path, reserve_bytes: u64) {
+    let writable = rustix::fs::access(directory, rustix::fs::Access::WRITE_OK);
+    let space = writable.and_then(|()| rustix::fs::statvfs(directory));
+    let place = directory.display();
+    match space.map(|space| space.f_bavail.saturating_mul(space.f_frsize)) {
+        Err(error) => found.warn(
+            format!("cannot store chunks in {place}: {error}"),
+            mend(&error.into(), directory),
+        ),
+        Ok(free) if free <= reserve_bytes => found.warn(
+            format!("no space for chunks at {place}"),
+            "free some space, or lower `reserve_bytes` in `[files]`",
+        ),
+        Ok(free) => {
+            found.ok(format!("{} MiB free for chunks at {place}", (free - reserve_bytes) >> 20))
+        }
+    }
 }
 
 fn mend(error: &io::Error, directory: &Path) -> String {

@@ -42,6 +42,7 @@ fn own_ports(config: &ServeConfig, own: &MemberAddress) -> Vec<(&'static str, St
         ("etcd clients", own.etcd),
         ("Redis clients", config.services.redis.listen),
         ("Sentinel clients", config.services.redis.sentinel_listen),
+        ("WebHDFS clients", config.services.files.listen),
         ("scrapers of metrics", config.metrics),
     ];
     ports.extend(

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_server::{GroupStatus, NodeStatus, RoomName, ServicesStatus};
 
-use super::chain;
 use super::nodes::Row;
+use super::{chain, files};
 use crate::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 
 /// A lag above this many entries is highlighted. It exceeds what a busy cluster has in flight.
@@ -19,8 +19,8 @@ pub(super) fn text(rows: &[Row], colours: bool) -> String {
     if groups.contains('\n') {
         text += &format!("\n\n{groups}");
     }
-    if let Some(chain) = chain::summary(rows) {
-        text += &format!("\n\n{chain}");
+    for summary in [chain::summary(rows), files::summary(rows)].into_iter().flatten() {
+        text += &format!("\n\n{summary}");
     }
     let remarks = remarks(rows);
     if !remarks.is_empty() {
@@ -169,6 +169,7 @@ fn remarks(rows: &[Row]) -> Vec<String> {
     remarks.extend(members.filter(|status| status.serves_all()).filter_map(leaderless));
     remarks.extend(alarms(answers));
     remarks.extend(chain::remarks(rows));
+    remarks.extend(files::remarks(rows));
     let removed = rows.iter().filter(|row| row.removed);
     remarks
         .extend(removed.map(|row| format!("{} was removed from the cluster; stop it", row.name())));

@@ -1,0 +1,52 @@
+//! The file system in `quorate status`. Nothing is shown until a client has used it.
+
+use quorate_server::{FilesState, FilesStatus, NodeStatus};
+
+use super::nodes::Row;
+use crate::terminal::bytes;
+
+fn members(rows: &[Row]) -> impl Iterator<Item = &NodeStatus> {
+    rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref())
+}
+
+/// What the leading master knows, or else the most advanced one.
+fn newest(rows: &[Row]) -> Option<&FilesStatus> {
+    let masters = members(rows).filter_map(|node| {
+        let group = node.groups.iter().find(|group| group.name == "files")?;
+        Some(((group.term, group.role == "leader", group.applied), &node.services.files))
+    });
+    masters.max_by_key(|(rank, _)| *rank).map(|(_, files)| files)
+}
+
+pub(super) fn summary(rows: &[Row]) -> Option<String> {
+    let FilesStatus { files, bytes: size, chunks, live_chunkservers, chunkservers, .. } =
+        newest(rows)?;
+    let size = bytes(*size);
+    Some(format!(
+        "Files: {files} files, {size} in {chunks} chunks, {live_chunkservers} of {chunkservers} chunkservers live"
+    ))
+}
+
+pub(super) fn remarks(rows: &[Row]) -> impl Iterator<Item = String> {
+    let chunks = newest(rows).and_then(|files| match (files.missing, files.under_replicated) {
+        (0, 0) => None,
+        (0, count) => Some(format!("{count} chunks lack replicas: `quorate fs health` shows the repair")),
+        (count, _) => Some(format!("{count} chunks cannot be read: start their chunkservers. `quorate fs fsck` lists the files")),
+    });
+    let nodes = members(rows).filter_map(|node| {
+        let trouble = match node.services.files {
+            FilesStatus { state: FilesState::Failed, .. } => {
+                "has stopped serving files: its log says why"
+            }
+            FilesStatus { failed_disks: 1.., .. } => {
+                "has a failed disk for chunks: its log says which"
+            }
+            FilesStatus { full_disks: 1.., .. } => {
+                "has a full disk for chunks: delete files or add a disk"
+            }
+            _ => return None,
+        };
+        Some(format!("n{} {trouble}", node.id))
+    });
+    chunks.into_iter().chain(nodes)
+}
