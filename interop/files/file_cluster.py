@@ -7,11 +7,13 @@
         nodes.start_all()
 """
 
+import argparse
 import http.client
 import json
 import sys
 import urllib.parse
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
 
@@ -21,7 +23,7 @@ import namespaces
 from cluster import WEBHDFS_BASE, QuorateCluster, Record, wait_until
 from nodes import Nodes
 
-__all__ = ["MIB", "UNKNOWN", "FileNodes", "QuorateCluster", "Record", "Refused", "WebHdfs", "addresses", "namespaces", "wait_until"]
+__all__ = ["MIB", "UNKNOWN", "FileNodes", "QuorateCluster", "Record", "Refused", "WebHdfs", "addresses", "namespaces", "refused", "run_cases", "wait_until"]
 
 MIB = 1 << 20
 # After these errors, a request may or may not have taken effect.
@@ -106,9 +108,37 @@ class FileNodes(Nodes):
         def is_healthy() -> bool:
             try:
                 health = self.client().ask("GETHEALTH")
+                problems = self.client().ask("FSCK")["problems"]
             except UNKNOWN:
                 return False
             live = {server["node"] for server in health["servers"] if server["state"] == "live"}
-            return live == set(self.chunkservers) & set(self.processes) and not health["underReplicated"] and not health["missing"]
+            return live == set(self.chunkservers) & set(self.processes) and not health["underReplicated"] and not problems
 
         wait_until("full replication", is_healthy, seconds, 0.2)
+
+    def chunk_files(self, i: int) -> list[Path]:
+        """The chunks in a node's default directory."""
+        return sorted(Path(self.directory(i)).glob("files/chunks/*.chunk"))
+
+
+@contextmanager
+def refused(words: str) -> Iterator[None]:
+    """Expects a refusal with these words in it."""
+    try:
+        yield
+    except Refused as refusal:
+        assert words in str(refusal), refusal
+    else:
+        raise AssertionError(f"expected a refusal with `{words}`")
+
+
+def run_cases(description: str | None, *cases: Callable[[str], str | None]) -> None:
+    """The main function of a script whose cases take the binary. Their docstrings are their titles."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    by_name = {case.__name__: case for case in cases}
+    parser.add_argument("--quorate", required=True)
+    parser.add_argument("cases", nargs="*", default=list(by_name), help=", ".join(by_name))
+    args, results = parser.parse_args(), Record()
+    for name in args.cases:
+        results.case(by_name[name].__doc__, by_name[name], args.quorate)
+    sys.exit(results.close())

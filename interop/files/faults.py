@@ -1,0 +1,114 @@
+"""Three masters and five chunkservers, each a process of its own, are killed under load (GFS-2, GFS-7, GFS-11).
+
+    faults.py --quorate target/release/quorate --rounds 100 --blackouts 20 --repair-mib 2048
+
+Nothing acknowledged may be lost or doubled, no request may be refused, and all chunks must regain their replicas.
+"""
+
+import argparse
+import random
+import signal
+import sys
+import time
+
+from file_cluster import MIB, FileNodes, Record, wait_until
+from workload import Workload, content
+
+DEAD_AFTER_S = 5
+
+
+def leader(nodes: FileNodes) -> int:
+    return int(wait_until("a leading master", lambda: nodes.client().ask("GETHEALTH")["leader"]))
+
+
+def kill_together(nodes: FileNodes, victims: list[int]) -> None:
+    for victim in victims:
+        nodes.signal(victim, signal.SIGKILL)
+    for victim in victims:
+        nodes.kill(victim)
+
+
+def kills(nodes: FileNodes, args: argparse.Namespace) -> str:
+    """one master and two chunkservers killed"""
+    with Workload(nodes) as load:
+        for turn in range(args.rounds):
+            load.wait_for_progress()
+            victims = [random.choice(nodes.masters) if turn % 2 else leader(nodes), *random.sample(nodes.chunkservers, 2)]
+            kill_together(nodes, victims)
+            load.wait_for_progress()
+            nodes.start_all(victims)
+            nodes.wait_healthy()
+    return f"{args.rounds} rounds: {load}"
+
+
+def blackouts(nodes: FileNodes, args: argparse.Namespace) -> str:
+    """all nodes killed at once"""
+    with Workload(nodes) as load:
+        for _ in range(args.blackouts):
+            load.wait_for_progress()
+            kill_together(nodes, nodes.ids)
+            nodes.start_all()
+        load.wait_for_progress()
+    nodes.wait_healthy()
+    return f"{args.blackouts} times: {load}"
+
+
+def frozen_replica(nodes: FileNodes, _: argparse.Namespace) -> None:
+    """chunkservers freeze and die during one upload"""
+    piece, (frozen, killed) = content("piece", 4 * MIB), random.sample(nodes.chunkservers, 2)
+
+    def produce(number: int) -> bytes:
+        if number == 3:
+            nodes.signal(frozen, signal.SIGSTOP)
+            nodes.kill(killed)
+        return piece
+
+    nodes.client().put("/file", map(produce, range(10)))
+    assert nodes.client().get("/file") == piece * 10
+    nodes.signal(frozen, signal.SIGCONT)
+    nodes.wait_healthy()
+
+
+def lost_chunkserver(nodes: FileNodes, args: argparse.Namespace) -> str:
+    """a lost chunkserver's chunks are copied"""
+    client, piece = nodes.client(), content("piece", 16 * MIB)
+    paths = [f"/stored/{number}" for number in range(args.repair_mib // 16)]
+    for path in paths:
+        client.put(path, piece)
+    with Workload(nodes) as load:
+        time.sleep(2)
+        before_s, load.slowest_s = load.slowest_s, 0
+        fullest = max(client.ask("GETHEALTH")["servers"], key=lambda server: server["used"])
+        nodes.kill(fullest["node"])
+        began = time.monotonic()
+        nodes.wait_healthy(900)
+        took = time.monotonic() - began
+    kill_together(nodes, random.sample([node for node in nodes.chunkservers if node in nodes.processes], 2))
+    assert all(client.get(path) == piece for path in paths)
+    return f"{fullest['used'] // MIB} MiB in {took:.1f} s, of which {DEAD_AFTER_S} s detection; {load} ({before_s:.2f} s before)"
+
+
+CASES = {case.__name__: case for case in (kills, blackouts, frozen_replica, lost_chunkserver)}
+
+
+def run(name: str, args: argparse.Namespace) -> object:
+    with FileNodes(args.quorate, 3, 5, f"dead_after_ms = {DEAD_AFTER_S * 1000}") as nodes:
+        nodes.start_all()
+        nodes.wait_healthy()
+        return CASES[name](nodes, args)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--rounds", type=int, default=2)
+    parser.add_argument("--blackouts", type=int, default=1)
+    parser.add_argument("--repair-mib", type=int, default=32, help="the data stored before a chunkserver is lost")
+    parser.add_argument("cases", nargs="*", default=list(CASES), help=", ".join(CASES))
+    args, results = parser.parse_args(), Record()
+    for name in args.cases:
+        results.case(CASES[name].__doc__, run, name, args)
+    return int(results.close())
+
+
+sys.exit(main())
