@@ -1,6 +1,5 @@
 //! How other services use the file system: by WebHDFS requests inside the process, or through a grant for a child
 //! process.
-#![allow(dead_code, reason = "its users follow")]
 
 use std::io;
 use std::net::SocketAddr;

@@ -46,7 +46,6 @@ pub(crate) struct Starting<'a> {
     pub(crate) lanes: Lanes,
     pub(crate) trust: &'a Trust,
     /// The file system, for the services that start after it. `None` if it is off.
-    #[allow(dead_code, reason = "its users follow")]
     pub(crate) file_system: Option<FileSystem>,
 }
 
