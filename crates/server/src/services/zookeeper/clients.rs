@@ -7,14 +7,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::wire::framing::{Frame, Framer};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, mpsc};
 
-use super::front::Arrival;
 use crate::channel::Channel;
 use crate::inbox::Door;
 use crate::outbox::Outbox;
@@ -26,6 +25,25 @@ use crate::tls::unsecured::Unsecured;
 const READ_BYTES: usize = 16 << 10;
 /// How long a closing connection waits for the client to read pending output.
 const LINGER: Duration = Duration::from_secs(5);
+
+/// A message to the group from a client connection or the admin port.
+pub(crate) enum Arrival {
+    /// A client connected; its requests follow.
+    Connected { connection: ConnectionId, client: Client },
+    /// A client request.
+    Request(ClientRequest),
+    /// A four-letter word from the admin port.
+    Word { word: [u8; 4], answer: Answer },
+    /// Calls `answer` once this node has applied all previously acknowledged writes.
+    Barrier { answer: Answer },
+    /// A command of ZooKeeper's AdminServer.
+    Command { name: String, answer: Answer },
+    /// An in-process client of the dashboard connected. Its output goes to `told`.
+    Visit { connection: ConnectionId, told: mpsc::UnboundedSender<Bytes> },
+}
+
+/// Receives the output of an admin command.
+pub(super) type Answer = Box<dyn FnOnce(String)>;
 
 /// The core's handle on one client.
 #[derive(Debug)]

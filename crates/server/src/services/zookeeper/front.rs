@@ -13,7 +13,7 @@ use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_tex
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
 use tokio::sync::{Notify, mpsc};
 
-use super::clients::Client;
+use super::clients::{Answer, Arrival, Client};
 use super::status::Status;
 use super::{admin, dashboard};
 use crate::admin::{GroupStatus, NodeStatus};
@@ -22,25 +22,6 @@ use crate::disk::DiskGauge;
 use crate::group::{Front, Inspect};
 use crate::inbox::Door;
 use crate::registry::{Enrolment, Goal};
-
-/// A message to the group from a client connection or the admin port.
-pub(crate) enum Arrival {
-    /// A client connected; its requests follow.
-    Connected { connection: ConnectionId, client: Client },
-    /// A client request.
-    Request(ClientRequest),
-    /// A four-letter word from the admin port.
-    Word { word: [u8; 4], answer: Answer },
-    /// Calls `answer` once this node has applied all previously acknowledged writes.
-    Barrier { answer: Answer },
-    /// A command of ZooKeeper's AdminServer.
-    Command { name: String, answer: Answer },
-    /// An in-process client of the dashboard connected. Its output goes to `told`.
-    Visit { connection: ConnectionId, told: mpsc::UnboundedSender<Bytes> },
-}
-
-/// Receives the output of an admin command.
-pub(super) type Answer = Box<dyn FnOnce(String)>;
 
 /// The destination of output for a connection without a socket.
 enum Listener {

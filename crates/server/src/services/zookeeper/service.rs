@@ -13,9 +13,9 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
-use super::clients::{ClientLimits, Reception};
+use super::clients::{Arrival, ClientLimits, Reception};
 use super::dashboard::Visitor;
-use super::front::{Arrival, ZooKeeperFront, election_port};
+use super::front::{ZooKeeperFront, election_port};
 use super::{admin, config, dashboard, metrics};
 use crate::admin::{Administrators, ClientsStatus, Metrics, NodeStatus};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};

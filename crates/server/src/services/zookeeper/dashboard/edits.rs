@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::super::front::Arrival;
+use super::super::clients::Arrival;
 use crate::dashboard::{Author, Made, NotMade, base64, in_time, read_edit};
 use crate::inbox::Door;
 use crate::services::LocalFuture;
