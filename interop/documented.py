@@ -24,7 +24,7 @@ from kazoo.security import make_digest_acl_credential
 
 import namespaces
 from apache import ApacheZooKeeper
-from cluster import Record, wait_until
+from cluster import Record, is_free, wait_until
 from kazoo_basics import close, connect
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -36,7 +36,7 @@ SHORTER = (
     (r"quorate (bench \w+|verify)(?!.*--seconds)", r"\g<0> --seconds 1"),
     (r"quorate (top|status --watch)(?!.*--rounds)", r"\g<0> --rounds 1"),
 )
-STAYS = ("quorate up", "quorate serve")
+STAYS = ("quorate up", "quorate serve", "python3 -m http.server")
 LINEARIZABLE = (
     '{"client":1,"f":"write","key":"x","value":1,"call":100,"return":250}\n'
     '{"client":2,"f":"read","key":"x","call":260,"return":300,"result":1}\n'
@@ -121,6 +121,8 @@ class Typist:
         def serves():
             log.seek(0)
             assert process.poll() is None, "%s\nended with %s:\n%s" % (line, process.poll(), log.read()[-3000:])
+            if "http.server" in line:
+                return not is_free(8000)
             return ("Ctrl-C stops" if line.startswith("quorate up") else "opened the log") in log.read()
         wait_until("`%s` serving" % line, serves, 60)
 
@@ -170,6 +172,11 @@ def newcomer(typist, name):
     typist.write(name, text)
 
 
+def web_site(typist, _):
+    if is_free(8000):
+        typist.leave_running("python3 -m http.server 8000 --bind 127.0.0.1 --directory %s/docs" % ROOT)
+
+
 def cluster_id(typist):
     with open(os.path.join(typist.cluster, "n1", "identity.json")) as f:
         return "%x" % json.load(f)["cluster"]
@@ -177,6 +184,7 @@ def cluster_id(typist):
 
 # Input files that commands mention, and the functions that create them.
 THINGS = {
+    "127.0.0.1:8000": web_site,
     "./job.sh": lambda typist, name: typist.write(name, "#!/bin/sh\ntrue\n", 0o755),
     "history.edn": lambda typist, name: typist.write(name, JEPSEN),
     "history.jsonl": lambda typist, name: typist.write(name, LINEARIZABLE),

@@ -7,6 +7,7 @@ mod bench;
 mod certs;
 mod check;
 mod cluster;
+mod crawl;
 mod doctor;
 #[cfg(test)]
 mod documents;
@@ -109,6 +110,8 @@ enum Verb {
     /// Run the commands of `hadoop` and `hdfs`, without Java
     #[command(visible_alias = "hdfs")]
     Hadoop(hadoop::Hadoop),
+    /// Store the pages of a web site in the file system
+    Crawl(crawl::Crawl),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
     /// Generate an access token for the admin port
@@ -175,6 +178,7 @@ fn main() -> ExitCode {
         Verb::Kv(kv) => kv.run(),
         Verb::Fs(fs) => fs.run(),
         Verb::Hadoop(hadoop) => return hadoop.run(),
+        Verb::Crawl(crawl) => crawl.run(),
         Verb::Backup(backup) => backup.run(),
         Verb::Restore(restore) => restore.run(),
         Verb::Recover(recover) => recover.run(),

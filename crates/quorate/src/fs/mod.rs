@@ -6,7 +6,7 @@ mod download;
 mod health;
 mod listing;
 pub(crate) mod mode;
-mod progress;
+pub(crate) mod progress;
 pub(crate) mod session;
 pub(crate) mod streams;
 pub(crate) mod text;

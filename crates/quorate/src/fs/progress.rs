@@ -83,7 +83,7 @@ impl Progress {
 }
 
 /// Replaces the current line of a terminal. Line wrap is off meanwhile, so a narrow window does not scroll.
-pub(super) fn redraw(line: &str) {
+pub(crate) fn redraw(line: &str) {
     if stderr().is_terminal() {
         let _ = stderr().write_all(format!("\r\x1b[K\x1b[?7l{line}\x1b[?7h").as_bytes());
     }
