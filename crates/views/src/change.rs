@@ -79,18 +79,15 @@ impl Views {
 
     fn change(&mut self, at: LogIndex, change: Change) -> Result<Epoch, NotChanged> {
         let old = self.views.get(&change.name).cloned().unwrap_or_default();
-        if change.from != old.epoch {
-            return Err(NotChanged::OtherEpoch(old.epoch));
-        }
-        let is_new = old.epoch == Epoch(0);
-        if !makes_sense(&change) || (is_new && self.views.len() >= VIEWS_MAX) {
+        let mut new = old.compare_and_set(change.from, change.members)?;
+        let is_full = old.epoch == Epoch(0) && self.views.len() >= VIEWS_MAX;
+        if is_full || !(1..=NAME_BYTES_MAX).contains(&change.name.len()) {
             return Err(NotChanged::Meaningless);
         }
-        let mut leaving = old.leaving.clone();
-        let stays = |member: &&Member| !change.members.contains(member);
-        leaving.extend(old.serving().filter(stays).map(|member| (member.node, at)));
-        let epoch = old.epoch.next();
-        self.views.insert(change.name, View { epoch, members: change.members, leaving });
+        let leaves = |member: &&Member| !new.members.contains(member);
+        new.leaving.extend(old.serving().filter(leaves).map(|member| (member.node, at)));
+        let epoch = new.epoch;
+        self.views.insert(change.name, new);
         self.as_of = at;
         Ok(epoch)
     }
@@ -106,14 +103,26 @@ impl Views {
     }
 }
 
-fn makes_sense(change: &Change) -> bool {
-    let mut nodes: Vec<NodeId> = change.members.iter().map(|member| member.node).collect();
+impl View {
+    /// The next view, if this one has the epoch `from`. A system with leases must add the removed members to `leaving`.
+    pub fn compare_and_set(&self, from: Epoch, members: Vec<Member>) -> Result<Self, NotChanged> {
+        if from != self.epoch {
+            return Err(NotChanged::OtherEpoch(self.epoch));
+        }
+        if !makes_sense(&members) {
+            return Err(NotChanged::Meaningless);
+        }
+        Ok(Self { epoch: self.epoch.next(), members, leaving: self.leaving.clone() })
+    }
+}
+
+fn makes_sense(members: &[Member]) -> bool {
+    let mut nodes: Vec<NodeId> = members.iter().map(|member| member.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
-    nodes.len() == change.members.len()
+    nodes.len() == members.len()
         && nodes.len() <= MEMBERS_MAX
-        && change.members.iter().any(|member| member.role == Role::Serving)
-        && (1..=NAME_BYTES_MAX).contains(&change.name.len())
+        && members.iter().any(|member| member.role == Role::Serving)
 }
 
 impl StateMachine for Views {
