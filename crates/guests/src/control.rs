@@ -1,0 +1,113 @@
+//! Messages between a node and the two processes that it starts for each guest: the replica and the edge.
+//!
+//! They travel as packets on a Unix socket, which is the process's standard input. The node authenticates connections
+//! to other members and passes their descriptors on, so the processes hold no secrets.
+
+use bytes::Bytes;
+use quorate_contracts::{Malformed, NodeId};
+
+use crate::codec;
+use crate::codec::Codec;
+use crate::record::{NAME_BYTES_MAX, Record};
+use crate::registry::Action;
+
+/// The version of these messages. A node passes it on the command line.
+pub const CONTROL_VERSION: u32 = 1;
+/// The largest packet.
+pub const CONTROL_BYTES_MAX: usize = 96 << 10;
+
+/// From a node to a process.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Order {
+    /// The guest's record and the cluster's members. This is the first order, and it is repeated after each change.
+    Update(Box<Record>, Vec<NodeId>),
+    /// A connection, whose descriptor comes with the packet.
+    Link(Peer),
+}
+
+codec!(enum Order { 1 => Update(record, nodes), 2 => Link(peer) });
+
+/// The other end of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Peer {
+    /// The replica on this node, in answer to [`Report::Dial`].
+    Dialled(NodeId),
+    /// A process of this member.
+    Member(NodeId),
+    /// An edge outside the cluster. It has no more rights than a client.
+    Remote,
+}
+
+codec!(enum Peer { 1 => Dialled(node), 2 => Member(node), 3 => Remote });
+
+/// From a process to its node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Report {
+    /// Asks for a connection to the guest's replica on a node. A failure is not answered.
+    Dial(NodeId),
+    /// Asks for a change to the record. It may be lost.
+    Propose(Action),
+    /// The replica's statistics.
+    Figures(Figures),
+    /// The edge has opened its port.
+    Listening,
+    /// The guest's standard output and error.
+    Printed(Bytes),
+    /// Why the process cannot work.
+    Problem(String),
+}
+
+codec!(enum Report { 1 => Dial(node), 2 => Propose(action), 3 => Figures(figures), 4 => Listening, 5 => Printed(bytes), 6 => Problem(text) });
+
+/// A replica's statistics.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Figures {
+    /// `compiling`, `spare`, `joining`, `backup` or `primary`.
+    pub role: String,
+    /// The turns that the guest has run.
+    pub turns: u64,
+    /// Its open connections.
+    pub connections: u64,
+    /// How far the backup's execution is behind.
+    pub lag_us: u64,
+    /// Output that waits for the backup's acknowledgement.
+    pub gate_bytes: u64,
+    /// The size of the entries that this process has sent to backups.
+    pub log_bytes: u64,
+    /// How long the last state capture paused the guest.
+    pub pause_us: u64,
+}
+
+codec!(struct Figures { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
+
+/// The first bytes on a connection to a node, which say what it is for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Greeting {
+    /// A link to the replica of the guest with this name.
+    Replica(String),
+    /// A request for the module with this hash.
+    Module([u8; 32]),
+}
+
+codec!(enum Greeting { 1 => Replica(name), 2 => Module(hash) });
+
+impl Greeting {
+    /// The size is fixed, so that the node reads nothing that is meant for the replica.
+    pub const BYTES: usize = NAME_BYTES_MAX + 16;
+    /// Ends with the version of the protocol between replicas and edges.
+    const MAGIC: &[u8] = b"QRTG\x01";
+
+    /// The bytes to send.
+    pub fn to_padded(&self) -> Vec<u8> {
+        let mut bytes = Vec::from(Self::MAGIC);
+        self.put(&mut bytes);
+        bytes.resize(Self::BYTES, 0);
+        bytes
+    }
+
+    /// The inverse of [`Self::to_padded`].
+    pub fn from_padded(bytes: &[u8]) -> Result<Self, Malformed> {
+        let body = bytes.strip_prefix(Self::MAGIC).ok_or(Malformed("unknown protocol or version"))?;
+        Self::get(&mut codec::WireReader::from_slice(body))
+    }
+}

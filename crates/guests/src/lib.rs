@@ -1,0 +1,20 @@
+//! What a node knows about fault-tolerant guests. The guests themselves run in `quorate-guest` (see `guest/`).
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `record` | a guest's settings, and the view that names its primary and backup |
+//! | `registry` | the replicated state machine, which arbitrates between replicas |
+//! | `registrar` | the service in front of it |
+//! | `control` | messages between a node and a guest's processes |
+//! | `codec` | the encoding of all these, and of the replicas' protocol |
+
+pub mod codec;
+mod control;
+mod record;
+mod registrar;
+mod registry;
+
+pub use control::{CONTROL_BYTES_MAX, CONTROL_VERSION, Figures, Greeting, Order, Peer, Report};
+pub use record::{Record, Spec, check_name};
+pub use registrar::{Notice, Registrar, Request};
+pub use registry::{Action, Command, Registry, Rejection};

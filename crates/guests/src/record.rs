@@ -1,0 +1,95 @@
+//! A guest's settings, and where it runs.
+
+use quorate_contracts::NodeId;
+use quorate_views::{Epoch, Member, View};
+
+use crate::codec;
+use crate::codec::Codec;
+
+pub(crate) const NAME_BYTES_MAX: usize = 64;
+const SPEC_BYTES_MAX: usize = 16 << 10;
+
+/// The settings that `quorate guest run` gives a guest.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Spec {
+    /// Chosen at random by the client, which makes retries harmless.
+    pub id: u64,
+    /// The SHA-256 of the module.
+    pub module: [u8; 32],
+    /// The port on which nodes accept its clients.
+    pub port: u16,
+    /// The limit of its memory.
+    pub memory_mib: u64,
+    /// The most CPU time that it may use without a pause for input or output.
+    pub cpu_seconds: u64,
+    /// Its arguments, without the program's name.
+    pub arguments: Vec<String>,
+    /// Its environment, as `NAME=value`.
+    pub environment: Vec<String>,
+    /// The addresses of the one server that it may connect to.
+    pub upstream: Vec<String>,
+    /// Whether replicas write recordings.
+    pub is_recorded: bool,
+}
+
+codec!(struct Spec { id, module, port, memory_mib, cpu_seconds, arguments, environment, upstream, is_recorded });
+
+impl Spec {
+    /// Says what is wrong with the settings, if anything.
+    pub fn check(&self) -> Result<(), &'static str> {
+        let has_port = |address: &String| {
+            address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        };
+        let rules = [
+            (self.port > 0, "the port must not be 0"),
+            ((1..=4096).contains(&self.memory_mib), "the memory limit must be 1 to 4096 MiB"),
+            (self.cpu_seconds > 0, "the CPU limit must be at least 1 second"),
+            (self.environment.iter().all(|it| it.contains('=')), "a variable must be NAME=VALUE"),
+            (self.upstream.iter().all(has_port), "an upstream address must be HOST:PORT"),
+            (self.encoded().len() <= SPEC_BYTES_MAX, "the arguments and variables exceed 16 KiB"),
+        ];
+        rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(rule))
+    }
+}
+
+/// Checks that a guest's name is safe in paths, URLs and metric labels.
+pub fn check_name(name: &str) -> Result<(), &'static str> {
+    let is_valid = name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    let rule = "a name has up to 64 letters, digits, `-` or `_`, and starts with a letter or digit";
+    is_valid.then_some(()).ok_or(rule)
+}
+
+/// The replicated facts about one guest.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Record {
+    /// Its settings.
+    pub spec: Spec,
+    /// The primary, then the backup. A member's `life` identifies one process, because replicas live in memory.
+    pub view: View,
+    /// The epoch in which the guest last started from its beginning.
+    pub run: Epoch,
+    /// How often a backup has taken over.
+    pub failovers: u64,
+    /// How often all replicas were lost.
+    pub restarts: u64,
+    /// The node that an operator wants to be the primary.
+    pub target: Option<NodeId>,
+    /// Why the guest has ended.
+    pub ended: Option<String>,
+}
+
+codec!(struct Record { spec, view, run, failovers, restarts, target, ended });
+
+impl Record {
+    /// The replica whose output counts.
+    pub fn primary(&self) -> Option<Member> {
+        self.view.members.first().copied()
+    }
+
+    /// The replica that holds the log of all released output.
+    pub fn backup(&self) -> Option<Member> {
+        self.view.members.get(1).copied()
+    }
+}

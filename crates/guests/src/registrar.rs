@@ -1,0 +1,66 @@
+//! The service in front of the registry: proposes a node's commands, and tells the node of every change.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
+
+use crate::codec::Codec;
+use crate::record::Record;
+use crate::registry::{Command, Registry, Rejection};
+
+/// A command to propose once. If no outcome follows, it may or may not take effect.
+pub type Request = (RequestId, Command);
+
+/// What the service tells its node.
+#[derive(Debug)]
+pub enum Notice {
+    /// All guests, after a change.
+    Records(BTreeMap<String, Record>),
+    /// The result of a request.
+    Outcome(RequestId, Result<(), Rejection>),
+}
+
+/// The service of this node.
+#[derive(Debug)]
+pub struct Registrar(pub NodeId);
+
+impl Service for Registrar {
+    type Machine = Registry;
+    type Message = Infallible;
+    type Request = Request;
+    type Reply = Notice;
+
+    /// Failover must work on a nearly full disk.
+    fn is_vital(_: &[u8]) -> bool {
+        true
+    }
+
+    fn deadline(&self) -> Option<(Time, &'static str)> {
+        None
+    }
+
+    fn step(
+        &mut self,
+        _: Time,
+        input: ServiceInput<'_, Self>,
+        registry: &Registry,
+        out: &mut Vec<ServiceOutput<Self>>,
+    ) {
+        let records = || ServiceOutput::Reply(Notice::Records(registry.records().clone()));
+        let answer = |id, outcome| ServiceOutput::Reply(Notice::Outcome(id, outcome));
+        match input {
+            ServiceInput::Requested((id, command)) => {
+                let proposal = Proposal::encode(self.0, id, |data| data.raw(&command.encoded()));
+                out.push(ServiceOutput::Propose(proposal));
+            }
+            ServiceInput::Applied { id, outcome, .. } => {
+                out.extend(outcome.is_ok().then(records));
+                out.extend(id.map(|id| answer(id, outcome)));
+            }
+            ServiceInput::Refused { id, .. } => out.push(answer(id, Err(Rejection::Unavailable))),
+            ServiceInput::Restored | ServiceInput::Members { .. } => out.push(records()),
+            _ => {}
+        }
+    }
+}

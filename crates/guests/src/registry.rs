@@ -1,0 +1,177 @@
+//! The replicated list of guests. A compare-and-set on a guest's view is the test-and-set of VM-FT (VM-5).
+//!
+//! Guests need no leases: a deposed primary gets no acknowledgements, so it releases no output.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::Read;
+
+use quorate_contracts::{BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine};
+use quorate_views::{Epoch, Member, View};
+use thiserror::Error;
+
+use crate::codec;
+use crate::codec::Codec;
+use crate::record::{Record, Spec};
+
+const GUESTS_MAX: usize = 64;
+const SNAPSHOT_VERSION: u8 = 1;
+
+/// An entry of the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Command {
+    /// The guest's name.
+    pub name: String,
+    /// What happens to it.
+    pub action: Action,
+}
+
+codec!(struct Command { name, action });
+
+/// A change to one guest.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// Adds the guest, or replaces one that has ended.
+    Create(Spec),
+    /// Stops and forgets the guest.
+    Remove,
+    /// Asks the primary to move to a node, or withdraws that request.
+    Move(Option<NodeId>),
+    /// Replaces the replicas, if the view has this epoch.
+    Change(Epoch, Vec<Member>),
+    /// Records why the guest has ended, if the view has this epoch.
+    End(Epoch, String),
+}
+
+codec!(enum Action { 1 => Create(spec), 2 => Remove, 3 => Move(to), 4 => Change(from, members), 5 => End(from, reason) });
+
+/// Why a command had no effect.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Rejection {
+    #[error("there is no guest of this name")]
+    Unknown,
+    #[error("a guest of this name is running")]
+    Exists,
+    #[error("the guest `{0}` has this port")]
+    PortTaken(String),
+    #[error("the cluster has {GUESTS_MAX} guests, which is the limit")]
+    Full,
+    #[error("the guest has ended")]
+    Ended,
+    #[error("another change of the view came first")]
+    Outdated,
+    #[error("the cluster cannot accept changes at the moment")]
+    Unavailable,
+}
+
+/// All guests.
+#[derive(Debug, Default)]
+pub struct Registry {
+    records: BTreeMap<String, Record>,
+    /// The snapshot in progress.
+    snapshot: Vec<u8>,
+}
+
+impl Registry {
+    /// All guests, by name.
+    pub fn records(&self) -> &BTreeMap<String, Record> {
+        &self.records
+    }
+
+    fn execute(&mut self, at: LogIndex, command: Command) -> Result<(), Rejection> {
+        let Command { name, action } = command;
+        match action {
+            Action::Create(spec) => self.create(at, name, spec)?,
+            Action::Remove => _ = self.records.remove(&name).ok_or(Rejection::Unknown)?,
+            Action::Move(to) => set_target(self.running(&name)?, to),
+            Action::Change(from, members) => change(self.running(&name)?, from, members)?,
+            Action::End(from, reason) => match self.running(&name)? {
+                record if record.view.epoch == from => record.ended = Some(reason),
+                _ => return Err(Rejection::Outdated),
+            },
+        }
+        Ok(())
+    }
+
+    fn running(&mut self, name: &str) -> Result<&mut Record, Rejection> {
+        let record = self.records.get_mut(name).ok_or(Rejection::Unknown)?;
+        if record.ended.is_some() { Err(Rejection::Ended) } else { Ok(record) }
+    }
+
+    fn create(&mut self, at: LogIndex, name: String, spec: Spec) -> Result<(), Rejection> {
+        match self.records.get(&name) {
+            Some(record) if record.spec == spec => return Ok(()),
+            Some(record) if record.ended.is_none() => return Err(Rejection::Exists),
+            None if self.records.len() >= GUESTS_MAX => return Err(Rejection::Full),
+            _ => {}
+        }
+        let has_port = |record: &Record| record.ended.is_none() && record.spec.port == spec.port;
+        if let Some((owner, _)) = self.records.iter().find(|(_, record)| has_port(record)) {
+            return Err(Rejection::PortTaken(owner.clone()));
+        }
+        // Epochs start at the log index, which is above all epochs of an earlier guest with this name.
+        let view = View { epoch: Epoch(at.0), ..View::default() };
+        self.records.insert(name, Record { spec, view, ..Record::default() });
+        Ok(())
+    }
+}
+
+fn set_target(record: &mut Record, to: Option<NodeId>) {
+    record.target = to.filter(|to| record.primary().is_none_or(|primary| primary.node != *to));
+}
+
+fn change(record: &mut Record, from: Epoch, members: Vec<Member>) -> Result<(), Rejection> {
+    let (primary, backup) = (record.primary(), record.backup());
+    record.view = record.view.compare_and_set(from, members).map_err(|_| Rejection::Outdated)?;
+    if record.primary() == backup {
+        record.failovers += 1;
+    } else if record.primary() != primary {
+        record.run = record.view.epoch;
+        record.restarts += u64::from(primary.is_some());
+    }
+    set_target(record, record.target);
+    Ok(())
+}
+
+impl StateMachine for Registry {
+    type Outcome = Result<(), Rejection>;
+    type Event = Infallible;
+
+    fn apply(&mut self, at: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Self::Outcome {
+        match Command::parse(command) {
+            Ok(command) => self.execute(at, command),
+            Err(error) => panic!("entry {at} is not a command for guests: {error}"),
+        }
+    }
+
+    fn digest(&self) -> u64 {
+        crc32c::crc32c(&self.records.encoded()).into()
+    }
+
+    fn begin_snapshot(&mut self) {
+        self.snapshot = vec![SNAPSHOT_VERSION];
+        self.records.put(&mut self.snapshot);
+    }
+
+    fn snapshot_slice(&mut self, _: usize, out: &mut Vec<u8>) -> Progress {
+        out.append(&mut self.snapshot);
+        Progress::Done
+    }
+
+    fn restore_slice(&mut self, from: &mut dyn Read, _: usize) -> Result<Progress, BadSnapshot> {
+        let (mut version, mut bytes) = ([0], Vec::new());
+        from.read_exact(&mut version)?;
+        if version != [SNAPSHOT_VERSION] {
+            let (found, known) = (version[0].into(), SNAPSHOT_VERSION.into());
+            return Err(BadSnapshot::Version { found, known });
+        }
+        from.read_to_end(&mut bytes)?;
+        self.records = Codec::parse(&bytes).map_err(|Malformed(it)| BadSnapshot::Malformed(it))?;
+        Ok(Progress::Done)
+    }
+
+    fn snapshot_bytes_estimate(&self) -> u64 {
+        256 * self.records.len() as u64
+    }
+}
