@@ -107,7 +107,8 @@ impl Greeting {
 
     /// The inverse of [`Self::to_padded`].
     pub fn from_padded(bytes: &[u8]) -> Result<Self, Malformed> {
-        let body = bytes.strip_prefix(Self::MAGIC).ok_or(Malformed("unknown protocol or version"))?;
+        let body =
+            bytes.strip_prefix(Self::MAGIC).ok_or(Malformed("unknown protocol or version"))?;
         Self::get(&mut codec::WireReader::from_slice(body))
     }
 }

@@ -15,6 +15,6 @@ mod registrar;
 mod registry;
 
 pub use control::{CONTROL_BYTES_MAX, CONTROL_VERSION, Figures, Greeting, Order, Peer, Report};
-pub use record::{Record, Spec, check_name};
+pub use record::{EXITED_WELL, MODULE_BYTES_MAX, Record, Spec, check_name};
 pub use registrar::{Notice, Registrar, Request};
 pub use registry::{Action, Command, Registry, Rejection};

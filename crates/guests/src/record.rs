@@ -6,6 +6,10 @@ use quorate_views::{Epoch, Member, View};
 use crate::codec;
 use crate::codec::Codec;
 
+/// The largest module.
+pub const MODULE_BYTES_MAX: usize = 64 << 20;
+/// The reason in the record of a guest that has ended without an error.
+pub const EXITED_WELL: &str = "it exited with code 0";
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 const SPEC_BYTES_MAX: usize = 16 << 10;
 
@@ -20,7 +24,7 @@ pub struct Spec {
     pub port: u16,
     /// The limit of its memory.
     pub memory_mib: u64,
-    /// The most CPU time that it may use without a pause for input or output.
+    /// The most CPU time that it may use without waiting for input.
     pub cpu_seconds: u64,
     /// Its arguments, without the program's name.
     pub arguments: Vec<String>,

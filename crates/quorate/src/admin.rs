@@ -151,20 +151,29 @@ impl Answer {
     }
 }
 
-/// Sends a request without a body, such as `GET /status`. TLS and authentication errors are also printed, once, because
-/// most callers just try the next node.
+/// Sends a request without a body, such as `GET /status`.
 pub(crate) fn request(
     admin: impl Into<Address>,
     request: &str,
     patience: Duration,
 ) -> io::Result<Answer> {
+    send(admin.into(), request, &[], patience)
+}
+
+/// Sends a request. TLS and authentication errors are also printed, once, because most callers just try the next node.
+pub(crate) fn send(
+    admin: Address,
+    request: &str,
+    body: &[u8],
+    patience: Duration,
+) -> io::Result<Answer> {
     let manner = Manner::of_environment().inspect_err(|error| tell_once(&error.to_string()))?;
-    let Address { socket, written: admin } = admin.into();
+    let Address { socket, written: admin } = admin;
     let attempt = |name: &str| {
         let stream = TcpStream::connect_timeout(&socket, patience.min(Duration::from_secs(5)))?;
         stream.set_read_timeout(Some(patience))?;
         stream.set_write_timeout(Some(patience))?;
-        manner.ask(socket, request, through(manner.tls.as_ref(), name, stream)?)
+        manner.ask(socket, request, body, through(manner.tls.as_ref(), name, stream)?)
     };
     // The certificate may be for the host name, or for the IP address behind it.
     let answer = match attempt(&admin) {
@@ -203,6 +212,7 @@ impl Manner {
         &self,
         admin: SocketAddr,
         request: &str,
+        body: &[u8],
         mut stream: Box<dyn Wire>,
     ) -> io::Result<Answer> {
         let token = self.token.as_ref();
@@ -210,10 +220,12 @@ impl Manner {
             token.map_or(String::new(), |token| format!("Authorization: Bearer {token}\r\n"));
         write!(
             stream,
-            "{request} HTTP/1.1\r\nHost: {admin}\r\nContent-Length: 0\r\n{token}Connection: close\r\n\r\n"
+            "{request} HTTP/1.1\r\nHost: {admin}\r\nContent-Length: {}\r\n{token}Connection: close\r\n\r\n",
+            body.len()
         )?;
-        stream.flush()?;
-        read_head(BufReader::new(stream))
+        // A node that refuses a request answers without reading the body.
+        let sent = stream.write_all(body).and_then(|()| stream.flush());
+        read_head(BufReader::new(stream)).map_err(|error| sent.err().unwrap_or(error))
     }
 }
 

@@ -44,6 +44,9 @@ pub(crate) struct NodeEntry {
     pub(crate) webhdfs: Option<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) member: SocketAddr,
+    /// Where `quorate guest edge` connects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) guests: Option<SocketAddr>,
     /// The node's real member port, if a relay of `quorate up --playground` listens at `member`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) member_listen: Option<SocketAddr>,
@@ -64,6 +67,7 @@ impl NodeEntry {
             webhdfs: None,
             admin: unset,
             member: unset,
+            guests: None,
             member_listen: None,
         }
     }
@@ -156,6 +160,8 @@ pub(crate) fn local_config(
     };
     let mut base = base.clone();
     share_machine(&mut base, directory, all.len());
+    base.services.guests.listen = entry.guests;
+    base.services.guests.port_offset = entry.id.saturating_sub(1) as u16;
     base.services.redis.listen = entry.redis;
     base.services.redis.sentinel_listen = entry.sentinel;
     base.services.files.listen = entry.webhdfs;

@@ -14,6 +14,7 @@ mod documents;
 mod export;
 mod failure;
 mod fs;
+mod guest;
 mod hadoop;
 mod import;
 mod kv;
@@ -112,6 +113,9 @@ enum Verb {
     Hadoop(hadoop::Hadoop),
     /// Store the pages of a web site in the file system
     Crawl(crawl::Crawl),
+    /// Run WebAssembly servers that survive the loss of their machine
+    #[command(subcommand)]
+    Guest(guest::Guest),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
     /// Generate an access token for the admin port
@@ -189,6 +193,7 @@ fn main() -> ExitCode {
         Verb::Trace(trace) => trace.run(),
         Verb::Check(check) => check.run(),
         Verb::Verify(verify) => verify.run(),
+        Verb::Guest(guest) => guest.run(),
         Verb::Certs(certs) => certs.run(),
         Verb::Token(token) => token.run(),
         Verb::Completions(completions) => completions.run(),

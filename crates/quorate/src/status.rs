@@ -2,6 +2,7 @@
 
 mod chain;
 mod files;
+pub(crate) mod guests;
 mod listed;
 pub(crate) mod nodes;
 pub(crate) mod tables;

@@ -33,6 +33,11 @@ pub(crate) struct Detached {
 }
 
 impl Detached {
+    /// The socket, unless the connection uses TLS.
+    pub(crate) fn as_plain(&self) -> Option<&std::net::TcpStream> {
+        self.tls.is_none().then_some(&self.stream)
+    }
+
     /// Registers the connection with the current thread's runtime.
     pub(crate) fn attach(self) -> io::Result<Channel> {
         Ok(Channel { stream: TcpStream::from_std(self.stream)?, tls: self.tls })

@@ -92,6 +92,7 @@ pub use services::etcd::{
     Config as EtcdConfig, EtcdJwt, JwtError, Status as EtcdStatus, hash_password,
 };
 pub use services::files::{Config as FilesConfig, State as FilesState, Status as FilesStatus};
+pub use services::guests::{Config as GuestsConfig, GuestStatus, Status as GuestsStatus};
 pub use services::jobs::{Config as JobsConfig, Status as JobsStatus, enter_task};
 pub use services::redis::{
     CHAIN as REDIS_CHAIN, Config as RedisConfig, State as RedisState, Status as RedisStatus,

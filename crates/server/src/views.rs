@@ -88,7 +88,7 @@ impl ViewService {
 
 /// A silent leader must be replaced before its leases run out, or reads stop at every node. A needless election costs
 /// little here, because leases outlast it.
-fn hasten(timing: &mut Timing) {
+pub(crate) fn hasten(timing: &mut Timing) {
     timing.election_min =
         (timing.election_min * 3 / 10).max(3 * timing.heartbeat).min(timing.election_min);
     timing.election_max = timing.election_min * 3 / 2;

@@ -66,6 +66,7 @@ const PORTS: &[Port] = &[
         .for_clients(|all| format!("quorate fs --servers {} ls /", joined(all))),
     Port::new("admin", ADMIN_PORT, |node, at| node.admin = at),
     Port::new(MEMBER, 7400, |node, at| node.member = at),
+    Port::new("guest edge", 7600, |node, at| node.guests = Some(at)).always_moving(),
     // In the playground, a relay listens on the member port and forwards to this one.
     Port::new("relayed member", 7450, |node, at| node.member_listen = Some(at))
         .only_if(|shape| shape.playground),

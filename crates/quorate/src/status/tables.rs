@@ -22,6 +22,7 @@ pub(super) fn text(rows: &[Row], colours: bool) -> String {
     for summary in [chain::summary(rows), files::summary(rows)].into_iter().flatten() {
         text += &format!("\n\n{summary}");
     }
+    text.extend(super::guests::table(rows, colours).map(|guests| format!("\n\n{guests}")));
     let remarks = remarks(rows);
     if !remarks.is_empty() {
         text += "\n";

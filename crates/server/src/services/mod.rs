@@ -4,6 +4,7 @@
 pub(crate) mod etcd;
 pub(crate) mod file_system;
 pub(crate) mod files;
+pub(crate) mod guests;
 pub(crate) mod jobs;
 mod published;
 pub(crate) mod redis;
@@ -55,6 +56,7 @@ services! {
     redis: redis::Redis,
     files: files::Files,
     jobs: jobs::JobService,
+    guests: guests::Guests,
 }
 
 /// The Raft groups of all services.

@@ -1,0 +1,175 @@
+//! `quorate guest`: fault-tolerant WebAssembly programs.
+
+mod run;
+mod target;
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use quorate_server::GuestsConfig;
+use serde_json::{Value, json};
+
+use crate::failure::{Done, Failure, Kind, say, tell};
+use crate::status::guests::{Survey, survey, table};
+use crate::status::nodes::Nodes;
+use crate::terminal::colours;
+use target::{STATUS_PATIENCE, Target, placement};
+
+const MOVE_PATIENCE: Duration = Duration::from_secs(60);
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Subcommand)]
+pub(crate) enum Guest {
+    /// Start a WebAssembly server with a primary and a backup
+    Run(run::Run),
+    /// Show all guests and where they run
+    #[command(after_help = "Example:\n  quorate guest list")]
+    List {
+        #[command(flatten)]
+        nodes: Nodes,
+        /// Print JSON, with each node's figures
+        #[arg(long)]
+        json: bool,
+    },
+    /// Print a guest's recent standard output and error
+    #[command(after_help = "Example:\n  quorate guest logs chat --follow")]
+    Logs {
+        #[command(flatten)]
+        target: Target,
+        /// Keep printing until the guest ends
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Stop a guest and discard its state, logs and recordings
+    #[command(after_help = "Example:\n  quorate guest stop chat")]
+    Stop(Target),
+    /// Move a guest's primary to another node; its clients stay connected
+    #[command(after_help = "Example:\n  quorate guest move chat --to 3")]
+    Move {
+        #[command(flatten)]
+        target: Target,
+        /// Node ID
+        #[arg(long, value_name = "ID")]
+        to: u64,
+    },
+    /// Accept a guest's clients on this machine, so that their connections survive the loss of any node
+    #[command(
+        after_help = "Example:\n  quorate guest edge chat --listen 127.0.0.1:6000 --nodes 10.0.0.1:7600,10.0.0.2:7600,10.0.0.3:7600"
+    )]
+    Edge {
+        /// Name of the guest
+        #[arg(value_parser = target::name)]
+        name: String,
+        /// Where clients connect
+        #[arg(long, value_name = "IP:PORT")]
+        listen: std::net::SocketAddr,
+        /// The `[guests]` addresses of all nodes
+        #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = crate::servers::listed_address)]
+        nodes: Vec<String>,
+    },
+    /// Replay a recording, and show the guest's output and memory at any event
+    Replay(Replay),
+}
+
+#[derive(Args)]
+#[command(
+    disable_help_flag = true,
+    after_help = "Example:\n  quorate guest replay recording --until 120"
+)]
+pub(crate) struct Replay {
+    /// The recording, and the options that `quorate guest replay --help` lists
+    #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
+    arguments: Vec<OsString>,
+}
+
+impl Guest {
+    pub(crate) fn run(self) -> Result<Done, Failure> {
+        match self {
+            Self::Run(run) => return run.run(),
+            Self::List { nodes, json } => list(&nodes, json)?,
+            Self::Logs { target, follow } => logs(&target, follow)?,
+            Self::Stop(target) => {
+                target.call("stop", ("DELETE", ""), &[])?;
+                tell(&format!("{} is stopped", target.name));
+            }
+            Self::Move { target, to } => relocate(&target, to)?,
+            Self::Edge { name, listen, nodes } => {
+                let arguments = [name, listen.to_string()].into_iter().chain(nodes);
+                return Err(delegate("edge", arguments.map(OsString::from).collect()));
+            }
+            Self::Replay(replay) => return Err(delegate("replay", replay.arguments)),
+        }
+        Ok(Done::Yes)
+    }
+}
+
+fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
+    let rows = nodes.ask(STATUS_PATIENCE)?;
+    if rows.iter().all(|row| row.status.is_none()) {
+        return Err(target::no_node("list the guests"));
+    }
+    let describe = |guest: Survey<'_>| {
+        let it = guest.record;
+        json!({
+            "name": it.name, "state": guest.state(&rows).0, "epoch": it.epoch, "primary": it.primary, "backup": it.backup,
+            "failovers": it.failovers, "restarts": it.restarts, "ended": it.ended, "addresses": guest.addresses(),
+            "nodes": guest.reports,
+        })
+    };
+    tell(&if as_json {
+        survey(&rows).into_values().map(describe).collect::<Value>().to_string()
+    } else {
+        table(&rows, colours())
+            .unwrap_or("there are no guests; `quorate guest run` starts one".into())
+    });
+    Ok(())
+}
+
+/// Offsets are those of one node, so after a change of node the recent output is printed again.
+fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
+    let from_start = || target.call("read the logs of", ("GET", "/logs/0"), &[]);
+    let (mut node, mut answer) = from_start()?;
+    loop {
+        let (mut out, text) = (std::io::stdout(), answer["text"].as_str().unwrap_or_default());
+        let is_read = out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok();
+        let ended =
+            answer["ended"].as_str().inspect(|it| say(&format!("{} has ended: {it}", target.name)));
+        if !follow || !is_read || ended.is_some() {
+            return Ok(());
+        }
+        std::thread::sleep(FOLLOW_INTERVAL);
+        match target.ask(&node, ("GET", &format!("/logs/{}", answer["next"])), &[]) {
+            Ok(next) => answer = next,
+            Err(_) => (node, answer) = from_start()?,
+        }
+    }
+}
+
+fn relocate(target: &Target, to: u64) -> Result<(), Failure> {
+    target.call("move", ("POST", &format!("/move/{to}")), &[])?;
+    let moved = target.wait(MOVE_PATIENCE, |guest, is_alone| {
+        let is_protected = is_alone || guest.record.backup.is_some();
+        (guest.record.primary == Some(to) && is_protected).then(|| placement(guest))
+    })?;
+    let Some(placement) = moved else {
+        target.call("move", ("DELETE", "/move"), &[])?;
+        let cause = format!("the move to n{to} did not finish within a minute, and was withdrawn");
+        return Err(target.failure(Kind::Unknown, "move", &cause));
+    };
+    tell(&placement);
+    Ok(())
+}
+
+/// Replaces this process by `quorate-guest`.
+fn delegate(verb: &str, arguments: Vec<OsString>) -> Failure {
+    let cause = match GuestsConfig::default().find_program() {
+        Ok(program) => {
+            std::process::Command::new(program).arg(verb).args(arguments).exec().to_string()
+        }
+        Err(missing) => missing,
+    };
+    Failure::new(Kind::Config, "start quorate-guest", cause, "QUORATE_GUEST can name its path")
+}

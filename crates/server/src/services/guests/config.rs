@@ -1,0 +1,43 @@
+//! `[guests]` in the configuration.
+
+use std::env;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+const PROGRAM: &str = "quorate-guest";
+
+/// How this node hosts guests.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// Where `quorate guest edge` connects. The guests' own ports open on the same IP address. Without it the service
+    /// is off.
+    pub listen: Option<SocketAddr>,
+    /// Added to each guest's port, for nodes that share an IP address.
+    pub port_offset: u16,
+    /// The path of `quorate-guest`.
+    pub program: Option<PathBuf>,
+}
+
+impl Config {
+    /// Finds `quorate-guest`: as configured, in `QUORATE_GUEST`, beside this program, in the source tree, or on `PATH`.
+    pub fn find_program(&self) -> Result<PathBuf, String> {
+        if let Some(named) =
+            self.program.clone().or(env::var_os("QUORATE_GUEST").map(PathBuf::from))
+        {
+            let missing = format!("{PROGRAM} is not at {}", named.display());
+            return named.is_file().then_some(named).ok_or(missing);
+        }
+        let own = env::current_exe().unwrap_or_default();
+        let beside = own.parent().map(Path::to_path_buf);
+        let tree = own.ancestors().nth(3).filter(|root| own.starts_with(root.join("target")));
+        let built = tree.map(|root| root.join("guest/target/release"));
+        let path = env::var_os("PATH").unwrap_or_default();
+        let directories = beside.into_iter().chain(built).chain(env::split_paths(&path));
+        directories.map(|it| it.join(PROGRAM)).find(|it| it.is_file()).ok_or_else(|| {
+            format!("{PROGRAM} is neither beside quorate nor on PATH; build it with `cargo build --release --manifest-path guest/Cargo.toml`")
+        })
+    }
+}

@@ -1,0 +1,26 @@
+//! Fault-tolerant guests. The node arbitrates, authenticates and supervises; `quorate-guest` does the rest.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `service`, `config`, `status` | wiring, `[guests]`, status and metrics |
+//! | `api` | the routes of `quorate guest` |
+//! | `front` | follows the registry: starts and stops each guest's supervisor |
+//! | `site` | this node's guests, and what they share |
+//! | `supervisor`, `process` | keep a guest's replica and edge running |
+//! | `links` | authenticated connections for those processes |
+//! | `modules` | stores modules, and copies them between nodes |
+
+mod api;
+mod config;
+mod front;
+mod links;
+mod modules;
+mod process;
+mod service;
+mod site;
+mod status;
+mod supervisor;
+
+pub use config::Config;
+pub(crate) use service::Guests;
+pub use status::{GuestStatus, Status};

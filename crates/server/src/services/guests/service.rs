@@ -1,0 +1,102 @@
+//! Guests as a service of the node.
+
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+
+use axum::Router;
+use quorate_guests::{Peer, Registrar, Registry};
+use tokio::net::TcpListener;
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::front::GuestsFront;
+use super::site::{GROUP, Site};
+use super::{api, links};
+use crate::admin::{Administrators, Metrics, NodeStatus};
+use crate::dashboard::Page;
+use crate::inbox::Door;
+use crate::members::{Introduction, Lane};
+use crate::neighbours::configured;
+use crate::node::ServeError;
+use crate::ports::listen;
+use crate::restored::first_request;
+use crate::services::{LocalFuture, Opening, Running, Service, ServicesConfig, Start, Starting};
+use crate::views::hasten;
+
+const LANE: Lane = Lane(4);
+
+/// It lists no group for backups: a guest's state is in the memory of its processes, like that of any program.
+pub(crate) struct Guests;
+
+impl Service for Guests {
+    fn name(&self) -> &'static str {
+        "guests"
+    }
+
+    fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
+        let address = node.config.services.guests.listen;
+        let listener = address.map(|it| listen(it, "the edges of guests")).transpose()?;
+        Ok(Some(Box::new(move |node| start(node, listener))))
+    }
+
+    fn resolve(&self, config: &mut ServicesConfig, directory: &Path) {
+        config.guests.program.iter_mut().for_each(|path| *path = directory.join(&path));
+    }
+
+    fn admin_routes(&self, is_guarded: bool) -> Router<Administrators> {
+        api::routes(is_guarded)
+    }
+
+    fn page(&self) -> Option<&'static Page> {
+        Some(&Page {
+            name: "guests",
+            title: "Guests",
+            html: include_str!("dashboard/guests.html"),
+            script: include_str!("dashboard/guests.js"),
+        })
+    }
+}
+
+/// A node with the service off still votes in the registry's group, so it can be the tie-breaker for two hosts.
+fn start(
+    node: &mut Starting<'_>,
+    listener: Option<TcpListener>,
+) -> Result<Box<dyn Running>, ServeError> {
+    let site = Rc::new(Site {
+        config: node.config.services.guests.clone(),
+        directory: node.data_dir.path().join("guests"),
+        introduction: Introduction { lane: LANE, ..node.data_dir.introduction() },
+        trust: node.trust.clone(),
+        door: Door::new(GROUP, node.inbox.clone()),
+        last_request: Cell::new(first_request()?),
+        members: RefCell::default(),
+        guests: RefCell::default(),
+    });
+    site.set_members(&node.data_dir.roster()?.unwrap_or_else(|| configured(&node.config.members)));
+    let (parts, front) =
+        ((Registry::default(), Registrar(node.node())), GuestsFront::new(site.clone()));
+    node.groups.host_timed((GROUP, None), parts, front, hasten)?;
+    let edges = listener.map(|it| spawn_local(links::accept_edges(site.clone(), it)));
+    node.lanes.open(LANE, move |member, channel| {
+        if let Ok(channel) = channel.attach() {
+            spawn_local(links::welcome(site.clone(), Peer::Member(member), channel));
+        }
+    });
+    Ok(Box::new(Open(edges)))
+}
+
+struct Open(Option<JoinHandle<()>>);
+
+impl Running for Open {
+    fn close(&self) {
+        self.0.iter().for_each(JoinHandle::abort);
+    }
+
+    fn add_metrics<'a>(
+        &'a self,
+        node: &'a NodeStatus,
+        out: &'a mut Metrics,
+    ) -> LocalFuture<'a, ()> {
+        Box::pin(async { node.services.guests.add_metrics(out) })
+    }
+}

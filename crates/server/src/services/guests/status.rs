@@ -1,0 +1,83 @@
+//! `guests` in `/status`, and the metrics.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::Metrics;
+
+/// The guests, as one node sees them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// The port for edges outside the cluster; `None` if the service is off.
+    pub listen: Option<SocketAddr>,
+    /// All guests, sorted by name.
+    pub all: Vec<GuestStatus>,
+}
+
+/// A guest's record, and its processes on one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GuestStatus {
+    /// The guest's name.
+    pub name: String,
+    /// Rises with each change of replicas.
+    pub epoch: u64,
+    /// The node of the primary.
+    pub primary: Option<u64>,
+    /// The node of the backup.
+    pub backup: Option<u64>,
+    /// How often a backup has taken over.
+    pub failovers: u64,
+    /// How often all replicas were lost.
+    pub restarts: u64,
+    /// Why the guest has ended.
+    pub ended: Option<String>,
+    /// Where this node accepts the guest's clients.
+    pub address: Option<String>,
+    /// What has recently gone wrong on this node.
+    pub problem: Option<String>,
+    /// The process of this node's replica.
+    pub pid: Option<u32>,
+    /// `compiling`, `spare`, `joining`, `backup` or `primary`; empty without a process.
+    pub role: String,
+    /// The turns that the replica has run.
+    pub turns: u64,
+    /// The guest's open connections.
+    pub connections: u64,
+    /// On the primary: how far the backup's execution is behind.
+    pub lag_us: u64,
+    /// On the primary: output that waits for the backup's acknowledgement.
+    pub gate_bytes: u64,
+    /// On the primary: the size of the entries sent.
+    pub log_bytes: u64,
+    /// On the primary: how long the last state capture paused the guest.
+    pub pause_us: u64,
+}
+
+/// A name, its help text and its value.
+type Metric = (&'static str, &'static str, fn(&GuestStatus) -> f64);
+
+const METRICS: [Metric; 9] = [
+    ("quorate_guest_replicas", "Replicas in the view: 2 if protected, 0 if ended.", |it| {
+        it.primary.iter().chain(&it.backup).count() as f64
+    }),
+    ("quorate_guest_failovers_total", "Takeovers by a backup.", |it| it.failovers as f64),
+    ("quorate_guest_restarts_total", "Losses of all replicas.", |it| it.restarts as f64),
+    ("quorate_guest_turns_total", "Turns of this node's replica.", |it| it.turns as f64),
+    ("quorate_guest_connections", "Open connections.", |it| it.connections as f64),
+    ("quorate_guest_lag_seconds", "Execution lag of the backup.", |it| it.lag_us as f64 / 1e6),
+    ("quorate_guest_gate_bytes", "Output that waits for the backup.", |it| it.gate_bytes as f64),
+    ("quorate_guest_log_bytes_total", "Entries sent to backups.", |it| it.log_bytes as f64),
+    ("quorate_guest_pause_seconds", "Pause of the last capture.", |it| it.pause_us as f64 / 1e6),
+];
+
+impl Status {
+    pub(super) fn add_metrics(&self, metrics: &mut Metrics) {
+        for (name, help, value) in METRICS.iter().filter(|_| !self.all.is_empty()) {
+            metrics.head(name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
+            self.all.iter().for_each(|it| metrics.labelled(name, ("guest", &it.name), value(it)));
+        }
+    }
+}
