@@ -1,5 +1,6 @@
 //! `quorate-guest` runs WebAssembly guests. Nodes start it, and `quorate guest` passes some commands on to it.
 
+mod clustered;
 mod local;
 mod replay;
 mod solo;
@@ -16,12 +17,21 @@ enum Command {
     Solo(solo::Arguments),
     /// Repeat a recorded run, and show its input, output and memory
     Replay(replay::Arguments),
+    /// Carry local clients' connections to a guest in a cluster
+    Edge(clustered::Edge),
+    #[command(hide = true)]
+    Replica(clustered::Replica),
+    #[command(hide = true)]
+    NodeEdge(clustered::NodeEdge),
 }
 
 fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Solo(arguments) => solo::run(arguments),
         Command::Replay(arguments) => replay::run(&arguments),
+        Command::Edge(edge) => edge.run(),
+        Command::Replica(replica) => replica.run(),
+        Command::NodeEdge(edge) => edge.run(),
     };
     result.unwrap_or_else(|error| {
         eprintln!("error: {error}");

@@ -1,0 +1,57 @@
+//! The packet socket to the node, which is this process's standard input. The process ends when the node does.
+
+use std::io::{self, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+
+use quorate_contracts::NodeId;
+use quorate_guests::codec::Codec;
+use quorate_guests::{CONTROL_BYTES_MAX, Order, Record, Report};
+use rustix::io::Errno;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, recvmsg, send};
+
+use crate::links::Links;
+use crate::system::{Poller, Token};
+
+/// The guest's record and the cluster's members.
+pub(crate) type Update = (Record, Vec<NodeId>);
+
+/// Waits for the first order.
+pub(crate) fn connect(poller: &Poller) -> io::Result<Update> {
+    let Ok((Order::Update(record, nodes), _)) = receive(RecvFlags::empty()) else {
+        return Err(io::Error::other(
+            "only a node can start this command; use `quorate guest run`",
+        ));
+    };
+    poller.add(io::stdin(), Token::Control)?;
+    Ok((*record, nodes))
+}
+
+/// Takes the next order, if there is one. A connection goes to `links`.
+pub(crate) fn poll(links: &mut Links) -> Option<Update> {
+    match receive(RecvFlags::DONTWAIT) {
+        Ok((Order::Update(record, nodes), _)) => return Some((*record, nodes)),
+        Ok((Order::Link(peer), fd)) => links.open(fd?, peer),
+        Err(Errno::AGAIN | Errno::INTR) => {}
+        Err(_) => std::process::exit(0),
+    }
+    None
+}
+
+/// Drops the report if the node is not reading. The protocol repeats what matters.
+pub(crate) fn report(report: &Report) {
+    _ = send(io::stdin(), &report.encoded(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+}
+
+fn receive(flags: RecvFlags) -> Result<(Order, Option<OwnedFd>), Errno> {
+    let mut packet = vec![0; CONTROL_BYTES_MAX];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+    let length =
+        recvmsg(io::stdin(), &mut [IoSliceMut::new(&mut packet)], &mut ancillary, flags)?.bytes;
+    let fd = ancillary.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
+        _ => None,
+    });
+    Ok((Order::parse(&packet[..length]).map_err(|_| Errno::PIPE)?, fd))
+}

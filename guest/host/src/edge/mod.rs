@@ -1,0 +1,180 @@
+//! The event loop of an edge, on a node or beside a client.
+
+mod dialler;
+mod sockets;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+
+use quorate_contracts::{NodeId, Time};
+use quorate_guests::{Greeting, Peer, Report};
+use quorate_replication::{Edge, EdgeEffect, EdgeId, TICK};
+use rustix::event::epoll::EventFlags;
+
+use crate::control;
+use crate::links::Links;
+use crate::system::{Event, Poller, Token, now, random};
+use dialler::{Dialler, Target};
+use sockets::Sockets;
+
+/// Runs the edge of the node on standard input, until that node is gone. Returns if it has told the node that it cannot
+/// listen.
+pub fn run_member_edge(listen: SocketAddr) -> io::Result<()> {
+    let poller = Poller::new()?;
+    let (record, nodes) = control::connect(&poller)?;
+    let driver =
+        Driver::new(listen, poller, Place::Member { upstream: record.spec.upstream }, nodes);
+    control::report(
+        &driver
+            .as_ref()
+            .map_or_else(|error| Report::Problem(error.to_string()), |_| Report::Listening),
+    );
+    let Ok(mut driver) = driver else { return Ok(()) };
+    loop {
+        driver.round();
+    }
+}
+
+/// Runs an edge outside the cluster. `nodes` are the nodes' ports for edges. `follows` learns each change of the primary.
+pub fn run_remote_edge(
+    listen: SocketAddr,
+    name: &str,
+    nodes: &[String],
+    mut follows: impl FnMut(Option<&str>),
+) -> io::Result<Infallible> {
+    let place = Place::Remote { greeting: Greeting::Replica(name.into()), nodes: nodes.to_vec() };
+    let mut driver =
+        Driver::new(listen, Poller::new()?, place, (0..nodes.len() as u64).map(NodeId).collect())?;
+    loop {
+        let primary = driver.edge.primary();
+        follows(primary.map(|node| nodes[node.0 as usize].as_str()));
+        while driver.edge.primary() == primary {
+            driver.round();
+        }
+    }
+}
+
+enum Place {
+    Member {
+        upstream: Vec<String>,
+    },
+    /// Here a node's id is its position in the list.
+    Remote {
+        greeting: Greeting,
+        nodes: Vec<String>,
+    },
+}
+
+struct Driver {
+    edge: Edge,
+    place: Place,
+    links: Links,
+    sockets: Sockets,
+    dialler: Dialler,
+    poller: Poller,
+    events: Vec<Event>,
+    tick_at: Time,
+}
+
+impl Driver {
+    fn new(
+        listen: SocketAddr,
+        poller: Poller,
+        place: Place,
+        nodes: Vec<NodeId>,
+    ) -> io::Result<Self> {
+        let mut edge = Edge::new(EdgeId(u64::from_be_bytes(random()?)));
+        edge.set_nodes(nodes);
+        let (links, sockets) =
+            (Links::new(poller.clone()), Sockets::listen(listen, poller.clone())?);
+        let dialler = Dialler::new(&poller)?;
+        Ok(Self {
+            edge,
+            place,
+            links,
+            sockets,
+            dialler,
+            poller,
+            events: Vec::new(),
+            tick_at: Time::ZERO,
+        })
+    }
+
+    fn round(&mut self) {
+        self.poller.wait(self.tick_at.since(now()), &mut self.events);
+        for index in 0..self.events.len() {
+            self.handle(self.events[index]);
+        }
+        self.act();
+        if now() >= self.tick_at {
+            self.tick_at = now() + TICK;
+            self.sockets.set_accepting(EventFlags::IN);
+            self.edge.tick();
+            self.act();
+        }
+    }
+
+    fn handle(&mut self, (token, flags): Event) {
+        match token {
+            Token::Link(link) => self.links.ready(link, flags),
+            Token::Socket(socket) => self.sockets.ready(&mut self.edge, socket),
+            Token::Listener => self.sockets.accept(&mut self.edge),
+            Token::Control => {
+                if let Some((_, nodes)) = control::poll(&mut self.links) {
+                    self.edge.set_nodes(nodes);
+                }
+            }
+            Token::Dialler => {
+                for (target, stream) in self.dialler.take_connected() {
+                    match target {
+                        Target::Node(node) => self.links.open(stream.into(), Peer::Dialled(node)),
+                        Target::Upstream => self.sockets.add(&mut self.edge, stream, true),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Carries out the edge's effects until there are no more.
+    fn act(&mut self) {
+        loop {
+            self.links.flush();
+            self.sockets.flush(&mut self.edge);
+            while let Some((link, event)) = self.links.events.pop_front() {
+                self.edge.link(link, event);
+            }
+            let effects = self.edge.effects();
+            if effects.is_empty() {
+                return;
+            }
+            effects.into_iter().for_each(|effect| self.carry_out(effect));
+        }
+    }
+
+    fn carry_out(&mut self, effect: EdgeEffect) {
+        match (effect, &mut self.place) {
+            (EdgeEffect::Send(link, message), _) => self.links.send(link, &message),
+            (EdgeEffect::Close(link), _) => self.links.close(link),
+            (EdgeEffect::Write(socket, bytes), _) => self.sockets.write(socket, &bytes),
+            (EdgeEffect::Read(socket), _) => self.sockets.ready(&mut self.edge, socket),
+            (EdgeEffect::Finish(socket), _) => self.sockets.finish(socket),
+            (EdgeEffect::Release(socket), _) => self.sockets.release(socket),
+            (EdgeEffect::Abort(socket), _) => self.sockets.abort(&mut self.edge, socket),
+            (EdgeEffect::Print(bytes), Place::Member { .. }) => {
+                control::report(&Report::Printed(bytes))
+            }
+            (EdgeEffect::Dial(node), Place::Member { .. }) => control::report(&Report::Dial(node)),
+            (EdgeEffect::Dial(node), Place::Remote { greeting, nodes }) => {
+                let address = nodes[node.0 as usize].clone();
+                self.dialler.dial(Target::Node(node), vec![address], greeting.to_padded());
+            }
+            (EdgeEffect::DialUpstream, Place::Member { upstream }) if !upstream.is_empty() => {
+                self.dialler.dial(Target::Upstream, upstream.clone(), Vec::new());
+                // A guest that gives up on a hung server gets another one next.
+                upstream.rotate_left(1);
+            }
+            (EdgeEffect::DialUpstream | EdgeEffect::Print(_), _) => {}
+        }
+    }
+}

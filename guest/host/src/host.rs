@@ -1,0 +1,185 @@
+//! The threads of a replica.
+//!
+//! On the primary, the guest's thread does the I/O between its turns, so a request costs no thread switch. The second
+//! thread steps in only during a long turn. On a backup, the second thread receives, acknowledges and relays, while the
+//! guest's thread replays.
+
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{Incarnation, NodeId, Time};
+use quorate_guests::Spec;
+use quorate_machine::{Hypervisor, Next, Output, Pause, Turn};
+use quorate_replication::{Poll, Replica};
+use rustix::time::ClockId;
+
+use crate::control;
+use crate::station::{Launch, Station};
+use crate::system::{Poller, now, random, read_clock};
+
+/// How often a primary that never waits looks for input.
+const BUSY_POLL: Duration = Duration::from_micros(200);
+/// How often the second thread checks on a primary.
+const STAND_IN: Duration = Duration::from_millis(25);
+/// A backup lets entries gather for this long, which saves a thread switch for each.
+const REPLAY_BATCH: Duration = Duration::from_millis(2);
+const NO_POISON: &str = "a panic ends the process";
+
+/// The hypervisor of a replicated guest. It ends the process when the replica halts or the node is gone.
+#[derive(Clone)]
+pub struct Host {
+    station: Arc<Mutex<Station>>,
+    changed: Arc<Condvar>,
+}
+
+impl Host {
+    /// Starts a spare for the node on standard input, and returns the guest's settings.
+    pub fn connect(node: u64) -> io::Result<(Self, Spec)> {
+        fail_stop();
+        let poller = Poller::new()?;
+        let update = control::connect(&poller)?;
+        let (spec, life) = (update.0.spec.clone(), Incarnation(u64::from_be_bytes(random()?)));
+        let mut station = Station::new(Replica::new(NodeId(node), life, random()?), poller.clone());
+        station.update(update);
+        let host = Self { station: Arc::new(Mutex::new(station)), changed: Arc::default() };
+        let (second, cpu_seconds) = (host.clone(), spec.cpu_seconds);
+        std::thread::Builder::new().name("links".into()).spawn(move || {
+            second.serve_until_primary(&poller);
+            second.stand_in(cpu_seconds)
+        })?;
+        Ok((host, spec))
+    }
+
+    /// Reports the hash of the machine code, and waits until this replica is needed.
+    pub fn await_launch(&self, code: u64) -> Launch {
+        let mut station = self.lock();
+        station.replica.compiled(code);
+        station.act();
+        loop {
+            match station.launch.take() {
+                Some(launch) => return launch,
+                None => station = self.changed.wait(station).expect(NO_POISON),
+            }
+        }
+    }
+
+    /// Reports that the module cannot run.
+    pub fn refuse(self, reason: String) -> ! {
+        loop {
+            self.lock().replica.abort(reason.clone());
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+
+    /// Delivers the last outputs of a guest that has ended, and reports the reason.
+    pub fn finish(mut self, mut outputs: Vec<Output>, reason: String) -> ! {
+        self.lock().replica.end(reason);
+        loop {
+            let (outputs, digest) = (&mut outputs, &mut |_| 0);
+            let pause = Pause {
+                call: u64::MAX,
+                idle_until_ns: u64::MAX,
+                can_capture: false,
+                outputs,
+                digest,
+            };
+            self.pause(pause, &mut Turn::default());
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Station> {
+        self.station.lock().expect(NO_POISON)
+    }
+
+    fn serve_until_primary(&self, poller: &Poller) {
+        let mut events = Vec::new();
+        loop {
+            let mut station = self.lock();
+            station.handle(&events);
+            if station.is_guest_asleep {
+                self.changed.notify_one();
+            }
+            if station.replica.is_primary() {
+                return;
+            }
+            let timeout = station.tick_at.since(station.polled_at);
+            drop(station);
+            poller.wait(timeout, &mut events);
+        }
+    }
+
+    /// Keeps the links alive during a long turn, and ends a guest that exceeds its CPU limit.
+    fn stand_in(&self, cpu_seconds: u64) -> ! {
+        let mut busy = (u64::MAX, Time::ZERO);
+        loop {
+            std::thread::sleep(STAND_IN);
+            let Ok(mut station) = self.station.try_lock() else { continue };
+            let cpu = read_clock(ClockId::ProcessCPUTime);
+            if station.progress != busy.0 {
+                busy = (station.progress, cpu);
+                continue;
+            }
+            if cpu.since(busy.1).as_secs() >= cpu_seconds {
+                station.replica.abort(format!(
+                    "it computed for {cpu_seconds} s without waiting for input, and may be in an endless loop. Raise --cpu if it needs longer"
+                ));
+            }
+            station.poll(Duration::ZERO);
+        }
+    }
+}
+
+impl Hypervisor for Host {
+    fn pause(&mut self, mut pause: Pause<'_>, turn: &mut Turn) -> Next {
+        let (mut station, mut time) = (self.lock(), now());
+        station.progress += u64::from(pause.idle_until_ns > 0);
+        station.is_guest_asleep = false;
+        loop {
+            station.replica.set_time(time);
+            let poll = station.replica.pause(&mut pause, turn);
+            station.act();
+            match (poll, station.replica.is_primary()) {
+                (Poll::Capture, _) => return Next::Capture,
+                (Poll::Run, is_primary) => {
+                    if is_primary && time.since(station.polled_at) >= BUSY_POLL {
+                        station.poll(Duration::ZERO);
+                    }
+                    station.progress += turn.events.len() as u64;
+                    return Next::Run;
+                }
+                (Poll::Wait(until), true) => {
+                    let until = until.map_or(station.tick_at, |until| until.min(station.tick_at));
+                    station.poll(until.since(time));
+                    time = station.polled_at;
+                }
+                (Poll::Wait(_), false) if station.is_guest_asleep => {
+                    station = self.changed.wait(station).expect(NO_POISON);
+                    time = now();
+                }
+                (Poll::Wait(_), false) => {
+                    station = self.changed.wait_timeout(station, REPLAY_BATCH).expect(NO_POISON).0;
+                    (station.is_guest_asleep, time) = (true, now());
+                }
+            }
+        }
+    }
+
+    fn captured(&mut self, state: Result<Bytes, String>) {
+        let mut station = self.lock();
+        station.replica.set_time(now());
+        station.replica.captured(state);
+    }
+}
+
+/// A replica with one dead thread would look alive, so a panic ends the process. If memory runs out, the replica dies
+/// before its node.
+fn fail_stop() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        std::process::exit(101);
+    }));
+    _ = std::fs::write("/proc/self/oom_score_adj", "500");
+}

@@ -1,0 +1,116 @@
+//! Links as sockets. Each message is preceded by its length.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
+
+use bytes::{Buf, BytesMut};
+use quorate_guests::Peer;
+use quorate_guests::codec::Codec;
+use quorate_machine::WINDOW_BYTES;
+use quorate_replication::{CONNECTIONS_MAX, LinkEvent, LinkId, Message};
+use rustix::event::epoll::EventFlags;
+
+use crate::stream::Stream;
+use crate::system::{Poller, Token};
+
+const HEADER_BYTES: usize = 4;
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+const READ_BYTES: usize = 256 << 10;
+/// Messages that can wait are sent when they reach this size.
+const DEFERRED_BYTES_MAX: usize = 16 << 10;
+/// The limits of a link's send buffer. A member's edge may carry all connections with full windows.
+const MEMBER_BACKLOG_BYTES_MAX: usize = 2 * CONNECTIONS_MAX * WINDOW_BYTES;
+const REMOTE_BACKLOG_BYTES_MAX: usize = 32 << 20;
+
+struct Link {
+    stream: Stream,
+    input: BytesMut,
+    backlog_max: usize,
+}
+
+pub(crate) struct Links {
+    /// What the protocol must learn.
+    pub(crate) events: VecDeque<(LinkId, LinkEvent)>,
+    poller: Poller,
+    links: BTreeMap<LinkId, Link>,
+    unflushed: Vec<LinkId>,
+    last: LinkId,
+    buffer: Vec<u8>,
+}
+
+impl Links {
+    pub(crate) fn new(poller: Poller) -> Self {
+        let (events, links, unflushed) = Default::default();
+        Self { events, poller, links, unflushed, last: LinkId(0), buffer: vec![0; READ_BYTES] }
+    }
+
+    pub(crate) fn open(&mut self, fd: OwnedFd, peer: Peer) {
+        self.last.0 += 1;
+        let Ok(stream) = Stream::new(fd, &self.poller, Token::Link(self.last)) else { return };
+        let backlog_max =
+            if peer == Peer::Remote { REMOTE_BACKLOG_BYTES_MAX } else { MEMBER_BACKLOG_BYTES_MAX };
+        self.links.insert(self.last, Link { stream, input: BytesMut::new(), backlog_max });
+        self.events.push_back((self.last, LinkEvent::Opened(peer)));
+    }
+
+    pub(crate) fn close(&mut self, id: LinkId) {
+        self.links.remove(&id);
+    }
+
+    pub(crate) fn send(&mut self, id: LinkId, message: &Message) {
+        let Some(Link { stream, .. }) = self.links.get_mut(&id) else { return };
+        let start = stream.output.len() + HEADER_BYTES;
+        stream.output.resize(start, 0);
+        message.put(&mut stream.output);
+        let length = (stream.output.len() - start) as u32;
+        stream.output[start - HEADER_BYTES..start].copy_from_slice(&length.to_be_bytes());
+        let is_due = !message.can_wait() || stream.backlog() >= DEFERRED_BYTES_MAX;
+        if is_due && !self.unflushed.contains(&id) {
+            self.unflushed.push(id);
+        }
+    }
+
+    pub(crate) fn flush(&mut self) {
+        while let Some(id) = self.unflushed.pop() {
+            let fails =
+                |it: &mut Link| it.stream.flush().is_err() || it.stream.backlog() > it.backlog_max;
+            if self.links.get_mut(&id).is_some_and(fails) {
+                self.fail(id);
+            }
+        }
+    }
+
+    pub(crate) fn ready(&mut self, id: LinkId, flags: EventFlags) {
+        if flags.contains(EventFlags::OUT) {
+            self.unflushed.push(id);
+        }
+        if flags != EventFlags::OUT && self.read(id).is_err() {
+            self.fail(id);
+        }
+    }
+
+    fn read(&mut self, id: LinkId) -> io::Result<()> {
+        let Some(Link { stream, input, .. }) = self.links.get_mut(&id) else { return Ok(()) };
+        match stream.read(&mut self.buffer)? {
+            Some([]) => return Err(ErrorKind::UnexpectedEof.into()),
+            bytes => input.extend_from_slice(bytes.unwrap_or_default()),
+        }
+        while let Some((header, rest)) = input.split_first_chunk::<HEADER_BYTES>() {
+            let length = u32::from_be_bytes(*header) as usize;
+            if length > MESSAGE_BYTES_MAX {
+                return Err(ErrorKind::InvalidData.into());
+            }
+            let Some(body) = rest.get(..length) else { break };
+            let message = Message::parse(body).map_err(io::Error::other)?;
+            self.events.push_back((id, LinkEvent::Received(message)));
+            input.advance(HEADER_BYTES + length);
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, id: LinkId) {
+        self.close(id);
+        self.events.push_back((id, LinkEvent::Closed));
+    }
+}

@@ -1,0 +1,126 @@
+//! A replica with its links. Whichever thread holds it does the I/O.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::Time;
+use quorate_guests::{Figures, Report};
+use quorate_machine::Origin;
+use quorate_replication::{Effect, Replica, TICK};
+use rustix::time::ClockId;
+
+use crate::control::{self, Update};
+use crate::links::Links;
+use crate::system::{Event, Poller, Token, now, read_clock};
+
+/// How a replica's guest starts.
+#[derive(Debug)]
+pub enum Launch {
+    /// From its beginning.
+    Boot(Origin),
+    /// From a captured state.
+    Restore(Bytes),
+}
+
+pub(crate) struct Station {
+    pub(crate) replica: Replica,
+    pub(crate) launch: Option<Launch>,
+    pub(crate) polled_at: Time,
+    pub(crate) tick_at: Time,
+    /// Counts the guest's waits and events, for the watchdog.
+    pub(crate) progress: u64,
+    /// The guest's thread waits to be notified.
+    pub(crate) is_guest_asleep: bool,
+    poller: Poller,
+    links: Links,
+    events: Vec<Event>,
+    reported: Figures,
+}
+
+impl Station {
+    pub(crate) fn new(replica: Replica, poller: Poller) -> Self {
+        Self {
+            replica,
+            launch: None,
+            polled_at: Time::ZERO,
+            tick_at: Time::ZERO,
+            progress: 0,
+            is_guest_asleep: true,
+            links: Links::new(poller.clone()),
+            poller,
+            events: Vec::new(),
+            reported: Figures::default(),
+        }
+    }
+
+    pub(crate) fn update(&mut self, (record, nodes): Update) {
+        self.replica.update(record, nodes, read_clock(ClockId::Realtime).as_nanos());
+    }
+
+    /// Waits for events and handles them.
+    pub(crate) fn poll(&mut self, timeout: Duration) {
+        let mut events = std::mem::take(&mut self.events);
+        self.poller.wait(timeout, &mut events);
+        self.handle(&events);
+        self.events = events;
+    }
+
+    pub(crate) fn handle(&mut self, events: &[Event]) {
+        self.polled_at = now();
+        self.replica.set_time(self.polled_at);
+        for event in events {
+            if let (Token::Link(link), flags) = *event {
+                self.links.ready(link, flags);
+            } else if let Some(update) = control::poll(&mut self.links) {
+                self.update(update);
+            }
+        }
+        self.act();
+        if self.polled_at >= self.tick_at {
+            self.tick_at = self.polled_at + TICK;
+            self.tick();
+        }
+    }
+
+    fn tick(&mut self) {
+        let figures = self.replica.figures();
+        if figures != self.reported {
+            self.reported = figures.clone();
+            control::report(&Report::Figures(figures));
+        }
+        self.replica.tick();
+        self.act();
+    }
+
+    /// Passes the links' events to the replica and carries out its effects, until neither has any.
+    pub(crate) fn act(&mut self) {
+        loop {
+            while let Some((link, event)) = self.links.events.pop_front() {
+                self.replica.link(link, event);
+            }
+            for effect in self.replica.effects() {
+                match effect {
+                    Effect::Send(link, message) => self.links.send(link, &message),
+                    Effect::Close(link) => self.links.close(link),
+                    Effect::Dial(node) => control::report(&Report::Dial(node)),
+                    Effect::Propose(action) => control::report(&Report::Propose(action)),
+                    Effect::Warn(text) => control::report(&Report::Problem(text)),
+                    Effect::Boot(origin) => self.launch = Some(Launch::Boot(origin)),
+                    Effect::Restore(state) => self.launch = Some(Launch::Restore(state)),
+                    Effect::Halt(fault) => halt(fault),
+                }
+            }
+            self.links.flush();
+            if self.links.events.is_empty() {
+                return;
+            }
+        }
+    }
+}
+
+/// The node starts a new process, which is a spare.
+fn halt(fault: Option<String>) -> ! {
+    let code = i32::from(fault.is_some());
+    fault.map(Report::Problem).iter().for_each(control::report);
+    std::process::exit(code)
+}

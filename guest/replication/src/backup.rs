@@ -1,0 +1,135 @@
+//! The backup acknowledges entries when it receives them, and executes them later (VM-4).
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_contracts::{Malformed, Time, WireReader};
+use quorate_guests::codec::Codec;
+use quorate_machine::{Origin, Pause, Turn};
+
+use crate::context::{Context, Effect};
+use crate::links::LinkId;
+use crate::message::{Ack, Body, Entry, Frame, Transfer};
+use crate::streams::Streams;
+
+pub(crate) struct Backup {
+    link: LinkId,
+    transfer: Transfer,
+    /// The chunks so far, until the transfer is complete.
+    image: Option<Vec<u8>>,
+    /// Entries to execute, with their times of arrival.
+    log: VecDeque<(Time, Entry)>,
+    ack: Ack,
+}
+
+impl Backup {
+    pub(crate) fn start(cx: &mut Context, link: LinkId, transfer: Transfer) -> Box<Self> {
+        cx.origin = Origin { seed: transfer.origin.0, unix_ns: transfer.origin.1 };
+        cx.clock = (cx.now, transfer.time_ns);
+        let ack = Ack { received: transfer.turns, ..Ack::default() };
+        Box::new(Self { link, transfer, image: Some(Vec::new()), log: VecDeque::new(), ack })
+    }
+
+    /// Whether the guest has reached its first pause here.
+    pub(crate) fn is_running(&self) -> bool {
+        self.ack.lag_us.is_some()
+    }
+
+    /// A running backup must outlive its link, because the view that admits it may be on its way.
+    pub(crate) fn is_discarded(&self, cx: &Context) -> bool {
+        let is_member =
+            cx.record.view.members.contains(&cx.own) && cx.record.run == self.transfer.run;
+        let is_passed_over = cx.epoch() > self.transfer.epoch && !is_member;
+        is_passed_over || !(self.is_running() || cx.is_open(self.link))
+    }
+
+    pub(crate) fn settle(&mut self, cx: &mut Context) {
+        if cx.record.primary() == Some(cx.own) {
+            cx.close(self.link);
+        } else if cx.record.backup() == Some(cx.own) && !cx.is_open(self.link) {
+            cx.propose_view(&[cx.own]);
+        }
+    }
+
+    pub(crate) fn receive(&mut self, cx: &mut Context, link: LinkId, body: Body) {
+        match body {
+            Body::Log(frame) if link == self.link => self.append(cx, frame),
+            Body::Chunk(bytes) if link == self.link => match self.assemble(cx, &bytes) {
+                Ok(()) => self.acknowledge(cx),
+                Err(_) => cx.close(link),
+            },
+            _ => cx.close(link),
+        }
+    }
+
+    fn append(&mut self, cx: &mut Context, frame: Frame) {
+        if let Some(entry) = frame.entry {
+            self.ack.received += 1;
+            self.ack.queued_bytes += entry.size();
+            if entry.time_ns > cx.guest_time_ns() {
+                cx.clock = (cx.now, entry.time_ns);
+            }
+            self.log.push_back((cx.now, entry));
+        }
+        for (edge, items) in frame.relayed {
+            // An edge that loses this link resumes its session, so nothing is lost here.
+            if let Some(link) = cx.link_of(edge) {
+                cx.send(link, Body::Down(frame.epoch, items));
+            }
+        }
+        if frame.is_urgent {
+            self.acknowledge(cx);
+        }
+    }
+
+    pub(crate) fn acknowledge(&mut self, cx: &mut Context) {
+        let lag = self.log.front().map(|(arrived, _)| cx.now.since(*arrived)).unwrap_or_default();
+        self.ack.lag_us = self.is_running().then_some(lag.as_micros() as u64);
+        cx.send(self.link, Body::Ack(self.ack));
+    }
+
+    fn assemble(&mut self, cx: &mut Context, chunk: &[u8]) -> Result<(), Malformed> {
+        self.image.as_mut().ok_or(Malformed("a chunk after the last"))?.extend_from_slice(chunk);
+        self.ack.transferred += chunk.len() as u64;
+        let is_complete = self.ack.transferred >= self.transfer.bytes;
+        let Some(image) = self.image.take_if(|_| is_complete).map(Bytes::from) else {
+            return Ok(());
+        };
+        let mut input = WireReader::from_slice(&image);
+        if !self.transfer.is_history {
+            (cx.streams, cx.history) = (Streams::get(&mut input)?, None);
+            cx.effects.push(Effect::Restore(image.slice_ref(input.rest())));
+            return Ok(());
+        }
+        for entry in Vec::<Entry>::get(&mut input)?.into_iter().rev() {
+            self.ack.queued_bytes += entry.size();
+            self.log.push_front((cx.now, entry));
+        }
+        cx.effects.push(Effect::Boot(cx.origin));
+        Ok(())
+    }
+
+    /// Prepares the next turn, or returns false if the log is empty. An error means divergence (VM-7).
+    pub(crate) fn replay(
+        &mut self,
+        cx: &mut Context,
+        pause: &mut Pause<'_>,
+        turn: &mut Turn,
+    ) -> Result<bool, String> {
+        self.ack.lag_us.get_or_insert(0);
+        pause.outputs.drain(..).for_each(|output| _ = cx.streams.absorb(output));
+        let Some((_, entry)) = self.log.pop_front() else { return Ok(false) };
+        let differs = |(part, digest)| cx.streams.digest(pause, part) != digest;
+        if entry.digest.is_some_and(differs) || entry.call != pause.call {
+            let turns = cx.streams.turns;
+            return Err(format!(
+                "the backup differed from the primary after turn {turns}, and was discarded"
+            ));
+        }
+        self.ack.queued_bytes -= entry.size();
+        (turn.call, turn.time_ns) = (entry.call, entry.time_ns);
+        turn.events.extend(entry.inputs.iter().filter_map(|input| cx.streams.apply(input)));
+        cx.begin_turn(&entry);
+        Ok(true)
+    }
+}

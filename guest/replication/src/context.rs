@@ -1,0 +1,124 @@
+//! What all roles of a replica share.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Time};
+use quorate_guests::codec::Codec;
+use quorate_guests::{Action, Peer, Record};
+use quorate_machine::Origin;
+use quorate_views::{Epoch, Member};
+
+use crate::links::{LinkId, Silence};
+use crate::message::{Body, EdgeId, Entry, Message};
+use crate::streams::Streams;
+
+/// A guest that cannot be captured gets no new backup once its log exceeds this size.
+const HISTORY_BYTES_MAX: usize = 256 << 20;
+
+/// What the driver must do for a replica.
+#[derive(Debug)]
+pub enum Effect {
+    /// Send a message.
+    Send(LinkId, Message),
+    /// Close a link.
+    Close(LinkId),
+    /// Try to open a link to the replica on a node.
+    Dial(NodeId),
+    /// Propose a change to the registry. It may be lost.
+    Propose(Action),
+    /// Start the guest from its beginning.
+    Boot(Origin),
+    /// Start the guest from a captured state.
+    Restore(Bytes),
+    /// Tell the operator why there is no backup.
+    Warn(String),
+    /// End the process, and give the reason if it is a fault.
+    Halt(Option<String>),
+}
+
+/// What a paused guest must do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Poll {
+    /// Run the turn.
+    Run,
+    /// Capture its state.
+    Capture,
+    /// Ask again after the replica's next input, or at this time.
+    Wait(Option<Time>),
+}
+
+pub(crate) struct Link {
+    pub(crate) peer: Peer,
+    pub(crate) edge: Option<EdgeId>,
+    pub(crate) silence: Silence,
+}
+
+pub(crate) struct Context {
+    pub(crate) now: Time,
+    pub(crate) own: Member,
+    pub(crate) record: Record,
+    pub(crate) nodes: Vec<NodeId>,
+    /// The hash of the machine code, once the module is compiled.
+    pub(crate) code: Option<u64>,
+    pub(crate) origin: Origin,
+    /// A local time, and the guest's time then.
+    pub(crate) clock: (Time, u64),
+    pub(crate) streams: Streams,
+    /// All entries since the start, until the guest shows that it can be captured.
+    pub(crate) history: Option<Vec<u8>>,
+    pub(crate) links: BTreeMap<LinkId, Link>,
+    /// Repeated until the epoch changes.
+    pub(crate) proposal: Option<Action>,
+    pub(crate) effects: Vec<Effect>,
+}
+
+impl Context {
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.record.view.epoch
+    }
+
+    pub(crate) fn guest_time_ns(&self) -> u64 {
+        self.clock.1 + self.now.since(self.clock.0).as_nanos() as u64
+    }
+
+    pub(crate) fn is_open(&self, link: LinkId) -> bool {
+        self.links.contains_key(&link)
+    }
+
+    pub(crate) fn link_of(&self, edge: EdgeId) -> Option<LinkId> {
+        self.links.iter().find(|(_, link)| link.edge == Some(edge)).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn send(&mut self, link: LinkId, body: Body) {
+        if self.is_open(link) {
+            self.effects.push(Effect::Send(link, Message(body)));
+        }
+    }
+
+    pub(crate) fn close(&mut self, link: LinkId) {
+        if self.links.remove(&link).is_some() {
+            self.effects.push(Effect::Close(link));
+        }
+    }
+
+    pub(crate) fn propose_view(&mut self, members: &[Member]) {
+        if !matches!(self.proposal, Some(Action::End(..))) {
+            self.propose(Action::Change(self.epoch(), members.to_vec()));
+        }
+    }
+
+    pub(crate) fn propose(&mut self, action: Action) {
+        if self.proposal.as_ref() != Some(&action) {
+            self.proposal = Some(action.clone());
+            self.effects.push(Effect::Propose(action));
+        }
+    }
+
+    /// Counts a turn that the guest is about to run.
+    pub(crate) fn begin_turn(&mut self, entry: &Entry) {
+        self.streams.turns += 1;
+        self.history.iter_mut().for_each(|history| entry.put(history));
+        self.history.take_if(|history| history.len() > HISTORY_BYTES_MAX);
+    }
+}

@@ -1,0 +1,42 @@
+//! Primary/backup replication of a deterministic guest, after VM-FT (Scales, Nelson and Venkitachalam, 2010).
+//!
+//! ```text
+//!   client ──TCP── edge ──input──▶ primary ──log──▶ backup
+//!                   ▲ ▲──output──── gate ◀───ack───── │
+//!                   └─────── small output, relayed ───┘
+//! ```
+//!
+//! 1. The log has one entry for each turn of the guest. The entries up to a turn determine its output.
+//! 2. Output reaches an edge only after the backup holds those entries (the Output Rule). Either it waits in the gate for
+//!    an acknowledgement, or it travels behind the entry and the backup relays it.
+//! 3. A replica goes live alone only when the registry's view says so. A backup first executes its whole log.
+//! 4. A new backup enters the view only when it holds the entries of all output that was released without it.
+//! 5. Both ends keep a stream's bytes until the other end has confirmed them. In each epoch they resume by byte offsets.
+//!
+//! Safety depends on no clock. Timeouts only decide when a replica asks for a new view.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `replica` | the roles, and changes between them |
+//! | `primary/` | recorder, edges' sessions, output gate, flow control, new backups |
+//! | `backup` | log buffer, replayer, divergence detection |
+//! | `streams` | the replicated state of connections |
+//! | `edge/` | carries clients' connections to the current primary |
+//! | `message`, `links`, `retained` | the wire format, failure detection, unconfirmed bytes |
+
+mod backup;
+mod context;
+mod edge;
+mod links;
+mod message;
+mod primary;
+mod replica;
+mod retained;
+mod streams;
+
+pub use context::{Effect, Poll};
+pub use edge::{Edge, EdgeEffect};
+pub use links::{LinkEvent, LinkId, TICK};
+pub use message::{EdgeId, Message, Socket};
+pub use replica::Replica;
+pub use streams::CONNECTIONS_MAX;

@@ -1,0 +1,41 @@
+//! Links are reliable, ordered connections that may break or fall silent.
+
+use std::time::Duration;
+
+use quorate_guests::Peer;
+
+use crate::message::Message;
+
+/// How often the driver calls `tick`. Timeouts count ticks, so a process that was paused reads its links before it gives
+/// up on them.
+pub const TICK: Duration = Duration::from_millis(100);
+
+/// A link that is silent for more ticks is closed.
+const SILENCE_TICKS: u32 = 10;
+
+/// The driver's name for a link. Ids are never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LinkId(pub u64);
+
+/// What happens on a link.
+#[derive(Clone, Debug)]
+pub enum LinkEvent {
+    /// The link is new.
+    Opened(Peer),
+    /// A message has arrived.
+    Received(Message),
+    /// The link is broken.
+    Closed,
+}
+
+/// The ticks since a link's last message.
+#[derive(Default, Debug)]
+pub(crate) struct Silence(u32);
+
+impl Silence {
+    /// Returns whether the link has timed out.
+    pub(crate) fn tick(&mut self) -> bool {
+        self.0 += 1;
+        self.0 > SILENCE_TICKS
+    }
+}

@@ -1,0 +1,226 @@
+//! The messages between replicas and edges. `quorate_guests::Greeting` carries the version of this format.
+
+use bytes::Bytes;
+use quorate_contracts::Incarnation;
+use quorate_guests::codec;
+use quorate_views::Epoch;
+
+/// Identifies one process of an edge. It is random, and only replicas learn it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct EdgeId(pub u64);
+
+/// An edge's number for a connection. Numbers start at 1 and rise.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Socket(pub u64);
+
+codec!(struct EdgeId { 0 });
+codec!(struct Socket { 0 });
+
+/// Senders end a message once its payload has reached this size.
+pub(crate) const BATCH_BYTES: usize = 256 << 10;
+/// A receiver confirms a stream's bytes in steps of at least this size.
+pub(crate) const CONFIRM_BYTES: u64 = 16 << 10;
+
+/// One message on a link. Only this crate looks inside.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Message(pub(crate) Body);
+
+codec!(struct Message { 0 });
+
+impl Message {
+    /// Whether nothing waits for this message, so that the driver may send it together with a later one.
+    pub fn can_wait(&self) -> bool {
+        matches!(&self.0, Body::Log(it) if it.entry.is_some() && !it.is_urgent && it.relayed.is_empty())
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Body {
+    /// An edge's first message, and its heartbeat.
+    Attach(EdgeId),
+    /// A replica's answer, also sent when its standing changes.
+    Standing(Standing),
+    /// From an edge to the primary of this epoch.
+    Up(Epoch, Vec<Up>),
+    /// From the primary of this epoch to an edge.
+    Down(Epoch, Vec<Down>),
+    /// A primary looks for a backup that has machine code with this hash.
+    Offer(u64),
+    /// A spare is willing.
+    Accept(Incarnation),
+    /// A state transfer begins. Entries follow at once, between the chunks.
+    Transfer(Transfer),
+    Chunk(Bytes),
+    Log(Frame),
+    Ack(Ack),
+}
+
+codec!(enum Body {
+    1 => Attach(edge), 2 => Standing(standing), 3 => Up(epoch, items), 4 => Down(epoch, items), 5 => Offer(code),
+    6 => Accept(life), 7 => Transfer(transfer), 8 => Chunk(bytes), 9 => Log(frame), 10 => Ack(ack),
+});
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Standing {
+    Spare,
+    Backup { epoch: Epoch },
+    Primary { epoch: Epoch, run: Epoch },
+}
+
+codec!(enum Standing { 1 => Spare, 2 => Backup { epoch }, 3 => Primary { epoch, run } });
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Up {
+    /// Starts a session. `sockets` lists all that the edge has, each with the offset of the output that it needs next.
+    Resume {
+        sockets: Vec<(Socket, u64)>,
+        reaches_backup: bool,
+    },
+    Open {
+        socket: Socket,
+        is_upstream: bool,
+    },
+    Stream(Socket, Signal),
+}
+
+codec!(enum Up { 1 => Resume { sockets, reaches_backup }, 2 => Open { socket, is_upstream }, 3 => Stream(socket, signal) });
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Down {
+    Stream(Socket, Signal),
+    /// Asks for a connection to the upstream server.
+    Dial,
+    /// The guest's standard output and error, from this offset.
+    Print(u64, Bytes),
+}
+
+codec!(enum Down { 1 => Stream(socket, signal), 2 => Dial, 3 => Print(offset, bytes) });
+
+/// News about a connection, in either direction. Repeating a signal has no effect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Signal {
+    /// Bytes from this offset.
+    Data(u64, Bytes),
+    /// The stream ends at this offset.
+    Finish(u64),
+    /// The stream ends at this offset, and the guest reads no more.
+    Close(u64),
+    /// The opposite stream's bytes before this offset will never be needed again.
+    Confirm(u64),
+    /// The sender does not have the connection.
+    Reset,
+}
+
+codec!(enum Signal { 1 => Data(offset, bytes), 2 => Finish(offset), 3 => Close(offset), 4 => Confirm(offset), 5 => Reset });
+
+/// The approximate size of an item without its data.
+const ITEM_BYTES: usize = 16;
+
+impl Up {
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Stream(_, Signal::Data(_, bytes)) => ITEM_BYTES + bytes.len(),
+            Self::Resume { sockets, .. } => ITEM_BYTES * (1 + sockets.len()),
+            _ => ITEM_BYTES,
+        }
+    }
+}
+
+impl Down {
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Stream(_, Signal::Data(_, bytes)) | Self::Print(_, bytes) => {
+                ITEM_BYTES + bytes.len()
+            }
+            _ => ITEM_BYTES,
+        }
+    }
+}
+
+/// Takes the items of one message from the front.
+pub(crate) fn take_batch<T>(items: &mut Vec<T>, size: fn(&T) -> usize) -> Option<Vec<T>> {
+    let mut bytes = 0;
+    let fits = items.iter().take_while(|item| {
+        let has_room = bytes < BATCH_BYTES;
+        bytes += size(item);
+        has_room
+    });
+    let rest = items.split_off(fits.count());
+    (!items.is_empty()).then(|| std::mem::replace(items, rest))
+}
+
+/// The log's record of one turn.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Entry {
+    pub(crate) call: u64,
+    pub(crate) time_ns: u64,
+    /// Which part of the state was hashed before the turn, and the hash.
+    pub(crate) digest: Option<(u64, u64)>,
+    pub(crate) inputs: Vec<Input>,
+}
+
+codec!(struct Entry { call, time_ns, digest, inputs });
+
+impl Entry {
+    pub(crate) fn size(&self) -> u64 {
+        let data = |input: &Input| match input {
+            Input::Stream(_, Signal::Data(_, bytes)) => bytes.len(),
+            _ => 0,
+        };
+        (ITEM_BYTES * (1 + self.inputs.len()) + self.inputs.iter().map(data).sum::<usize>()) as u64
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Input {
+    Open {
+        edge: EdgeId,
+        socket: Socket,
+        is_upstream: bool,
+    },
+    /// A signal for the connection with this id.
+    Stream(u64, Signal),
+}
+
+codec!(enum Input { 1 => Open { edge, socket, is_upstream }, 2 => Stream(id, signal) });
+
+/// A message of the log channel. An empty frame is a heartbeat.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Frame {
+    pub(crate) epoch: Epoch,
+    pub(crate) entry: Option<Entry>,
+    /// Output that the backup passes on.
+    pub(crate) relayed: Vec<(EdgeId, Vec<Down>)>,
+    /// Output waits for the acknowledgement. Otherwise the backup's next heartbeat is soon enough.
+    pub(crate) is_urgent: bool,
+}
+
+codec!(struct Frame { epoch, entry, relayed, is_urgent });
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Ack {
+    /// The backup holds the entries of this many turns.
+    pub(crate) received: u64,
+    /// The size of the entries that it has not executed.
+    pub(crate) queued_bytes: u64,
+    /// How long the oldest of them has waited. `None` until its guest runs.
+    pub(crate) lag_us: Option<u64>,
+    /// The bytes of the state transfer that it holds.
+    pub(crate) transferred: u64,
+}
+
+codec!(struct Ack { received, queued_bytes, lag_us, transferred });
+
+/// Announces chunks. They hold either `Streams` and then the guest's state, or all entries since the start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Transfer {
+    pub(crate) epoch: Epoch,
+    pub(crate) run: Epoch,
+    pub(crate) origin: ([u8; 32], u64),
+    pub(crate) turns: u64,
+    pub(crate) time_ns: u64,
+    pub(crate) is_history: bool,
+    pub(crate) bytes: u64,
+}
+
+codec!(struct Transfer { epoch, run, origin, turns, time_ns, is_history, bytes });

@@ -1,0 +1,217 @@
+//! The primary decides the guest's turns, logs them, and releases their output.
+
+mod gate;
+mod partner;
+mod sessions;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{NodeId, Time};
+use quorate_guests::Figures;
+use quorate_guests::codec::Codec;
+use quorate_machine::{Pause, Turn};
+use quorate_views::{Epoch, Member};
+
+use crate::context::{Context, Effect, Poll};
+use crate::links::LinkId;
+use crate::message::{Body, Entry, Frame, Up};
+use gate::Gate;
+use partner::Partner;
+use sessions::Sessions;
+
+const DIGEST_INTERVAL: Duration = Duration::from_millis(100);
+const RECRUIT_INTERVAL: Duration = Duration::from_millis(200);
+/// The delay after a failed capture.
+const RECAPTURE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the backup's place is kept for the target of a move.
+const RESERVATION: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Primary {
+    sessions: Sessions,
+    gate: Gate,
+    partner: Option<Partner>,
+    /// The entry of the running turn. It is sent together with the turn's output.
+    running: Option<Entry>,
+    paused_at: Time,
+    epoch_at: Time,
+    recruit_at: Time,
+    /// When the next digest is due, and of which part.
+    digest: (Time, u64),
+    log_bytes: u64,
+    capture_time: Duration,
+}
+
+impl Primary {
+    pub(crate) fn start(cx: &mut Context) -> Box<Self> {
+        let mut primary = Box::<Self>::default();
+        primary.enter_epoch(cx);
+        primary
+    }
+
+    /// Held output is dropped, because every edge resumes its session in the new epoch.
+    pub(crate) fn enter_epoch(&mut self, cx: &mut Context) {
+        self.sessions.clear();
+        (self.gate, self.epoch_at) = (Gate::default(), cx.now);
+        if let Some(partner) = self.partner.take_if(|it| Some(it.member) != cx.record.backup()) {
+            cx.close(partner.link);
+        }
+        self.recruit(cx);
+    }
+
+    pub(crate) fn queue(&mut self, cx: &mut Context, link: LinkId, epoch: Epoch, items: Vec<Up>) {
+        if epoch == cx.epoch() {
+            self.sessions.queue(cx, link, items);
+        }
+    }
+
+    /// Handles a message from the replica on `node`.
+    pub(crate) fn receive(&mut self, cx: &mut Context, link: LinkId, node: NodeId, body: Body) {
+        let (logged, is_target) = (self.logged(cx), cx.record.target == Some(node));
+        let is_reserved = cx.record.target.is_some() && cx.now < self.epoch_at + RESERVATION;
+        match (&mut self.partner, body) {
+            (Some(partner), Body::Ack(ack)) if partner.link == link => {
+                partner.acknowledged(cx, ack, logged);
+                self.gate.release(cx, ack.received);
+            }
+            (None, Body::Accept(life)) if is_target || !is_reserved => {
+                self.partner = Some(Partner::new(link, Member { node, life, ..cx.own }));
+            }
+            // The target of a move is alive, so the backup makes room for it.
+            (Some(partner), Body::Accept(_)) if is_target && partner.member.node != node => {
+                cx.propose_view(&[cx.own]);
+                cx.close(link);
+            }
+            _ => cx.close(link),
+        }
+    }
+
+    /// A lost partner holds up the output until a new view excludes it, since it may be going live.
+    pub(crate) fn settle(&mut self, cx: &mut Context) {
+        let Some(partner) = &self.partner else { return };
+        if !cx.is_open(partner.link) {
+            cx.propose_view(&[cx.own]);
+        } else if cx.record.backup().is_some_and(|backup| Some(backup.node) == cx.record.target) {
+            cx.propose_view(&[partner.member]);
+        }
+    }
+
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
+        self.sessions.tick(cx);
+        self.flush(cx, None, true);
+        if cx.now >= self.recruit_at {
+            self.recruit(cx);
+        }
+    }
+
+    /// Asks all candidates at once, so that a dead node delays nothing.
+    fn recruit(&mut self, cx: &mut Context) {
+        self.recruit_at = cx.now + RECRUIT_INTERVAL;
+        let is_candidate = |node: &NodeId| match &self.partner {
+            None => *node != cx.own.node,
+            Some(partner) => Some(*node) == cx.record.target && *node != partner.member.node,
+        };
+        cx.effects.extend(cx.nodes.iter().copied().filter(is_candidate).map(Effect::Dial));
+    }
+
+    pub(crate) fn pause(
+        &mut self,
+        cx: &mut Context,
+        pause: &mut Pause<'_>,
+        turn: &mut Turn,
+    ) -> Poll {
+        self.finish_turn(cx, pause);
+        if let Some(partner) = &mut self.partner {
+            if partner.needs_state() && pause.can_capture {
+                self.paused_at = cx.now;
+                return Poll::Capture;
+            }
+            partner.offer_history(cx);
+            match partner.delay().map(|delay| self.paused_at + delay) {
+                Some(until) if until <= cx.now => {}
+                until => return Poll::Wait(until),
+            }
+        }
+        let (time_ns, inputs) = (cx.guest_time_ns(), self.sessions.admit(cx, &mut turn.events));
+        if inputs.is_empty() && time_ns < pause.idle_until_ns {
+            self.flush(cx, None, false);
+            let wake_ns = cx.now.as_nanos().saturating_add(pause.idle_until_ns - time_ns);
+            return Poll::Wait(
+                (pause.idle_until_ns < u64::MAX).then_some(Time::from_nanos(wake_ns)),
+            );
+        }
+        let entry = Entry { call: pause.call, time_ns, digest: self.digest(cx, pause), inputs };
+        (turn.call, turn.time_ns) = (entry.call, time_ns);
+        cx.begin_turn(&entry);
+        self.running = Some(entry);
+        Poll::Run
+    }
+
+    fn finish_turn(&mut self, cx: &mut Context, pause: &mut Pause<'_>) {
+        for (edge, item) in pause.outputs.drain(..).filter_map(|output| cx.streams.absorb(output)) {
+            self.sessions.post(edge, item);
+        }
+        self.sessions.request_dial(cx);
+        if let Some(entry) = self.running.take() {
+            self.paused_at = cx.now;
+            self.flush(cx, Some(entry), false);
+        }
+    }
+
+    fn digest(&mut self, cx: &Context, pause: &mut Pause<'_>) -> Option<(u64, u64)> {
+        let (due, part) = self.digest;
+        (self.partner.is_some() && cx.now >= due).then(|| {
+            self.digest = (cx.now + DIGEST_INTERVAL, part + 1);
+            (part, cx.streams.digest(pause, part))
+        })
+    }
+
+    /// The number of turns whose entries have been sent.
+    fn logged(&self, cx: &Context) -> u64 {
+        cx.streams.turns - u64::from(self.running.is_some())
+    }
+
+    /// Sends an entry, and disposes of all pending output by the Output Rule (VM-3).
+    fn flush(&mut self, cx: &mut Context, entry: Option<Entry>, is_heartbeat: bool) {
+        let logged = self.logged(cx);
+        let mut frame = Frame { epoch: cx.epoch(), entry, relayed: Vec::new(), is_urgent: false };
+        self.sessions
+            .dispatch(&mut frame.relayed, |link, items| self.gate.hold(logged, link, items));
+        self.gate.release(cx, self.partner.as_ref().map_or(logged, |partner| partner.safe(logged)));
+        let Some(partner) = &mut self.partner else { return };
+        frame.entry.take_if(|_| partner.needs_state());
+        self.log_bytes += frame.entry.as_ref().map_or(0, Entry::size);
+        partner.send(cx, frame, self.gate.awaited(), is_heartbeat);
+    }
+
+    pub(crate) fn captured(&mut self, cx: &mut Context, state: Result<Bytes, String>) {
+        self.capture_time = cx.now.since(self.paused_at);
+        let Some(partner) = self.partner.as_mut().filter(|it| it.needs_state()) else { return };
+        match state {
+            Ok(state) => partner.transfer(cx, [cx.streams.encoded().into(), state], false),
+            Err(reason) => {
+                cx.effects
+                    .push(Effect::Warn(format!("cannot copy the guest for a backup: {reason}")));
+                cx.close(partner.link);
+                (self.partner, self.recruit_at) = (None, cx.now + RECAPTURE_INTERVAL);
+            }
+        }
+    }
+
+    /// Whether all output has left.
+    pub(crate) fn is_drained(&self, cx: &Context) -> bool {
+        let is_sent = self.gate.awaited().is_none() && self.sessions.has_printed_all(cx);
+        is_sent && self.running.is_none() && cx.streams.connections().is_empty()
+    }
+
+    pub(crate) fn figures(&self) -> Figures {
+        Figures {
+            lag_us: self.partner.as_ref().map_or(0, |partner| partner.lag().as_micros() as u64),
+            gate_bytes: self.gate.bytes() as u64,
+            log_bytes: self.log_bytes,
+            pause_us: self.capture_time.as_micros() as u64,
+            ..Figures::default()
+        }
+    }
+}

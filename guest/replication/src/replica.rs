@@ -1,0 +1,300 @@
+//! One process's part in a guest. Roles only advance: spare, backup, primary. A replica that loses its place halts.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_contracts::{Incarnation, NodeId, Time};
+use quorate_guests::{Action, Figures, Peer, Record};
+use quorate_machine::{ConnectionId, Origin, Output, Pause, Turn};
+use quorate_views::Member;
+
+use crate::backup::Backup;
+use crate::context::{Context, Effect, Link, Poll};
+use crate::links::{LinkEvent, LinkId, Silence};
+use crate::message::{Ack, Body, EdgeId, Message, Standing};
+use crate::primary::Primary;
+use crate::streams::Streams;
+
+/// Edges outside the cluster are refused at this number of links.
+const LINKS_MAX: usize = 512;
+/// How long the last output of a guest may take to reach its clients.
+const LINGER_TICKS: u32 = 100;
+const REASON_BYTES_MAX: usize = 2000;
+
+enum Role {
+    Spare,
+    Backup(Box<Backup>),
+    Primary(Box<Primary>),
+    Halted,
+}
+
+/// A spare, backup or primary.
+pub struct Replica {
+    role: Role,
+    cx: Context,
+    announced: Standing,
+    /// Why the guest has ended, and the ticks that remain for its last output.
+    ending: Option<(String, u32)>,
+}
+
+impl Replica {
+    /// Creates a spare. `life` and `seed` are random.
+    pub fn new(node: NodeId, life: Incarnation, seed: [u8; 32]) -> Self {
+        let cx = Context {
+            now: Time::ZERO,
+            own: Member { node, life, role: quorate_views::Role::Serving },
+            record: Record::default(),
+            nodes: Vec::new(),
+            code: None,
+            origin: Origin { seed, unix_ns: 0 },
+            clock: (Time::ZERO, 0),
+            streams: Streams::default(),
+            history: Some(Vec::new()),
+            links: BTreeMap::new(),
+            proposal: None,
+            effects: Vec::new(),
+        };
+        Self { role: Role::Spare, cx, announced: Standing::Spare, ending: None }
+    }
+
+    /// Takes the effects of all calls so far.
+    pub fn effects(&mut self) -> std::vec::Drain<'_, Effect> {
+        self.cx.effects.drain(..)
+    }
+
+    /// Whether the guest runs live here.
+    pub fn is_primary(&self) -> bool {
+        matches!(self.role, Role::Primary(_))
+    }
+
+    /// Sets the time for the following calls.
+    pub fn set_time(&mut self, now: Time) {
+        self.cx.now = now;
+    }
+
+    /// The module is compiled, to machine code with this hash.
+    pub fn compiled(&mut self, code: u64) {
+        self.cx.code = Some(code);
+        self.settle();
+    }
+
+    /// The node has a newer record or member list. `unix_ns` is the time of day, for a guest that starts.
+    pub fn update(&mut self, record: Record, nodes: Vec<NodeId>, unix_ns: u64) {
+        let cx = &mut self.cx;
+        let is_new = record.view.epoch != cx.epoch();
+        (cx.record, cx.nodes) = (record, nodes);
+        cx.proposal.take_if(|_| is_new);
+        let is_primary = cx.record.primary() == Some(cx.own);
+        match &mut self.role {
+            Role::Spare if is_primary => {
+                (cx.origin.unix_ns, cx.clock) = (unix_ns, (cx.now, 0));
+                cx.effects.push(Effect::Boot(cx.origin));
+                self.role = Role::Primary(Primary::start(cx));
+            }
+            Role::Primary(_) if !is_primary => self.halt(None),
+            Role::Primary(primary) if is_new => primary.enter_epoch(cx),
+            _ => {}
+        }
+        self.settle();
+    }
+
+    /// Handles an event on a link.
+    pub fn link(&mut self, link: LinkId, event: LinkEvent) {
+        match event {
+            LinkEvent::Opened(peer) => self.open(link, peer),
+            LinkEvent::Received(Message(body)) => self.receive(link, body),
+            LinkEvent::Closed => self.cx.close(link),
+        }
+        self.settle();
+    }
+
+    /// Sends heartbeats, detects silence, and retries.
+    pub fn tick(&mut self) {
+        let cx = &mut self.cx;
+        let silent = cx.links.extract_if(.., |_, link| link.silence.tick());
+        cx.effects.extend(silent.map(|(id, _)| Effect::Close(id)));
+        cx.effects.extend(cx.proposal.clone().map(Effect::Propose));
+        match &mut self.role {
+            Role::Primary(primary) => {
+                if let Some((reason, ticks)) = &mut self.ending {
+                    *ticks = ticks.saturating_sub(1);
+                    if *ticks == 0 || primary.is_drained(cx) {
+                        cx.propose(Action::End(cx.epoch(), reason.clone()));
+                    }
+                }
+                primary.tick(cx);
+            }
+            Role::Backup(backup) => backup.acknowledge(cx),
+            Role::Spare | Role::Halted => {}
+        }
+        self.settle();
+    }
+
+    /// Takes a paused guest's outputs, and decides how it continues.
+    pub fn pause(&mut self, pause: &mut Pause<'_>, turn: &mut Turn) -> Poll {
+        let cx = &mut self.cx;
+        turn.events.clear();
+        cx.history.take_if(|_| pause.can_capture);
+        if self.ending.is_some() {
+            let ids = cx.streams.connections().keys();
+            pause.outputs.extend(ids.map(|id| Output::Close(ConnectionId(*id))));
+        }
+        if let Role::Backup(backup) = &mut self.role {
+            match backup.replay(cx, pause, turn) {
+                Ok(true) => return Poll::Run,
+                Ok(false) if cx.record.primary() == Some(cx.own) => {
+                    self.role = Role::Primary(Primary::start(cx));
+                    self.settle();
+                }
+                Ok(false) => {}
+                Err(divergence) => self.halt(Some(divergence)),
+            }
+        }
+        match &mut self.role {
+            Role::Primary(primary) => primary.pause(&mut self.cx, pause, turn),
+            _ => Poll::Wait(None),
+        }
+    }
+
+    /// Takes the answer to [`Poll::Capture`].
+    pub fn captured(&mut self, state: Result<Bytes, String>) {
+        if let Role::Primary(primary) = &mut self.role {
+            primary.captured(&mut self.cx, state);
+        }
+    }
+
+    /// The guest has exited or trapped. The driver goes on pausing in its place, so that its last output is delivered.
+    pub fn end(&mut self, reason: String) {
+        match &self.role {
+            Role::Backup(backup) if !backup.is_running() => self.halt(Some(reason)),
+            _ => self.ending = Some((shortened(reason), LINGER_TICKS)),
+        }
+    }
+
+    /// The guest cannot be compiled, or will never pause again.
+    pub fn abort(&mut self, reason: String) {
+        match self.cx.record.primary() {
+            Some(_) if !self.is_primary() => self.halt(Some(reason)),
+            _ => self.cx.propose(Action::End(self.cx.epoch(), shortened(reason))),
+        }
+    }
+
+    /// The current statistics.
+    pub fn figures(&self) -> Figures {
+        let (role, figures) = match &self.role {
+            Role::Primary(primary) => ("primary", primary.figures()),
+            Role::Backup(_) if self.is_in_view() => ("backup", Figures::default()),
+            Role::Backup(_) => ("joining", Figures::default()),
+            _ if self.cx.code.is_none() => ("compiling", Figures::default()),
+            _ => ("spare", Figures::default()),
+        };
+        let connections = self.cx.streams.connections().len() as u64;
+        Figures { role: role.into(), turns: self.cx.streams.turns, connections, ..figures }
+    }
+
+    fn is_in_view(&self) -> bool {
+        self.cx.record.view.members.contains(&self.cx.own)
+    }
+
+    fn open(&mut self, link: LinkId, peer: Peer) {
+        let cx = &mut self.cx;
+        cx.links.insert(link, Link { peer, edge: None, silence: Silence::default() });
+        match (peer, cx.code) {
+            (Peer::Dialled(_), Some(code)) => cx.send(link, Body::Offer(code)),
+            (Peer::Remote, _) if cx.links.len() > LINKS_MAX => cx.close(link),
+            _ => {}
+        }
+    }
+
+    fn receive(&mut self, link: LinkId, body: Body) {
+        let cx = &mut self.cx;
+        let Some(state) = cx.links.get_mut(&link) else { return };
+        state.silence = Silence::default();
+        match (&mut self.role, state.peer, body) {
+            (_, _, Body::Attach(edge)) => self.attach(link, edge),
+            (Role::Primary(primary), _, Body::Up(epoch, items)) => {
+                primary.queue(cx, link, epoch, items)
+            }
+            (Role::Primary(primary), Peer::Dialled(node), body) => {
+                primary.receive(cx, link, node, body)
+            }
+            (Role::Backup(backup), Peer::Member(_), body) => backup.receive(cx, link, body),
+            (Role::Spare, Peer::Member(_), Body::Offer(code)) if cx.code == Some(code) => {
+                cx.send(link, Body::Accept(cx.own.life));
+            }
+            (Role::Spare, Peer::Member(node), Body::Offer(_)) if cx.code.is_some() => {
+                cx.effects.push(Effect::Warn(format!(
+                    "cannot be the backup of {node}, which has other machine code; both need the same quorate-guest and processor architecture"
+                )));
+            }
+            (Role::Spare, Peer::Member(_), Body::Transfer(transfer)) => {
+                self.role = Role::Backup(Backup::start(cx, link, transfer));
+            }
+            // Heartbeats, while the primary waits for a chance to capture the guest.
+            (Role::Spare, Peer::Member(_), Body::Log(_)) => {
+                cx.send(link, Body::Ack(Ack::default()))
+            }
+            _ => cx.close(link),
+        }
+    }
+
+    fn attach(&mut self, link: LinkId, edge: EdgeId) {
+        if let Some(older) = self.cx.link_of(edge).filter(|older| *older != link) {
+            self.cx.close(older);
+        }
+        self.cx.links.entry(link).and_modify(|state| _ = state.edge.get_or_insert(edge));
+        self.cx.send(link, Body::Standing(self.announced));
+    }
+
+    /// Draws the consequences of the current view and links.
+    fn settle(&mut self) {
+        match &mut self.role {
+            Role::Spare => self.replace_predecessor(),
+            Role::Backup(backup) if backup.is_discarded(&self.cx) => self.halt(None),
+            Role::Backup(backup) => backup.settle(&mut self.cx),
+            Role::Primary(primary) => primary.settle(&mut self.cx),
+            Role::Halted => {}
+        }
+        self.announce();
+    }
+
+    /// A node runs one replica at a time, so another member on this node is dead. If no replica is left, the guest starts
+    /// from its beginning.
+    fn replace_predecessor(&mut self) {
+        let cx = &mut self.cx;
+        let mut others = cx.record.view.members.clone();
+        others.retain(|member| member.node != cx.own.node);
+        if others.is_empty() && cx.code.is_some() {
+            cx.propose_view(&[cx.own]);
+        } else if !others.is_empty() && others != cx.record.view.members {
+            cx.propose_view(&others);
+        }
+    }
+
+    fn announce(&mut self) {
+        let epoch = self.cx.epoch();
+        let standing = match self.role {
+            Role::Primary(_) => Standing::Primary { epoch, run: self.cx.record.run },
+            Role::Backup(_) if self.cx.record.backup() == Some(self.cx.own) => {
+                Standing::Backup { epoch }
+            }
+            _ => Standing::Spare,
+        };
+        if std::mem::replace(&mut self.announced, standing) != standing {
+            let edges = self.cx.links.iter().filter(|(_, link)| link.edge.is_some());
+            let send = |(id, _): (&LinkId, _)| Effect::Send(*id, Message(Body::Standing(standing)));
+            self.cx.effects.extend(edges.map(send));
+        }
+    }
+
+    fn halt(&mut self, fault: Option<String>) {
+        self.role = Role::Halted;
+        self.cx.effects.push(Effect::Halt(fault));
+    }
+}
+
+/// A reason can quote names from the module, which have any length.
+fn shortened(mut reason: String) -> String {
+    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+    reason
+}

@@ -1,0 +1,118 @@
+//! A replica with a model guest, driven as `quorate-host` drives the real one.
+
+use quorate_contracts::{Incarnation, NodeId, Time};
+use quorate_guests::codec::Codec;
+use quorate_guests::{Action, Peer};
+use quorate_machine::{Output, Pause, Turn};
+use quorate_replication::{Effect, Poll, Replica};
+
+use crate::model::Model;
+use crate::network::Network;
+
+/// Why a process has ended.
+pub(crate) enum Exit {
+    Halted(Option<String>),
+    /// Its fuse has run out.
+    Killed,
+}
+
+pub(crate) struct Process {
+    pub(crate) replica: Replica,
+    pub(crate) life: Incarnation,
+    pub(crate) guest: Option<Model>,
+    pub(crate) proposals: Vec<Action>,
+    /// How long a turn takes.
+    pub(crate) turn_ms: u64,
+    pub(crate) frozen_until_ms: u64,
+    /// The process is killed after this many more inputs, turns and effects.
+    pub(crate) fuse: u64,
+    node: NodeId,
+    outputs: Vec<Output>,
+    busy_until_ms: u64,
+    /// Each process has its own clock.
+    clock_offset_ms: u64,
+}
+
+impl Process {
+    pub(crate) fn start(node: NodeId, network: &mut Network) -> Self {
+        let life = Incarnation(network.random.next_u64());
+        network.listening.push(node);
+        Self {
+            replica: Replica::new(node, life, [life.0 as u8; 32]),
+            life,
+            guest: None,
+            proposals: Vec::new(),
+            turn_ms: network.random.below(2),
+            frozen_until_ms: 0,
+            fuse: u64::MAX,
+            node,
+            outputs: Vec::new(),
+            busy_until_ms: 0,
+            clock_offset_ms: network.random.below(1_000_000),
+        }
+    }
+
+    pub(crate) fn step(&mut self, network: &mut Network, can_capture: bool) -> Result<(), Exit> {
+        let local_ms = network.now_ms + self.clock_offset_ms;
+        // Clocks differ in rate too, by up to 1 %.
+        self.replica.set_time(Time::from_nanos(local_ms * (1_000_000 + self.life.0 % 10_000)));
+        while let Some((link, event)) = network.receive(self.node) {
+            self.burn()?;
+            self.replica.link(link, event);
+        }
+        if local_ms.is_multiple_of(100) {
+            self.replica.compiled(1);
+            self.replica.tick();
+        }
+        self.carry_out(network)?;
+        while network.now_ms >= self.busy_until_ms && self.run_guest(network, can_capture) {
+            self.burn()?;
+            self.carry_out(network)?;
+        }
+        self.carry_out(network)
+    }
+
+    fn burn(&mut self) -> Result<(), Exit> {
+        self.fuse = self.fuse.checked_sub(1).ok_or(Exit::Killed)?;
+        Ok(())
+    }
+
+    /// Returns whether the guest did anything.
+    fn run_guest(&mut self, network: &mut Network, can_capture: bool) -> bool {
+        let Some(guest) = &mut self.guest else { return false };
+        let (outputs, digest, mut turn) = (&mut self.outputs, &mut |_| guest.hash, Turn::default());
+        let mut pause = Pause {
+            call: guest.calls,
+            idle_until_ns: guest.timer_ns,
+            can_capture,
+            outputs,
+            digest,
+        };
+        match self.replica.pause(&mut pause, &mut turn) {
+            Poll::Run => guest.run(&turn, &mut self.outputs),
+            Poll::Capture => self.replica.captured(Ok(guest.encoded().into())),
+            Poll::Wait(_) => return false,
+        }
+        self.busy_until_ms = network.now_ms + if network.one_in(100) { 30 } else { self.turn_ms };
+        true
+    }
+
+    fn carry_out(&mut self, network: &mut Network) -> Result<(), Exit> {
+        for effect in self.replica.effects().collect::<Vec<_>>() {
+            self.burn()?;
+            match effect {
+                Effect::Send(link, message) => network.send(link, &message),
+                Effect::Close(link) => network.close(link),
+                Effect::Dial(to) => network.dial(self.node, Peer::Member(self.node), to),
+                Effect::Propose(action) => self.proposals.push(action),
+                Effect::Boot(origin) => self.guest = Some(Model::boot(origin)),
+                Effect::Restore(state) => {
+                    self.guest = Some(Model::parse(&state).expect("a state decodes"))
+                }
+                Effect::Warn(text) => panic!("No warnings: {text}"),
+                Effect::Halt(fault) => return Err(Exit::Halted(fault)),
+            }
+        }
+        Ok(())
+    }
+}

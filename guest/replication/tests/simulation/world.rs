@@ -1,0 +1,173 @@
+//! Three nodes, two edges and the registry, in steps of a millisecond. The registry stands for its Raft group: proposals
+//! reach it late, out of order or never, and nodes learn of changes late.
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{LogIndex, NodeId, StateMachine};
+use quorate_guests::codec::Codec;
+use quorate_guests::{Action, Command, Peer, Record, Registry, Spec};
+
+use crate::clients::{Clients, History};
+use crate::network::Network;
+use crate::process::{Exit, Process};
+
+pub(crate) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub(crate) const REGISTRY: NodeId = NodeId(4);
+const EDGES: [(NodeId, Peer); 2] =
+    [(NodeId(5), Peer::Member(NodeId(5))), (NodeId(6), Peer::Remote)];
+/// The nodes, the registry and the edges.
+pub(crate) const PLACES: u64 = 6;
+const NAME: &str = "model";
+
+pub(crate) struct World {
+    pub(crate) network: Network,
+    pub(crate) processes: BTreeMap<NodeId, Process>,
+    pub(crate) edges: [Clients; 2],
+    pub(crate) history: History,
+    /// Why replicas were discarded.
+    pub(crate) faults: Vec<String>,
+    pub(crate) can_capture: bool,
+    pub(crate) may_restart: bool,
+    /// How a process dies when its fuse runs out.
+    pub(crate) kills_cut_power: bool,
+    registry: Registry,
+    proposals: Vec<(u64, Action)>,
+    down_until_ms: BTreeMap<NodeId, u64>,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut world = Self {
+            network: Network::new(seed),
+            processes: BTreeMap::new(),
+            edges: EDGES.map(|place| Clients::new(place, &NODES)),
+            history: History::new(),
+            faults: Vec::new(),
+            can_capture: true,
+            may_restart: false,
+            kills_cut_power: false,
+            registry: Registry::default(),
+            proposals: Vec::new(),
+            down_until_ms: BTreeMap::new(),
+        };
+        world.commit(Action::Create(Spec::default()));
+        world
+    }
+
+    pub(crate) fn record(&self) -> &Record {
+        &self.registry.records()[NAME]
+    }
+
+    pub(crate) fn commit(&mut self, action: Action) {
+        let command = Command { name: NAME.into(), action }.encoded();
+        _ = self.registry.apply(LogIndex(1), &command, &mut Vec::new());
+    }
+
+    pub(crate) fn process(&mut self, node: NodeId) -> &mut Process {
+        self.processes.get_mut(&node).expect("it is running")
+    }
+
+    /// The primary and the backup, if both are running.
+    pub(crate) fn pair(&self) -> Option<[NodeId; 2]> {
+        let pair = [self.record().primary()?, self.record().backup()?];
+        let lives = pair.map(|it| self.processes.get(&it.node).map(|process| process.life));
+        (lives == pair.map(|it| Some(it.life))).then_some(pair.map(|it| it.node))
+    }
+
+    /// Returns in the millisecond in which a backup enters the view.
+    pub(crate) fn protected(&mut self) -> [NodeId; 2] {
+        self.run_until("Repair: there is no backup", |world| world.pair().is_some());
+        self.pair().expect("it is protected")
+    }
+
+    /// Proposals in flight are lost. Otherwise the victim could still win and take the guest with it, which needs two
+    /// faults: a broken link and the crash.
+    pub(crate) fn kill(&mut self, node: NodeId, has_lost_power: bool) {
+        self.processes.remove(&node);
+        self.network.remove(node, has_lost_power);
+        self.proposals.clear();
+        self.down_until_ms.insert(node, self.network.now_ms + self.network.random.below(2_500));
+    }
+
+    pub(crate) fn cut(&mut self, one: NodeId, other: NodeId, ms: u64) {
+        let until = self.network.now_ms + ms;
+        self.network.cuts.extend([((one, other), until), ((other, one), until)]);
+    }
+
+    pub(crate) fn isolate(&mut self, place: NodeId, ms: u64) {
+        (1..=PLACES).for_each(|other| self.cut(place, NodeId(other), ms));
+    }
+
+    pub(crate) fn run(&mut self, ms: u64) {
+        (0..ms).for_each(|_| self.step());
+    }
+
+    pub(crate) fn run_until(&mut self, otherwise: &str, holds: impl Fn(&Self) -> bool) {
+        let end = self.network.now_ms + 25_000;
+        while !holds(self) {
+            assert!(self.network.now_ms < end, "{otherwise}");
+            self.step();
+        }
+    }
+
+    /// Lets the clients finish, and checks that they get everything and that nothing is left behind.
+    pub(crate) fn finish(&mut self) {
+        self.edges.iter_mut().for_each(|edge| edge.is_active = false);
+        self.run_until("Progress: a client still waits", |world| {
+            world.edges.iter().all(Clients::is_done)
+        });
+        self.protected();
+        self.run_until("Progress: the guest must have only its upstream connection", |world| {
+            let Some(primary) = world.pair().map(|pair| &world.processes[&pair[0]]) else {
+                return false;
+            };
+            primary.replica.figures().connections <= 1
+                && primary.guest.as_ref().is_some_and(|it| it.has_upstream)
+        });
+        assert!(self.faults.is_empty(), "Determinism: {:?}", self.faults);
+        let console = String::from_utf8_lossy(&self.edges[0].console);
+        let is_in_order = console.lines().zip(0..).all(|(line, number)| line.parse() == Ok(number));
+        assert!(self.may_restart || is_in_order, "Exactly once: the console shows {console:?}");
+    }
+
+    fn step(&mut self) {
+        self.network.now_ms += 1;
+        NODES.into_iter().for_each(|node| self.step_node(node));
+        self.edges.iter_mut().for_each(|edge| edge.step(&mut self.network, &mut self.history));
+        let due: Vec<_> =
+            self.proposals.extract_if(.., |(at, _)| *at <= self.network.now_ms).collect();
+        due.into_iter().for_each(|(_, action)| self.commit(action));
+        let losses =
+            self.record().restarts + self.edges.iter().map(|edge| edge.resets).sum::<u64>();
+        assert!(self.may_restart || losses == 0, "Survival: the guest or a connection was lost");
+    }
+
+    fn step_node(&mut self, node: NodeId) {
+        let (now_ms, network) = (self.network.now_ms, &mut self.network);
+        if self.down_until_ms.get(&node).is_some_and(|until| now_ms < *until) {
+            return;
+        }
+        let process = self.processes.entry(node).or_insert_with(|| Process::start(node, network));
+        if now_ms < process.frozen_until_ms {
+            return;
+        }
+        let result = process.step(network, self.can_capture);
+        if network.one_in(10) && network.reaches(REGISTRY, node) {
+            process.replica.update(self.registry.records()[NAME].clone(), NODES.into(), now_ms);
+        }
+        for action in process.proposals.drain(..) {
+            let delay_ms = if network.one_in(4) { network.random.below(500) } else { 1 };
+            self.proposals
+                .extend(network.reaches(node, REGISTRY).then_some((now_ms + delay_ms, action)));
+        }
+        match result {
+            Ok(()) => {}
+            Err(Exit::Killed) => self.kill(node, self.kills_cut_power),
+            Err(Exit::Halted(fault)) => {
+                self.faults.extend(fault);
+                self.processes.remove(&node);
+                network.remove(node, false);
+            }
+        }
+    }
+}
