@@ -41,7 +41,12 @@ impl Survey<'_> {
     }
 
     pub(crate) fn state(&self, rows: &[Row]) -> (&'static str, Tone) {
-        let is_down = |node| rows.iter().any(|row| row.id == Some(node) && row.status.is_none());
+        let groups = || rows.iter().flat_map(|row| &row.status).flat_map(|node| &node.groups);
+        let is_down = |node| {
+            let is_member =
+                groups().any(|it| it.voters.contains(&node) || it.learners.contains(&node));
+            !is_member || rows.iter().any(|row| row.id == Some(node) && row.status.is_none())
+        };
         match (self.record.primary, self.record.backup) {
             _ if self.record.ended.is_some() => ("ended", Tone::Faint),
             (None, _) => ("starting", Tone::Odd),
