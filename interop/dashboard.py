@@ -38,6 +38,7 @@ PAGES = {
     "znodes": "document.querySelectorAll('#znode-tree [role=treeitem]').length > 2",
     "keys": "document.querySelectorAll('#keys tbody button').length > 0",
     "redis": "document.querySelector('#redis-replicas .pill')?.textContent === 'unused'",
+    "guests": "document.querySelector('#guests-note').textContent.startsWith('No guest')",
     "clients": "document.querySelectorAll('#clients tbody code').length > 0",
 }
 BAD_NAME, BAD_DATA = "<img src=x onerror=window.bad=1>", b"</pre><script>window.bad=1</script>"

@@ -1,0 +1,28 @@
+;; Serves one client. Each request goes to the upstream server on a new connection, and the reply goes back.
+(module
+  (import "wasi_snapshot_preview1" "sock_accept" (func $sock_accept (param i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_close" (func $close (param i32) (result i32)))
+  (memory (export "memory") 1)
+  (func $accept (param $listener i32) (result i32)
+    (drop (call $sock_accept (local.get $listener) (i32.const 0) (i32.const 8)))
+    (i32.load (i32.const 8)))
+  ;; The I/O vector is at 0, and its buffer at 16. Reading sets the vector's length.
+  (func $receive (param $fd i32)
+    (i32.store (i32.const 0) (i32.const 16))
+    (i32.store (i32.const 4) (i32.const 1000))
+    (drop (call $read (local.get $fd) (i32.const 0) (i32.const 1) (i32.const 4))))
+  (func $send (param $fd i32)
+    (drop (call $write (local.get $fd) (i32.const 0) (i32.const 1) (i32.const 8))))
+  (func (export "_start") (local $client i32) (local $server i32)
+    (local.set $client (call $accept (i32.const 3)))
+    (loop $next
+      (call $receive (local.get $client))
+      (if (i32.eqz (i32.load (i32.const 4))) (then return))
+      (call $send (i32.const 1))
+      (call $send (local.tee $server (call $accept (i32.const 4))))
+      (call $receive (local.get $server))
+      (drop (call $close (local.get $server)))
+      (call $send (local.get $client))
+      (br $next))))
