@@ -1,0 +1,109 @@
+//! What all parts of one attempt share: its order, counters, progress and log.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use quorate_jobs::api::Counters;
+use quorate_jobs::task::TaskOrder;
+
+use crate::job::Job;
+use crate::storage::Storage;
+
+/// Hadoop's name for the group of built-in counters.
+const FRAMEWORK: &str = "Map-Reduce Framework";
+
+/// The surroundings of a task.
+#[derive(Clone, Copy)]
+pub struct Host<'a> {
+    /// Holds the input and output.
+    pub storage: &'a dyn Storage,
+    /// Receives each line of the attempt's log, without its line end.
+    pub log: &'a (dyn Fn(&[u8]) + Sync),
+}
+
+pub(crate) struct Context<'a> {
+    pub(crate) job: &'a Job,
+    pub(crate) order: &'a TaskOrder,
+    pub(crate) host: Host<'a>,
+    pub(crate) progress: Arc<Progress>,
+    counters: Mutex<Counters>,
+    spills: AtomicU64,
+}
+
+impl<'a> Context<'a> {
+    pub(crate) fn new(
+        job: &'a Job,
+        order: &'a TaskOrder,
+        host: Host<'a>,
+        progress: Arc<Progress>,
+    ) -> Self {
+        Self { job, order, host, progress, counters: Mutex::default(), spills: AtomicU64::new(0) }
+    }
+
+    /// Adds to a built-in counter.
+    pub(crate) fn count(&self, name: &str, amount: u64) {
+        self.count_in(FRAMEWORK, name, amount.cast_signed());
+    }
+
+    /// Adds to a counter, and returns how many counters exist.
+    pub(crate) fn count_in(&self, group: &str, name: &str, amount: i64) -> usize {
+        let mut counters = self.counters.lock().expect("counting does not panic");
+        add_counter(&mut counters, group, name, amount);
+        counters.values().map(|group| group.len()).sum()
+    }
+
+    pub(crate) fn into_counters(self) -> Counters {
+        self.counters.into_inner().expect("counting does not panic")
+    }
+
+    /// An unused name in the working folder.
+    pub(crate) fn spill_path(&self) -> PathBuf {
+        self.order.folder.join(format!(".spill-{}", self.spills.fetch_add(1, Relaxed)))
+    }
+
+    /// The folder whose files are published if this attempt wins.
+    pub(crate) fn output_folder(&self) -> String {
+        format!("{}/{}", self.job.temporary, self.order.assignment.id)
+    }
+}
+
+pub(crate) fn add_counter(counters: &mut Counters, group: &str, name: &str, amount: i64) {
+    let value = counters.entry(group.into()).or_default().entry(name.into()).or_default();
+    *value = value.saturating_add(amount);
+}
+
+/// How much of its input an attempt has read, and whether it is still active.
+#[derive(Default)]
+pub struct Progress {
+    done: AtomicU64,
+    total: AtomicU64,
+    is_active: AtomicBool,
+}
+
+impl Progress {
+    /// The share of the work that is done, unless nothing has happened since the last call.
+    pub fn poll(&self) -> Option<f64> {
+        /// Sorting and writing remain when the input has been read.
+        const READING: f64 = 0.9;
+        let total = self.total.load(Relaxed);
+        let share = self.done.load(Relaxed).min(total) as f64 / total.max(1) as f64;
+        self.is_active.swap(false, Relaxed).then_some(share * READING)
+    }
+
+    pub(crate) fn begin(&self, total_bytes: u64) {
+        self.done.store(0, Relaxed);
+        self.total.store(total_bytes, Relaxed);
+    }
+
+    pub(crate) fn add(&self, bytes: usize) {
+        self.done.fetch_add(bytes as u64, Relaxed);
+        self.touch();
+    }
+
+    /// Notes activity, which postpones the attempt's timeout.
+    #[inline]
+    pub(crate) fn touch(&self) {
+        self.is_active.store(true, Relaxed);
+    }
+}

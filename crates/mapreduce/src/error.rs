@@ -1,0 +1,61 @@
+//! Why a job cannot be prepared, or an attempt fails.
+
+use std::fmt::Display;
+use std::io;
+
+use quorate_jobs::AttemptId;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a job cannot be prepared, or an attempt fails.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The job's settings are wrong.
+    #[error("{0}")]
+    Invalid(String),
+    /// No file matches this path.
+    #[error("{0} does not exist")]
+    Missing(String),
+    /// The output folder exists.
+    #[error("the output {0} already exists")]
+    OutputExists(String),
+    /// The data cannot be processed, so another attempt would fail too.
+    #[error("{0}")]
+    BadData(String),
+    /// The user's code failed.
+    #[error("{message}")]
+    Code {
+        /// Which command failed, and how.
+        message: String,
+        /// The number of the record that makes it fail, if known.
+        record: Option<u64>,
+    },
+    /// A sorted run is damaged. It names the map that wrote it, unless this attempt did.
+    #[error("intermediate data on the worker's disk is missing or fails its checksum")]
+    Damaged(Option<AttemptId>),
+    /// Reading or writing failed.
+    #[error("cannot {what}: {source}")]
+    Io {
+        /// Completes "cannot ...".
+        what: String,
+        /// The cause.
+        source: io::Error,
+    },
+}
+
+/// Adds the action and its object to an I/O error.
+pub(crate) trait Doing<T> {
+    fn doing(self, verb: &str, object: impl Display) -> Result<T>;
+}
+
+impl<T> Doing<T> for io::Result<T> {
+    #[inline]
+    fn doing(self, verb: &str, object: impl Display) -> Result<T> {
+        self.map_err(|source| Error::Io { what: format!("{verb} {object}"), source })
+    }
+}
+
+/// The start of some data, for an error message.
+pub(crate) fn excerpt(bytes: &[u8]) -> String {
+    format!("{:?}", String::from_utf8_lossy(&bytes[..bytes.len().min(80)]))
+}

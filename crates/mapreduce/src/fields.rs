@@ -1,0 +1,171 @@
+//! Selects fields of a key with the options of `sort -k`, for partitioning and sorting.
+//!
+//! A key is encoded once so that its bytes sort in the wanted order. Sorting and merging then never parse fields.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+
+/// Parts of a key, such as `-k1,1 -k2,2nr`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyFields {
+    separator: String,
+    parts: Vec<Part>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Part {
+    /// Field and byte, from 1.
+    first: (usize, usize),
+    /// Likewise, inclusive. 0 means the last one.
+    last: (usize, usize),
+    is_numeric: bool,
+    is_reversed: bool,
+}
+
+impl KeyFields {
+    /// Parses `-kFIELD[.BYTE][nr][,FIELD[.BYTE][nr]]` options. `-n` and `-r` apply to those without a letter.
+    pub fn parse(options: &str, separator: &str) -> Result<Self> {
+        if separator.is_empty() {
+            return Err(Error::Invalid("the field separator is empty".into()));
+        }
+        let wrong = || {
+            Error::Invalid(format!(
+                "`{options}` does not select key fields; an example is `-k2,2nr`"
+            ))
+        };
+        Ok(Self { separator: separator.into(), parts: parse_parts(options).ok_or_else(wrong)? })
+    }
+
+    /// The hash of Hadoop's `KeyFieldBasedPartitioner`.
+    pub(crate) fn hash(&self, key: &[u8]) -> u32 {
+        self.parts.iter().fold(0, |hash, part| java_hash(hash, self.select(part, key)))
+    }
+
+    /// Appends bytes that sort as the key must. No such encoding is a prefix of another.
+    pub(crate) fn encode(&self, key: &[u8], out: &mut Vec<u8>) {
+        for part in &self.parts {
+            let (start, text) = (out.len(), self.select(part, key));
+            if part.is_numeric {
+                encode_number(text, out)
+            } else {
+                encode_text(text, out)
+            }
+            if part.is_reversed {
+                invert(&mut out[start..]);
+            }
+        }
+    }
+
+    fn select<'a>(&self, part: &Part, key: &'a [u8]) -> &'a [u8] {
+        let field = |number| field(key, self.separator.as_bytes(), number);
+        let Some(first) = field(part.first.0) else { return &[] };
+        let end = match (field(part.last.0), part.last.1) {
+            (None, _) => key.len(),
+            (Some(last), 0) => last.end,
+            (Some(last), byte) => last.start.saturating_add(byte).min(key.len()),
+        };
+        key.get(first.start.saturating_add(part.first.1.saturating_sub(1))..end).unwrap_or_default()
+    }
+}
+
+fn parse_parts(options: &str) -> Option<Vec<Part>> {
+    let (mut keys, mut letters) = (Vec::new(), String::new());
+    let mut words = options.split_whitespace();
+    while let Some(word) = words.next() {
+        match word {
+            "-n" | "-r" | "-nr" | "-rn" => letters.push_str(word),
+            "-k" => keys.push(words.next()?),
+            _ => keys.push(word.strip_prefix("-k")?),
+        }
+    }
+    if keys.is_empty() {
+        keys.push("1");
+    }
+    keys.iter().map(|key| parse_part(key, &letters)).collect()
+}
+
+fn parse_part(text: &str, default_letters: &str) -> Option<Part> {
+    const LETTERS: [char; 2] = ['n', 'r'];
+    let position = |text: &str, default_byte| {
+        let text = text.trim_end_matches(LETTERS);
+        let (field, byte) = text.split_once('.').unwrap_or((text, default_byte));
+        Some((field.parse().ok()?, byte.parse().ok()?))
+    };
+    let (first, last) = text.split_once(',').unwrap_or((text, "0"));
+    let letters = if text.contains(LETTERS) { text } else { default_letters };
+    Some(Part {
+        first: position(first, "1").filter(|(field, byte)| *field > 0 && *byte > 0)?,
+        last: position(last, "0")?,
+        is_numeric: letters.contains('n'),
+        is_reversed: letters.contains('r'),
+    })
+}
+
+/// Where the field with this number (from 1) lies.
+#[inline]
+fn field(line: &[u8], separator: &[u8], number: usize) -> Option<Range<usize>> {
+    let find = |start: usize| match separator {
+        [byte] => line[start..].iter().position(|it| it == byte),
+        _ => memchr::memmem::find(&line[start..], separator),
+    };
+    let mut start = 0;
+    for _ in 0..number.checked_sub(1)? {
+        start += find(start)? + separator.len();
+    }
+    Some(start..find(start).map_or(line.len(), |length| start + length))
+}
+
+/// Cuts a line after `key_fields` fields. With 0, or too few fields, the whole line is the key.
+#[inline]
+pub(crate) fn cut<'a>(line: &'a [u8], separator: &str, key_fields: usize) -> (&'a [u8], &'a [u8]) {
+    let end = field(line, separator.as_bytes(), key_fields).map_or(line.len(), |last| last.end);
+    (&line[..end], line.get(end + separator.len()..).unwrap_or_default())
+}
+
+/// Java's hash over signed bytes.
+pub(crate) fn java_hash(start: u32, bytes: &[u8]) -> u32 {
+    bytes.iter().fold(start, |hash, byte| {
+        hash.wrapping_mul(31).wrapping_add_signed(byte.cast_signed().into())
+    })
+}
+
+/// Writes each zero byte as `00 01`, and ends with `00 00`.
+pub(crate) fn encode_text(text: &[u8], out: &mut Vec<u8>) {
+    for piece in text.split(|byte| *byte == 0) {
+        out.extend_from_slice(piece);
+        out.extend([0, 1]);
+    }
+    out.pop();
+    out.push(0);
+}
+
+/// Encodes a leading decimal number of any length exactly. Other text counts as 0, as in `sort -n`.
+fn encode_number(text: &[u8], out: &mut Vec<u8>) {
+    let digits = |text: &[u8]| text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let text = text.trim_ascii_start();
+    let unsigned = text.strip_prefix(b"-").unwrap_or(text);
+    let (mut whole, rest) = unsigned.split_at(digits(unsigned));
+    let mut fraction = rest.strip_prefix(b".").map_or(&[][..], |rest| &rest[..digits(rest)]);
+    while let [b'0', rest @ ..] = whole {
+        whole = rest;
+    }
+    while let [rest @ .., b'0'] = fraction {
+        fraction = rest;
+    }
+    let start = out.len();
+    // The top bit puts positive numbers after negative ones, which are inverted.
+    out.extend((whole.len() as u32 | 1 << 31).to_be_bytes());
+    out.extend(whole.iter().chain(fraction).chain(&[0]));
+    if text.starts_with(b"-") && whole.len() + fraction.len() > 0 {
+        invert(&mut out[start..]);
+    }
+}
+
+pub(crate) fn invert(bytes: &mut [u8]) {
+    bytes.iter_mut().for_each(|byte| *byte = !*byte);
+}

@@ -1,0 +1,239 @@
+//! The definition of a job, which travels to every task as JSON.
+//!
+//! Unknown fields are refused, so an older worker fails instead of ignoring a setting.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use crate::compression::Compression;
+use crate::error::{Error, Result};
+use crate::fields::KeyFields;
+
+const VERSION: u32 = 1;
+
+/// What the tasks of a job do.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Job {
+    /// The version of this format.
+    pub version: u32,
+    /// A name for lists.
+    pub name: String,
+    /// How input files are cut into records.
+    pub format: Format,
+    /// If set, an input record's key is the text before this separator.
+    pub key_separator: Option<String>,
+    /// Turns input records into keys and values.
+    pub mapper: Step,
+    /// Shrinks map output. It may run any number of times.
+    pub combiner: Option<Step>,
+    /// Turns sorted keys and values into output.
+    pub reducer: Step,
+    /// Assigns keys to reduces.
+    pub partitioner: Partitioner,
+    /// The sort order. Keys that it finds equal, or all keys without it, are sorted by their bytes.
+    pub order: Option<KeyFields>,
+    /// The size of a map's sort buffer.
+    pub sort_bytes: u64,
+    /// Files for each task's working folder.
+    pub files: Vec<SideFile>,
+    /// Environment variables for commands.
+    pub environment: BTreeMap<String, String>,
+    /// Where and how the result is written.
+    pub output: OutputSettings,
+    /// The folder for uploads and the files of attempts. Set when the job is planned.
+    pub temporary: String,
+    /// The file id of the staging folder, which identifies the output as this job's. Set likewise.
+    pub staging_id: u64,
+}
+
+impl Default for Job {
+    fn default() -> Self {
+        Self {
+            version: VERSION,
+            name: String::new(),
+            format: Format::Text,
+            key_separator: None,
+            mapper: Step::Builtin(Builtin::Lines),
+            combiner: None,
+            reducer: Step::Builtin(Builtin::Identity),
+            partitioner: Partitioner::Hash,
+            order: None,
+            sort_bytes: 48 << 20,
+            files: Vec::new(),
+            environment: BTreeMap::new(),
+            output: OutputSettings::default(),
+            temporary: String::new(),
+            staging_id: 0,
+        }
+    }
+}
+
+impl Job {
+    /// Parses a definition.
+    pub fn decode(text: &str) -> Result<Self> {
+        let cause = match serde_json::from_str::<Self>(text) {
+            Ok(job) if job.version == VERSION => return Ok(job),
+            Ok(job) => format!("it has version {}", job.version),
+            Err(error) => error.to_string(),
+        };
+        Err(Error::Invalid(format!(
+            "this version of Quorate cannot read the job's definition: {cause}"
+        )))
+    }
+
+    pub(crate) fn encode(&self) -> String {
+        serde_json::to_string(self).expect("all map keys are strings")
+    }
+
+    pub(crate) fn has_input_keys(&self) -> bool {
+        self.key_separator.is_some() || matches!(self.format, Format::NLines(_))
+    }
+
+    pub(crate) fn staging(&self) -> String {
+        format!("{}/staging", self.temporary)
+    }
+}
+
+/// How input files are cut into records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Format {
+    /// Lines that end with LF, CRLF or CR.
+    Text,
+    /// This many lines for each map, with their offsets as keys.
+    NLines(u64),
+    /// The framed records of a record-append file.
+    Records,
+}
+
+/// A mapper, combiner or reducer.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Runs inside the task's process.
+    Builtin(Builtin),
+    /// Reads and writes lines, as in Hadoop Streaming.
+    Command(Command),
+    /// The name of a side file that calls [`crate::main`].
+    Program(String),
+}
+
+/// The steps of the standard jobs.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Builtin {
+    /// Maps each record to a key.
+    Lines,
+    /// Maps each record that matches this regular expression to a key.
+    Grep(String),
+    /// Counts words, or only the word at this position of each record (from 1).
+    Words(Option<usize>),
+    /// Counts `word TAB document`.
+    Postings,
+    /// Passes keys and values on.
+    Identity,
+    /// Adds the integer values of each key.
+    Sum,
+    /// Adds likewise, and keeps this many keys with the largest sums.
+    Top(usize),
+    /// Joins the postings of each word.
+    Index,
+    /// Hadoop's reducer `aggregate`.
+    Aggregate,
+}
+
+/// An executable that reads and writes lines.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Command {
+    /// The command as the user wrote it.
+    pub text: String,
+    /// The executable and its arguments.
+    pub words: Vec<String>,
+    /// Separates key and value in its input.
+    pub input_separator: String,
+    /// Separates the fields of its output.
+    pub output_separator: String,
+    /// How many of those fields form the key. With 0, the whole line does.
+    pub key_fields: usize,
+    /// Whether any exit code counts as success.
+    pub ignores_exit_code: bool,
+}
+
+impl Command {
+    /// A command whose words are split by the shell's quoting rules. Nothing is expanded.
+    pub fn direct(text: &str) -> Result<Self> {
+        let words = shlex::split(text).filter(|words| !words.is_empty());
+        let wrong =
+            || Error::Invalid(format!("the command `{text}` is empty or has an unclosed quote"));
+        Ok(Self {
+            text: text.to_owned(),
+            words: words.ok_or_else(wrong)?,
+            input_separator: "\t".into(),
+            output_separator: "\t".into(),
+            key_fields: 1,
+            ignores_exit_code: false,
+        })
+    }
+
+    /// A command that may use the shell's syntax. A plain one runs directly, which gives better error messages.
+    pub fn shell(text: &str) -> Result<Self> {
+        let mut command = Self::direct(text)?;
+        let is_builtin = ["exit", "exec", ".", ":"].contains(&command.words[0].as_str());
+        if is_builtin || text.contains(|c| "|&;<>()$`*?[~=!\n".contains(c)) {
+            command.words = vec!["/bin/sh".into(), "-c".into(), text.into()];
+        }
+        Ok(command)
+    }
+}
+
+/// Assigns keys to reduces.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Partitioner {
+    /// By Hadoop's hash of the key.
+    Hash,
+    /// By Hadoop's hash of some fields of the key.
+    Fields(KeyFields),
+    /// By range, so that the output files together are sorted. Planning samples the boundaries.
+    Ranges(Vec<Vec<u8>>),
+}
+
+/// A file or folder that each task finds in its working folder.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SideFile {
+    /// Where it is stored.
+    pub path: String,
+    /// Its name in the working folder.
+    pub name: String,
+    /// Whether it is unpacked into a folder of that name.
+    pub is_archive: bool,
+}
+
+impl SideFile {
+    /// Parses `PATH` or `PATH#NAME`.
+    pub fn new(text: &str, is_archive: bool) -> Self {
+        let unnamed = (text, crate::storage::name(text));
+        let (path, name) = text.rsplit_once('#').unwrap_or(unnamed);
+        Self { path: path.into(), name: name.into(), is_archive }
+    }
+}
+
+/// Where and how the result is written.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct OutputSettings {
+    /// The folder. It must not exist.
+    pub path: String,
+    /// If set, follows every key. By default a TAB precedes every value that is not empty.
+    pub separator: Option<String>,
+    /// Compresses each file.
+    pub compression: Option<Compression>,
+    /// The number of copies, if not the file system's default.
+    pub replication: Option<u16>,
+    /// Whether a task without output leaves no file.
+    pub is_lazy: bool,
+}

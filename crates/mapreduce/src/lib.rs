@@ -1,0 +1,47 @@
+//! Runs MapReduce tasks (Dean and Ghemawat, 2004), and lets you write jobs in Rust: see [`MapReduce`].
+//!
+//! ```text
+//! map:     split -> input -> mapper -> sort -> combiner -> one sorted run per partition
+//! reduce:  runs -> merge -> reducer -> the attempt's folder
+//! commit:  the winners' files -> staging folder -> one rename
+//! ```
+//!
+//! | module | role |
+//! | --- | --- |
+//! | [`job`], [`standard`], [`hadoop`] | what a job does; the built-in jobs; Hadoop Streaming's options |
+//! | [`plan`] | prepares a job: uploads, splits, sampling |
+//! | [`task`], [`local`] | run one attempt, or a whole job in this process |
+//! | `input`, `output`, `steps` | file formats; mappers, combiners and reducers |
+//! | `sort` | external merge sort |
+//! | [`storage`] | the file operations that all of them need |
+//!
+//! Scheduling and the transfer of map output belong to the crate `jobs`.
+
+mod commit;
+mod compression;
+mod context;
+mod error;
+pub mod fields;
+pub mod hadoop;
+mod input;
+pub mod job;
+pub mod local;
+pub mod names;
+mod output;
+mod parallel;
+pub mod plan;
+mod program;
+mod record;
+mod scratch;
+mod side_files;
+mod skipping;
+mod sort;
+pub mod standard;
+mod steps;
+pub mod storage;
+mod table;
+pub mod task;
+mod zip;
+
+pub use error::Error;
+pub use program::{Decode, Emitter, Encode, MapReduce, Outcome, Output, Record, main};

@@ -1,0 +1,39 @@
+//! Hadoop's names for jobs, tasks, attempts and files.
+
+use std::fmt;
+
+use quorate_jobs::{AttemptId, JobId, Kind};
+
+use crate::storage::LOCAL;
+
+/// Prints as the numbers in `job_1700000000000_0001`.
+#[derive(Clone, Copy)]
+pub struct JobName {
+    /// When the job was submitted.
+    pub submitted_ms: i64,
+    /// Its number. Only four digits are shown, because mrjob accepts no more.
+    pub id: JobId,
+}
+
+impl JobName {
+    /// As in `attempt_1700000000000_0001_m_000012_0`.
+    pub fn attempt(self, id: AttemptId) -> String {
+        format!("{}_{}", self.task(id).replacen("task", "attempt", 1), id.number)
+    }
+
+    pub(crate) fn task(self, id: AttemptId) -> String {
+        format!("task_{self}_{}_{:06}", if id.kind == Kind::Reduce { 'r' } else { 'm' }, id.task)
+    }
+}
+
+impl fmt::Display for JobName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}_{:04}", self.submitted_ms, self.id % 10_000)
+    }
+}
+
+/// A path with its scheme.
+pub fn uri(path: &str) -> String {
+    path.strip_prefix(LOCAL)
+        .map_or_else(|| format!("hdfs://{path}"), |local| format!("file://{local}"))
+}

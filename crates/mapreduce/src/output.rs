@@ -1,0 +1,79 @@
+//! Writes a task's part of the job's output as lines, into the attempt's own folder.
+
+use crate::context::Context;
+use crate::error::{Doing, Result};
+use crate::job::{Compression, Job};
+use crate::record::{BATCH_BYTES, Sink};
+use crate::storage::NewFile;
+
+pub(crate) fn part_name(job: &Job, task: u32) -> String {
+    format!("part-{task:05}{}", job.output.compression.map_or("", Compression::suffix))
+}
+
+pub(crate) struct Part<'a> {
+    context: &'a Context<'a>,
+    path: String,
+    /// Created by the first write.
+    file: Option<Box<dyn NewFile>>,
+    batch: Vec<u8>,
+    records: u64,
+}
+
+impl<'a> Part<'a> {
+    pub(crate) fn new(context: &'a Context<'a>) -> Self {
+        let name = part_name(context.job, context.order.assignment.id.task);
+        let path = format!("{}/{name}", context.output_folder());
+        Self { context, path, file: None, batch: Vec::new(), records: 0 }
+    }
+
+    /// Makes the file durable, and returns the number of its records.
+    pub(crate) fn finish(mut self) -> Result<u64> {
+        if self.records > 0 || !self.context.job.output.is_lazy {
+            self.flush()?;
+        }
+        self.file.map_or(Ok(()), NewFile::finish).doing("write", &self.path)?;
+        Ok(self.records)
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        let file = self.file.take().map_or_else(|| self.create(), Ok)?;
+        self.file.insert(file).write_all(&self.batch).doing("write", &self.path)?;
+        self.context.count_in(
+            "File Output Format Counters",
+            "Bytes Written",
+            self.batch.len() as i64,
+        );
+        self.context.progress.touch();
+        self.batch.clear();
+        Ok(())
+    }
+
+    fn create(&self) -> Result<Box<dyn NewFile>> {
+        let settings = &self.context.job.output;
+        let file = self
+            .context
+            .host
+            .storage
+            .create(&self.path, settings.replication)
+            .doing("create", &self.path)?;
+        Ok(match settings.compression {
+            Some(compression) => compression.writer(file),
+            None => file,
+        })
+    }
+}
+
+impl Sink for Part<'_> {
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.batch.extend_from_slice(key);
+        match &self.context.job.output.separator {
+            Some(separator) => self.batch.extend_from_slice(separator.as_bytes()),
+            None if value.is_empty() => {}
+            None => self.batch.push(b'\t'),
+        }
+        self.batch.extend_from_slice(value);
+        self.batch.push(b'\n');
+        self.records += 1;
+        if self.batch.len() >= 4 * BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+}

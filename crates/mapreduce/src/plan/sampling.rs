@@ -1,0 +1,101 @@
+//! Chooses the key ranges of a total order, by running the mapper on a sample of the input.
+//!
+//! The sample is spread evenly over all bytes, so input that is already sorted is balanced too. A poor sample only makes
+//! partitions uneven.
+
+use std::sync::Arc;
+
+use quorate_jobs::Kind;
+use quorate_jobs::api::JobSpec;
+
+use crate::context::{Context, Host};
+use crate::error::{Error, Result};
+use crate::input::{self, Split};
+use crate::job::{Compression, Job};
+use crate::scratch::Scratch;
+use crate::skipping::Selection;
+use crate::steps::{self, Role};
+use crate::storage::Entry;
+use crate::{parallel, side_files, sort};
+
+const KEYS_MAX: usize = 100_000;
+const KEY_BYTES_MAX: usize = 256;
+const WINDOW_BYTES: u64 = 64 << 10;
+
+/// The first key of each partition but the first.
+pub(super) fn boundaries(
+    spec: &JobSpec,
+    job: &Job,
+    files: &[Entry],
+    host: Host<'_>,
+) -> Result<Vec<Vec<u8>>> {
+    let windows = windows(files, (8 * u64::from(spec.reduces)).clamp(32, 2048));
+    let scratch = Scratch::new(spec)?;
+    side_files::fetch_all(&Context::new(
+        job,
+        &scratch.order(Kind::Map, 0, 0)?,
+        host,
+        Arc::default(),
+    ))?;
+    let samples = parallel::map(parallel::REQUESTS, windows.len(), |at| {
+        let mut order = scratch.order(Kind::Map, at as u32, 0)?;
+        order.assignment.input = windows[at].to_string();
+        match sample(
+            &Context::new(job, &order, host, Arc::default()),
+            &windows[at],
+            KEYS_MAX / windows.len(),
+        ) {
+            Err(Error::Code { .. }) if spec.policy.map.skips_max > 0 => Ok(Vec::new()),
+            keys => keys,
+        }
+    })?;
+    let mut keys: Vec<_> = samples.into_iter().flatten().collect();
+    keys.sort_unstable();
+    let reduces = spec.reduces as usize;
+    let cuts = (1..reduces).map(|at| at * keys.len() / reduces).filter(|at| *at > 0);
+    Ok(cuts.map(|at| shortest_between(&keys[at - 1], &keys[at])).collect())
+}
+
+/// A prefix of `high` that still sorts after `low`, which keeps the job's definition small.
+fn shortest_between(low: &[u8], high: &[u8]) -> Vec<u8> {
+    let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
+    high[..high.len().min(common + 1)].to_vec()
+}
+
+fn windows(files: &[Entry], count: u64) -> Vec<Split> {
+    let stride = files.iter().map(|file| file.length).sum::<u64>().div_ceil(count);
+    let (mut windows, mut start) = (Vec::new(), 0);
+    for file in files {
+        while start < file.length {
+            let range = match Compression::of(&file.path) {
+                Some(_) => 0..WINDOW_BYTES,
+                None => start..file.length.min(start + stride.min(WINDOW_BYTES)),
+            };
+            windows.push(Split { path: file.path.clone(), range });
+            start += stride;
+        }
+        start -= file.length;
+    }
+    windows
+}
+
+fn sample(context: &Context<'_>, window: &Split, limit: usize) -> Result<Vec<Vec<u8>>> {
+    side_files::link(context)?;
+    let mut input =
+        Selection::new(input::open(context, window)?, &context.order.assignment, 0..limit as u64);
+    let (mut keys, mut stored) = (Vec::new(), Vec::new());
+    steps::run(
+        context,
+        &context.job.mapper,
+        Role::Mapper,
+        &mut input,
+        &mut |key: &[u8], _: &[u8]| {
+            if keys.len() < limit {
+                sort::sort_key(context.job, key, &mut stored);
+                keys.push(stored[..stored.len().min(KEY_BYTES_MAX)].to_vec());
+            }
+            Ok(())
+        },
+    )?;
+    Ok(keys)
+}

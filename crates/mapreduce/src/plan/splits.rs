@@ -1,0 +1,145 @@
+//! Finds the input files, and cuts them into splits.
+
+use std::io;
+
+use quorate_jobs::api;
+use quorate_jobs::limits::MAPS_MAX;
+
+use crate::error::{Doing, Error, Result};
+use crate::input::{Scanner, Split, stored_at};
+use crate::job::{Compression, Format, Job};
+use crate::parallel;
+use crate::storage::{Entry, Storage, name};
+
+/// Half a chunk, which fits into the sort buffer without a spill.
+const SPLIT_BYTES: u64 = 32 << 20;
+
+/// Splits grow when there would be more than this.
+const SPLITS_WANTED_MAX: u64 = 8192;
+
+/// Bounds for the size of splits.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Splitting {
+    /// The lower bound, which takes precedence.
+    pub bytes_min: Option<u64>,
+    /// The upper bound.
+    pub bytes_max: Option<u64>,
+    /// Asks for about this many maps at least.
+    pub maps: Option<u64>,
+}
+
+impl Splitting {
+    fn bytes(self, total: u64) -> u64 {
+        let usual = SPLIT_BYTES.max((total / SPLITS_WANTED_MAX).next_power_of_two());
+        let share = total.div_ceil(self.maps.unwrap_or(1).max(1));
+        usual
+            .min(share)
+            .min(self.bytes_max.unwrap_or(u64::MAX))
+            .max(self.bytes_min.unwrap_or(0))
+            .max(1)
+    }
+}
+
+/// The files that the inputs name. Names that start with `_` or `.` are left out, unless they are given in full.
+pub(super) fn files(storage: &dyn Storage, inputs: &[String]) -> Result<Vec<Entry>> {
+    let is_visible = |entry: &Entry| !name(&entry.path).starts_with(['_', '.']);
+    let mut files = Vec::new();
+    for input in inputs {
+        let mut pending = storage.glob(input).doing("look up", input)?;
+        pending.retain(|entry| is_visible(entry) || entry.path == *input);
+        if pending.is_empty() {
+            return Err(Error::Missing(input.clone()));
+        }
+        pending.reverse();
+        while let Some(entry) = pending.pop() {
+            if entry.is_folder {
+                pending.extend(
+                    storage
+                        .list(&entry.path)
+                        .doing("list", &entry.path)?
+                        .into_iter()
+                        .filter(is_visible)
+                        .rev(),
+                );
+            } else {
+                files.push(entry);
+                check_count(files.len() as u64)?;
+            }
+        }
+    }
+    Ok(files)
+}
+
+pub(super) fn cut(
+    job: &Job,
+    storage: &dyn Storage,
+    files: &[Entry],
+    splitting: Splitting,
+) -> Result<Vec<api::Split>> {
+    let bytes = splitting.bytes(files.iter().map(|file| file.length).sum());
+    let (mut bounds, mut count) = (Vec::new(), 0);
+    for file in files {
+        let mut offsets = starts(job, storage, file, bytes)?;
+        count += offsets.len() as u64;
+        check_count(count)?;
+        offsets.push(file.length);
+        bounds.push(offsets);
+    }
+    Ok(parallel::map(parallel::REQUESTS, files.len(), |at| {
+        locate(job, storage, &files[at].path, &bounds[at])
+    })?
+    .concat())
+}
+
+fn check_count(maps: u64) -> Result<()> {
+    if maps > MAPS_MAX as u64 {
+        return Err(Error::Invalid(format!(
+            "the job would have over {MAPS_MAX} maps; use fewer files or larger splits"
+        )));
+    }
+    Ok(())
+}
+
+/// The offsets at which a file's splits start.
+fn starts(job: &Job, storage: &dyn Storage, file: &Entry, bytes: u64) -> Result<Vec<u64>> {
+    if Compression::of(&file.path).is_some() {
+        // An empty file has no valid header.
+        return Ok(if file.length == 0 { Vec::new() } else { vec![0] });
+    }
+    if let Format::NLines(lines) = job.format {
+        return line_starts(storage, file, lines).doing("read", &file.path);
+    }
+    // The last split may be a tenth larger, which avoids a tiny one.
+    let count = file.length.saturating_sub(bytes / 10).div_ceil(bytes).max(1);
+    check_count(count)?;
+    Ok((0..count).map(|at| at * bytes).collect())
+}
+
+fn line_starts(storage: &dyn Storage, file: &Entry, lines: u64) -> io::Result<Vec<u64>> {
+    let mut scanner = Scanner::new(storage.open(&file.path, 0..file.length)?);
+    let (mut starts, mut number) = (Vec::new(), 0_u64);
+    while let start = scanner.position()
+        && start < file.length
+        && starts.len() <= MAPS_MAX
+        && scanner.line()?.is_some()
+    {
+        if number.is_multiple_of(lines) {
+            starts.push(start);
+        }
+        number += 1;
+    }
+    Ok(starts)
+}
+
+/// Gives each split the nodes that store its middle.
+fn locate(job: &Job, storage: &dyn Storage, path: &str, bounds: &[u64]) -> Result<Vec<api::Split>> {
+    let chunks = storage.chunks(&stored_at(job, path)).doing("locate", path)?;
+    let split = |pair: &[u64]| {
+        let begun = chunks.partition_point(|(offset, _)| *offset <= pair[0].midpoint(pair[1]));
+        api::Split {
+            input: Split { path: path.into(), range: pair[0]..pair[1] }.to_string(),
+            nodes: chunks[..begun].last().map(|(_, nodes)| nodes.clone()).unwrap_or_default(),
+        }
+    };
+    Ok(bounds.windows(2).map(split).collect())
+}

@@ -1,0 +1,90 @@
+//! Puts a job's files and archives into a task's working folder.
+//!
+//! They are downloaded once per node, into a folder that the job's attempts share, and linked from there.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use crate::context::Context;
+use crate::error::{Doing, Error, Result};
+use crate::input::{Metered, stored_at};
+use crate::job::{Compression, SideFile};
+use crate::storage::{Entry, Reader, name};
+
+pub(crate) fn link(context: &Context<'_>) -> Result<()> {
+    if context.job.files.is_empty() {
+        return Ok(());
+    }
+    let cache = fetch_all(context)?;
+    context.job.files.iter().try_for_each(|SideFile { name, .. }| {
+        symlink(cache.join(name), context.order.folder.join(name)).doing("link", name)
+    })
+}
+
+/// Attempts that start together each download a copy, and the first rename wins. A paused attempt thus blocks nobody.
+pub(crate) fn fetch_all(context: &Context<'_>) -> Result<PathBuf> {
+    let cache = context.order.shared.join("files");
+    if cache.exists() {
+        return Ok(cache);
+    }
+    let partial = context.order.shared.join(context.order.assignment.id.to_string());
+    fs::create_dir_all(&partial).doing("create", partial.display())?;
+    for file in &context.job.files {
+        fetch(context, file, &partial.join(&file.name))?;
+    }
+    match fs::rename(&partial, &cache) {
+        Err(_) if cache.exists() => {
+            fs::remove_dir_all(&partial).doing("delete", partial.display())?
+        }
+        renamed => renamed.doing("rename", partial.display())?,
+    }
+    Ok(cache)
+}
+
+fn fetch(context: &Context<'_>, file: &SideFile, target: &Path) -> Result<()> {
+    let entry = context
+        .host
+        .storage
+        .find(&stored_at(context.job, &file.path))
+        .doing("look up", &file.path)?;
+    let entry = entry.ok_or_else(|| Error::Missing(file.path.clone()))?;
+    download(context, &entry, target).doing("download", &file.path)?;
+    if file.is_archive {
+        unpack(target).doing("unpack the zip or tar archive", &file.path)?;
+    }
+    Ok(())
+}
+
+/// Files become executable, and read-only because attempts share them.
+fn download(context: &Context<'_>, entry: &Entry, target: &Path) -> io::Result<()> {
+    let storage = context.host.storage;
+    if entry.is_folder {
+        fs::create_dir(target)?;
+        let children = storage.list(&entry.path)?;
+        return children
+            .iter()
+            .try_for_each(|child| download(context, child, &target.join(name(&child.path))));
+    }
+    let source = Metered {
+        file: storage.open(&entry.path, 0..u64::MAX)?,
+        progress: context.progress.clone(),
+    };
+    let mut target = File::options().write(true).create_new(true).mode(0o555).open(target)?;
+    io::copy(&mut BufReader::with_capacity(1 << 18, source), &mut target).map(drop)
+}
+
+/// Replaces an archive with a folder of its contents. No entry is written outside that folder.
+fn unpack(path: &Path) -> io::Result<()> {
+    let (archive, mut magic) = (File::open(path)?, [0; 3]);
+    archive.read_exact_at(&mut magic, 0)?;
+    fs::remove_file(path)?;
+    let tar: Reader = match &magic {
+        [b'P', b'K', 3 | 5] => return crate::zip::unpack(&archive, path),
+        [0x1f, 0x8b, _] => Compression::Gzip.reader(Box::new(archive)),
+        b"BZh" => Compression::Bzip2.reader(Box::new(archive)),
+        _ => Box::new(archive),
+    };
+    tar::Archive::new(tar).unpack(path)
+}

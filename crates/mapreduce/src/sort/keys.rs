@@ -1,0 +1,75 @@
+//! Chooses a record's partition, and stores it so that byte order is the job's order.
+//!
+//! With a custom order, the stored key is the encoded fields followed by the key. The stored value ends with the length
+//! of those fields.
+
+use super::buffer::Buffer;
+use crate::error::Result;
+use crate::fields::java_hash;
+use crate::job::{Job, Partitioner};
+use crate::record::Source;
+
+pub(super) struct Router<'a> {
+    job: &'a Job,
+    partitions: u32,
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl<'a> Router<'a> {
+    pub(super) fn new(job: &'a Job, partitions: u32) -> Self {
+        Self { job, partitions, key: Vec::new(), value: Vec::new() }
+    }
+
+    #[inline]
+    pub(super) fn store(&mut self, key: &[u8], value: &[u8], buffer: &mut Buffer) {
+        if self.job.order.is_none() {
+            return buffer.push(self.partition(key, key), key, value);
+        }
+        sort_key(self.job, key, &mut self.key);
+        value.clone_into(&mut self.value);
+        self.value.extend(((self.key.len() - key.len()) as u32).to_le_bytes());
+        buffer.push(self.partition(key, &self.key), &self.key, &self.value);
+    }
+
+    #[inline]
+    fn partition(&self, key: &[u8], stored_key: &[u8]) -> usize {
+        let number = match &self.job.partitioner {
+            _ if self.partitions == 1 => return 0,
+            Partitioner::Hash => java_hash(1, key),
+            Partitioner::Fields(fields) => fields.hash(key),
+            Partitioner::Ranges(starts) => {
+                starts.partition_point(|start| start.as_slice() <= stored_key) as u32
+            }
+        };
+        ((number & 0x7fff_ffff) % self.partitions) as usize
+    }
+}
+
+/// Replaces `out` with the bytes by which `key` is sorted.
+pub(crate) fn sort_key(job: &Job, key: &[u8], out: &mut Vec<u8>) {
+    out.clear();
+    if let Some(order) = &job.order {
+        order.encode(key, out);
+    }
+    out.extend_from_slice(key);
+}
+
+/// Turns stored records back into those that the mapper wrote.
+pub(crate) fn restored<'a>(job: &Job, stored: Box<dyn Source + 'a>) -> Box<dyn Source + 'a> {
+    if job.order.is_some() { Box::new(Restored(stored)) } else { stored }
+}
+
+struct Restored<'a>(Box<dyn Source + 'a>);
+
+impl Source for Restored<'_> {
+    fn advance(&mut self) -> Result<bool> {
+        self.0.advance()
+    }
+
+    fn record(&self) -> (&[u8], &[u8]) {
+        let (key, value) = self.0.record();
+        let (value, fields) = value.split_last_chunk().expect("the router appends a length");
+        (&key[u32::from_le_bytes(*fields) as usize..], value)
+    }
+}

@@ -1,0 +1,25 @@
+//! The start of a key as an integer, so that most comparisons do not touch the key.
+
+use crate::record::first_word;
+
+/// The first seven bytes, then the key's length up to 8. Prefixes sort as their keys do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Prefix(u64);
+
+impl Prefix {
+    pub(super) const BYTES: usize = 7;
+
+    /// Sorts after every key.
+    pub(super) const END: Self = Self(u64::MAX);
+
+    #[inline]
+    pub(super) fn of(key: &[u8]) -> Self {
+        Self(first_word(key).swap_bytes() & !0xff | key.len().min(8) as u64)
+    }
+
+    /// Whether keys with this prefix can differ.
+    #[inline]
+    pub(super) fn is_partial(self) -> bool {
+        self.0 & 0xff == 8
+    }
+}

@@ -1,0 +1,83 @@
+//! What goes through the pipes: lines for a streaming command, and length-prefixed records for a Rust program.
+
+use std::io::ErrorKind;
+
+use super::environment::Role;
+use super::process::Process;
+use crate::context::Context;
+use crate::error::{Doing, Result};
+use crate::fields::cut;
+use crate::job::Command;
+use crate::record::{self, Sink, Source};
+
+/// The line before a Rust program's records. It ends with the protocol's version.
+pub(crate) const GREETING: &str = "quorate-mapreduce 1";
+
+pub(super) fn run_command(
+    context: &Context<'_>,
+    command: &Command,
+    role: Role,
+    input: &mut dyn Source,
+    out: &mut dyn Sink,
+) -> Result<()> {
+    let Command { text, words, ignores_exit_code, .. } = command;
+    let has_keys = role != Role::Mapper || context.job.has_input_keys();
+    let format = |key: &[u8], value: &[u8], batch: &mut Vec<u8>| {
+        if has_keys {
+            batch.extend_from_slice(key);
+            command.input_separator.bytes().for_each(|byte| batch.push(byte));
+        }
+        batch.extend_from_slice(value);
+        batch.push(b'\n');
+    };
+    let process = Process { context, role, text, words, ignores_exit_code: *ignores_exit_code };
+    process.run(input, &format, &mut |mut stdout| {
+        while let Some(line) = stdout.line().doing("read the output of", text)? {
+            let (key, value) =
+                cut(&stdout.bytes()[line], &command.output_separator, command.key_fields);
+            context.progress.touch();
+            out.put(key, value)?;
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn run_program(
+    context: &Context<'_>,
+    name: &str,
+    role: Role,
+    input: &mut dyn Source,
+    out: &mut dyn Sink,
+) -> Result<()> {
+    let process =
+        Process { context, role, text: name, words: &[name.to_owned()], ignores_exit_code: false };
+    let mut is_complete = false;
+    process.run(input, &record::encode, &mut |mut stdout| {
+        // The program may print before it calls `main`.
+        loop {
+            match stdout.line().doing("read the output of", name)?.map(|line| &stdout.bytes()[line])
+            {
+                Some(line) if line == GREETING.as_bytes() => break,
+                Some(line) => (context.host.log)(line),
+                None => return Ok(()),
+            }
+        }
+        loop {
+            let span = match stdout.record() {
+                // The exit status explains this better.
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
+                span => span.doing("read the output of", name)?,
+            };
+            let Some((key, value)) = span.map(|span| span.of(stdout.bytes())) else { break };
+            context.progress.touch();
+            out.put(key, value)?;
+        }
+        is_complete = true;
+        Ok(())
+    })?;
+    if is_complete {
+        Ok(())
+    } else {
+        Err(process.failure("does not speak the protocol of `quorate_mapreduce::main`"))
+    }
+}

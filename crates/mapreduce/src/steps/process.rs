@@ -1,0 +1,192 @@
+//! Runs the user's executable: feeds its stdin, reads its stdout and stderr, and explains how it ended.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStderr, ChildStdin, Command, ExitStatus, Stdio};
+use std::thread;
+
+use rustix::io::Errno;
+
+use super::environment::{self, Role};
+use crate::context::Context;
+use crate::error::{Doing, Error, Result};
+use crate::input::Scanner;
+use crate::record::{BATCH_BYTES, Source, each};
+
+/// Leaves room for the built-in counters within the coordinator's limit.
+const COUNTERS_MAX: usize = 180;
+
+/// Appends a key and value to the bytes for stdin.
+pub(super) type Format<'a> = &'a (dyn Fn(&[u8], &[u8], &mut Vec<u8>) + Sync);
+
+pub(super) struct Process<'a> {
+    pub(super) context: &'a Context<'a>,
+    pub(super) role: Role,
+    /// The command as the user wrote it.
+    pub(super) text: &'a str,
+    pub(super) words: &'a [String],
+    pub(super) ignores_exit_code: bool,
+}
+
+impl Process<'_> {
+    /// Runs the process to its end. `read` must consume its stdout.
+    pub(super) fn run(
+        &self,
+        input: &mut dyn Source,
+        format: Format<'_>,
+        read: &mut dyn FnMut(Scanner<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let mut child = self.start()?;
+        let (Some(stdin), Some(stdout), Some(stderr)) =
+            (child.stdin.take(), child.stdout.take(), child.stderr.take())
+        else {
+            unreachable!("all three are piped");
+        };
+        // Larger pipes save context switches. The default size works too.
+        let _ = rustix::pipe::fcntl_setpipe_size(&stdin, 4 * BATCH_BYTES);
+        let _ = rustix::pipe::fcntl_setpipe_size(&stdout, 4 * BATCH_BYTES);
+        let piped = thread::scope(|scope| {
+            let threads = [
+                scope.spawn(|| self.feed(input, format, stdin)),
+                scope.spawn(|| self.listen(stderr)),
+            ];
+            let output = read(Scanner::new(stdout)).inspect_err(|_| drop(child.kill()));
+            threads.into_iter().try_for_each(|thread| thread.join().expect("no panic")).and(output)
+        });
+        let status = child.wait().doing("wait for", self.text)?;
+        piped.and_then(|()| self.judge(status))
+    }
+
+    pub(super) fn failure(&self, what: &str) -> Error {
+        Error::Code {
+            message: format!("the {} `{}` {what}", self.role.name(), self.text),
+            record: None,
+        }
+    }
+
+    fn start(&self) -> Result<Child> {
+        let (name, arguments) = self.words.split_first().ok_or_else(|| self.failure("is empty"))?;
+        let folder = &self.context.order.folder;
+        let program = Some(folder.join(name))
+            .filter(|path| path.is_file())
+            .unwrap_or_else(|| PathBuf::from(name));
+        if let Some(problem) = script_problem(&folder.join(name)) {
+            return Err(Error::Invalid(self.failure(problem).to_string()));
+        }
+        let spawn = |command: &mut Command| {
+            environment::set(command, self.context, self.role);
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            command.args(arguments).current_dir(folder).spawn()
+        };
+        let started = match spawn(&mut Command::new(&program)) {
+            // A script without a `#!` line.
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
+                spawn(Command::new("/bin/sh").arg(&program))
+            }
+            started => started,
+        };
+        started.map_err(|error| {
+            self.failure(&format!("cannot start: {}", why_not_started(&program, &error)))
+        })
+    }
+
+    /// A process may stop reading, as `head` does. The rest of the input is still read, to keep the counters exact.
+    fn feed(
+        &self,
+        input: &mut dyn Source,
+        format: Format<'_>,
+        mut stdin: ChildStdin,
+    ) -> Result<()> {
+        let mut write = |batch: &[u8]| match stdin.write_all(batch) {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+            written => written.doing("write to", self.text),
+        };
+        let mut batch = Vec::new();
+        each(input, |key, value| {
+            format(key, value, &mut batch);
+            if batch.len() >= BATCH_BYTES {
+                write(&batch)?;
+                batch.clear();
+                self.context.progress.touch();
+            }
+            Ok(())
+        })?;
+        write(&batch)
+    }
+
+    fn listen(&self, stderr: ChildStderr) -> Result<()> {
+        let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
+        while stderr
+            .by_ref()
+            .take(BATCH_BYTES as u64)
+            .read_until(b'\n', &mut line)
+            .doing("read from", self.text)?
+            > 0
+        {
+            self.report(line.trim_ascii_end())?;
+            line.clear();
+        }
+        Ok(())
+    }
+
+    fn report(&self, line: &[u8]) -> Result<()> {
+        let log = self.context.host.log;
+        if line.starts_with(b"reporter:") {
+            self.context.progress.touch();
+        }
+        match line.strip_prefix(b"reporter:counter:").map(parse_counter) {
+            None => log(line),
+            Some(None) => log(&[b"ignored, because it is not GROUP,NAME,AMOUNT: ", line].concat()),
+            Some(Some((group, name, amount))) => {
+                if self.context.count_in(group, name, amount) > COUNTERS_MAX {
+                    return Err(Error::BadData(format!(
+                        "the task has more than {COUNTERS_MAX} counters"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn judge(&self, status: ExitStatus) -> Result<()> {
+        match status.code() {
+            Some(code) if code == 0 || self.ignores_exit_code => Ok(()),
+            Some(code) => Err(self.failure(&format!("exited with code {code}"))),
+            None => Err(self
+                .failure(&format!("was killed by signal {}", status.signal().unwrap_or_default()))),
+        }
+    }
+}
+
+fn parse_counter(text: &[u8]) -> Option<(&str, &str, i64)> {
+    let (group, rest) = str::from_utf8(text).ok()?.split_once(',')?;
+    let (name, amount) = rest.split_once(',')?;
+    Some((group.trim_start(), name, amount.trim().parse().ok()?))
+}
+
+/// Recognises scripts saved by a Windows editor, for which the system's own error is misleading.
+fn script_problem(script: &Path) -> Option<&'static str> {
+    let mut line = Vec::new();
+    BufReader::new(File::open(script).ok()?.take(256)).read_until(b'\n', &mut line).ok()?;
+    match line[..] {
+        [b'#', b'!', .., b'\r', b'\n'] => Some("has Windows line ends (CRLF): save it with LF"),
+        [0xef, 0xbb, 0xbf, b'#', b'!', ..] => {
+            Some("starts with a byte order mark: save it without one")
+        }
+        _ => None,
+    }
+}
+
+fn why_not_started(program: &Path, error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::NotFound if program.is_absolute() && program.exists() => {
+            "its interpreter is not installed".into()
+        }
+        ErrorKind::NotFound => {
+            "it is neither among the job's files nor installed on the worker".into()
+        }
+        _ => error.to_string(),
+    }
+}
