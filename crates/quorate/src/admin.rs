@@ -128,6 +128,11 @@ impl Answer {
         self.status.starts_with('2')
     }
 
+    /// The HTTP status code, or 0 if there is none.
+    pub(crate) fn code(&self) -> u16 {
+        self.status.get(..3).and_then(|code| code.parse().ok()).unwrap_or(0)
+    }
+
     /// Whether the node denied access.
     pub(crate) fn is_refusal(&self) -> bool {
         self.status.starts_with("401") || self.status.starts_with("403")

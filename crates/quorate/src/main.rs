@@ -20,6 +20,7 @@ mod import;
 mod kv;
 mod log;
 mod member;
+mod mr;
 mod node;
 mod player;
 mod playground;
@@ -74,7 +75,7 @@ const EXAMPLES: &str = "Examples:
 
 const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
   --servers   client ports of the nodes (zk, kv, fs, member, bench, verify)
-  --admin     admin ports of the nodes (status, top, view, backup, export)
+  --admin     admin ports of the nodes (status, top, view, mr, backup, export)
   --via       admin port of one node, used to query the others (status)";
 
 #[derive(Subcommand)]
@@ -108,6 +109,11 @@ enum Verb {
     Kv(kv::Kv),
     /// Store, read and manage files
     Fs(fs::Fs),
+    /// Run and inspect MapReduce jobs
+    Mr(mr::Mr),
+    /// Run one attempt of a task (started by a worker)
+    #[command(hide = true)]
+    MrTask,
     /// Run the commands of `hadoop` and `hdfs`, without Java
     #[command(visible_alias = "hdfs")]
     Hadoop(hadoop::Hadoop),
@@ -181,6 +187,8 @@ fn main() -> ExitCode {
         Verb::Zk(zk) => zk.run(),
         Verb::Kv(kv) => kv.run(),
         Verb::Fs(fs) => fs.run(),
+        Verb::Mr(mr) => mr.run(),
+        Verb::MrTask => mr::task::run(),
         Verb::Hadoop(hadoop) => return hadoop.run(),
         Verb::Crawl(crawl) => crawl.run(),
         Verb::Backup(backup) => backup.run(),

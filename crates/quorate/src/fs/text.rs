@@ -11,7 +11,7 @@ pub(super) fn parse_limit(text: &str) -> Result<Limit, &'static str> {
 }
 
 /// Parses a positive number with an optional binary unit.
-pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
     let text = text.to_ascii_uppercase();
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
     let unit = unit.trim().trim_end_matches("IB").trim_end_matches('B');
@@ -34,12 +34,12 @@ pub(crate) fn second(unix_ms: u64) -> String {
 }
 
 /// Formats a count with its noun.
-pub(super) fn counted(count: u64, noun: &str) -> String {
+pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Replaces control characters, so that a file's name cannot send commands to the terminal.
-pub(super) fn printable(path: &str) -> String {
+pub(crate) fn printable(path: &str) -> String {
     path.replace(char::is_control, "?")
 }
 

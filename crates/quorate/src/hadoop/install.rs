@@ -29,7 +29,7 @@ pub(super) fn run(directory: &str) -> u8 {
 
 fn install(directory: &Path) -> io::Result<PathBuf> {
     let home = std::path::absolute(directory)?;
-    let programs = ["bin/hadoop", "bin/hdfs"].map(|name| home.join(name));
+    let programs = ["bin/hadoop", "bin/hdfs", "bin/mapred", "bin/yarn"].map(|name| home.join(name));
     let is_ours =
         |path: &Path| fs::read(path).is_ok_and(|text| text.starts_with(HEADER.as_bytes()));
     if let Some(path) =

@@ -5,6 +5,7 @@ mod call;
 mod changing;
 mod copying;
 mod install;
+mod jar;
 mod listing;
 mod shell;
 
@@ -21,6 +22,7 @@ const VERSION: &str = "3.4.2";
 
 const USAGE: &str = "Usage: hadoop COMMAND, or hdfs COMMAND
   fs, dfs       work with files; `hadoop fs -help` lists the commands
+  jar JAR       run a streaming job; `hadoop streaming -help` lists the options
   version       print the version
   install DIR   create a directory for HADOOP_HOME, with bin/hadoop and bin/hdfs
 
@@ -58,6 +60,8 @@ fn run(words: &[String]) -> u8 {
     match words.split_first().map(|(command, rest)| (command.as_str(), rest)) {
         Some(("--loglevel", [_, rest @ ..])) => run(rest),
         Some(("fs" | "dfs", rest)) => shell::run(rest),
+        Some(("jar", rest)) => jar::run(rest),
+        Some(("streaming", rest)) => jar::streaming(rest),
         Some(("install", [directory])) if !directory.starts_with('-') => install::run(directory),
         Some(("version", _)) => {
             tell(&format!("Hadoop {VERSION}\nProvided by Quorate {}", env!("CARGO_PKG_VERSION")));

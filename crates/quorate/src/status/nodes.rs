@@ -14,7 +14,7 @@ use crate::failure::{Failure, Kind};
 use crate::servers::listed_address;
 
 /// `--dir` or `--admin`.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Nodes {
     /// Cluster directory created by `quorate up` [default: quorate-data if it exists, otherwise query the local admin
     /// ports]
