@@ -47,8 +47,9 @@ impl<S: Service> Replica<S> {
         (offset, bytes, last): (u64, Bytes, bool),
         out: &mut Vec<Output<Self>>,
     ) {
-        // Only one file can be written at a time, so a local snapshot finishes first.
-        let is_busy = self.files.is_taking() || !self.files.is_usable();
+        // Only one file can be written at a time, so a local snapshot finishes first. So does the last operation of
+        // an abandoned transfer, or its completion would count for this one.
+        let is_busy = self.files.is_taking() || self.files.receiving || !self.files.is_usable();
         let Some(copying) = self.copying().filter(|copying| copying.writing.is_none()) else {
             return;
         };
@@ -65,6 +66,7 @@ impl<S: Service> Replica<S> {
             out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
         }
         copying.writing = Some((offset + bytes.len() as u64, last));
+        self.files.receiving = true;
         out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes }));
     }
 
@@ -77,6 +79,7 @@ impl<S: Service> Replica<S> {
         copying.written = end;
         copying.is_whole = last;
         if last {
+            self.files.receiving = true;
             out.push(Output::Snapshot(SnapshotOutput::Finish));
         }
         self.want_copy(out);

@@ -22,6 +22,8 @@ pub(crate) struct Files<M> {
     loading: Loading<M>,
     /// A piece is being read for a newcomer.
     reading: bool,
+    /// The disk has not yet answered an operation on a received file. That transfer may have been abandoned.
+    pub(crate) receiving: bool,
 }
 
 /// The stages of loading a snapshot.
@@ -35,7 +37,7 @@ enum Loading<M> {
 impl<M> Files<M> {
     pub(crate) fn recover(newest: Option<EntryId>) -> Self {
         let loading = newest.map_or(Loading::No, |_| Loading::Wanted);
-        Self { newest, wanted: false, taking: None, loading, reading: false }
+        Self { newest, wanted: false, taking: None, loading, reading: false, receiving: false }
     }
 
     /// The state may be read and changed.
@@ -105,6 +107,8 @@ impl<S: Service> Replica<S> {
         news: SnapshotInput,
         out: &mut Vec<Output<Self>>,
     ) {
+        self.files.receiving &=
+            matches!(news, SnapshotInput::Piece { .. } | SnapshotInput::Loaded { .. });
         match news {
             SnapshotInput::Written { end } if self.files.is_taking() => self.write_slice(end, out),
             SnapshotInput::Written { end } => self.piece_written(end, out),
