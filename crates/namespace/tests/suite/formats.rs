@@ -1,0 +1,93 @@
+//! The formats of commands and snapshots. The files in `tests/formats/` were written by the first build with that
+//! version, and must never change.
+
+use quorate_contracts::{BadSnapshot, LogIndex, Random, StateMachine, Wire, WireReader};
+use quorate_namespace::{
+    AclChange, AclEntry, CallId, Change, Command, Edit, Namespace, RenameMode,
+};
+
+use crate::support::{Files, TRASH, edit, saved};
+
+const LOG: &[u8] = include_bytes!("../formats/1/log");
+const SNAPSHOT: &[u8] = include_bytes!("../formats/1/snapshot");
+
+/// Runs every kind of command.
+fn sample() -> Files {
+    let mut files = Files::default();
+    files.put("/d/e/f", "first").unwrap();
+    files.snapshot("/d", "s").unwrap();
+    let record = Some(CallId { client: u64::MAX, sequence: 300 });
+    let acl = Vec::from_iter(AclEntry::parse("default:user:alice:r-x", true));
+    let changes = [
+        ("/d/e/f", Change::Append { record, extents: vec![files.upload(" second")] }),
+        ("/d/e/f", Change::Clone { destination: "/g".into() }),
+        ("/g", Change::Truncate { length: 3 }),
+        ("/d/e/f", Change::Concat { sources: vec!["/g".into()] }),
+        ("/d/e/f", Change::Rename { destination: "/é".into(), mode: RenameMode::Exact }),
+        ("/é", Change::SetReplication { replication: 4 }),
+        ("/é", Change::SetOwner { owner: Some("bob".into()), group: None }),
+        ("/é", Change::SetPermission { permission: 0o600 }),
+        ("/é", Change::SetTimes { modified_ms: Some(1 << 41), accessed_ms: None }),
+        ("/d", Change::SetAcl(AclChange::Modify(acl))),
+        ("/d", Change::SetQuota { names: Some(Some(9)), space: Some(None) }),
+        ("/d", Change::CreateSnapshot { name: "t".into() }),
+        ("/d", Change::RenameSnapshot { old: "t".into(), new: "u".into() }),
+        ("/d", Change::DeleteSnapshot { name: "u".into() }),
+        ("/d/x/y", Change::MakeDirectory { mode: 0o750.into() }),
+        ("/d/x", TRASH),
+        ("/d/x", Change::Undelete { id: None, destination: None }),
+        ("/", Change::Expunge),
+        ("/d/e", TRASH),
+    ];
+    for (sequence, (path, change)) in (1..).zip(changes) {
+        let id = Some(CallId { client: 7, sequence });
+        files.run(Edit { id, ..edit(path, change) }.into()).unwrap();
+    }
+    files.run(Command::SkipIds).unwrap();
+    files.compact();
+    files.run(Command::Collect { unix_ms: 5_500 }).unwrap();
+    files
+}
+
+#[test]
+fn the_log_and_the_snapshot_of_version_1_keep_their_meaning() {
+    let (mut files, mut log) = (sample(), WireReader::from_slice(LOG));
+    assert_eq!(Vec::from_iter(std::iter::from_fn(|| Command::decode(&mut log).ok())), files.log);
+    let restored = Namespace::restore(&mut &*SNAPSHOT).unwrap();
+    assert_eq!(restored.digest(), files.namespace.digest());
+    files.namespace = restored;
+    assert_eq!([files.read("/é"), files.read("/d/.snapshot/s/e/f")], ["first secondfir", "first"]);
+}
+
+#[test]
+fn a_cut_changed_or_newer_snapshot_is_refused() {
+    let mut bytes = saved(&mut sample().namespace);
+    for at in 0..bytes.len() {
+        assert!(Namespace::restore(&mut &bytes[..at]).is_err(), "cut at {at}");
+        bytes[at] ^= 1 << (at % 8);
+        assert!(Namespace::restore(&mut &bytes[..]).is_err(), "changed at {at}");
+        bytes[at] ^= 1 << (at % 8);
+    }
+    bytes[4] = 2;
+    let newer = Namespace::restore(&mut &bytes[..]);
+    assert!(matches!(newer, Err(BadSnapshot::Version { found: 2, known: 1 })));
+}
+
+#[test]
+fn changed_commands_leave_a_valid_state_and_refused_ones_leave_the_tree_alone() {
+    let (log, mut random) = (sample().log, Random::new(1));
+    for _ in 0..500 {
+        let mut namespace = Namespace::default();
+        for command in &log {
+            let (mut bytes, before) = (command.to_bytes().to_vec(), namespace.usage());
+            let at = random.below(4 * bytes.len() as u64) as usize;
+            if let Some(byte) = bytes.get_mut(at) {
+                *byte = random.next_u64() as u8 >> random.below(8);
+            }
+            let outcome = namespace.apply(LogIndex(1), &bytes, &mut Vec::new());
+            assert!(outcome.is_ok() || namespace.usage() == before);
+        }
+        let restored = Namespace::restore(&mut &saved(&mut namespace)[..]).unwrap();
+        assert_eq!(restored.digest(), namespace.digest());
+    }
+}

@@ -1,0 +1,8 @@
+//! Tests of the namespace. The golden scripts of `quorate-webhdfs` cover permissions, ACLs, quotas and messages.
+
+mod chunks;
+mod formats;
+mod large;
+mod model;
+mod random;
+mod support;

@@ -1,0 +1,145 @@
+//! A namespace with chunks in memory.
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{LogIndex, Progress, StateMachine, Wire};
+use quorate_namespace::{
+    Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Event, Extent, Inode,
+    Namespace, Outcome, Query,
+};
+
+pub(crate) const DONE: Outcome = Ok(Done::Bool(true));
+pub(crate) const PURGE: Change = Change::Delete { recursive: true, keep_ms: 0 };
+pub(crate) const TRASH: Change = Change::Delete { recursive: true, keep_ms: 1_000 };
+
+#[derive(Default)]
+pub(crate) struct Files {
+    pub(crate) namespace: Namespace,
+    /// A freed chunk is deleted at once, so reading it fails the test.
+    pub(crate) chunks: BTreeMap<ChunkId, String>,
+    pub(crate) log: Vec<Command>,
+    open: Option<ChunkId>,
+}
+
+pub(crate) fn edit(path: &str, change: Change) -> Edit {
+    Edit { id: None, unix_ms: 5_000, caller: Caller::superuser("hdfs"), path: path.into(), change }
+}
+
+pub(crate) fn create(extent: Extent) -> Change {
+    let options = CreateOptions { overwrite: true, ..CreateOptions::default() };
+    Change::Create { options, extents: vec![extent] }
+}
+
+pub(crate) fn saved(namespace: &mut Namespace) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    namespace.begin_snapshot();
+    while namespace.snapshot_slice(100, &mut bytes) == Progress::More {}
+    bytes
+}
+
+impl Files {
+    pub(crate) fn run(&mut self, command: Command) -> Outcome {
+        let mut events = Vec::new();
+        let outcome = self.namespace.apply(LogIndex(1), &command.to_bytes(), &mut events);
+        for event in events {
+            if let Event::Freed(chunk) = event {
+                self.chunks.remove(&chunk).expect("a chunk is freed once");
+            }
+        }
+        self.log.push(command);
+        outcome
+    }
+
+    pub(crate) fn change(&mut self, path: &str, change: Change) -> Outcome {
+        self.run(edit(path, change).into())
+    }
+
+    /// Adds bytes to the open chunk, without committing them.
+    pub(crate) fn upload(&mut self, text: &str) -> Extent {
+        let chunk = self.open.unwrap_or(self.namespace.next_chunk_id());
+        if self.open.replace(chunk).is_none() {
+            assert_eq!(self.run(Command::Allocate { replication: 1 }), Ok(Done::Chunk(chunk)));
+        }
+        let bytes = self.chunks.entry(chunk).or_default();
+        bytes.push_str(text);
+        Extent { chunk, offset: (bytes.len() - text.len()) as u32, length: text.len() as u32 }
+    }
+
+    pub(crate) fn seal(&mut self) {
+        let chunks = Vec::from_iter(self.open.take());
+        assert_eq!(self.run(Command::Seal { chunks }), DONE);
+    }
+
+    pub(crate) fn put(&mut self, path: &str, text: &str) -> Outcome {
+        let extent = self.upload(text);
+        self.change(path, create(extent))
+    }
+
+    pub(crate) fn append(&mut self, path: &str, text: &str) -> Outcome {
+        let extents = vec![self.upload(text)];
+        self.change(path, Change::Append { record: None, extents })
+    }
+
+    pub(crate) fn snapshot(&mut self, path: &str, name: &str) -> Outcome {
+        self.change(path, Change::AllowSnapshots { allowed: true })?;
+        self.change(path, Change::CreateSnapshot { name: name.into() })
+    }
+
+    /// Moves the live bytes of the oldest chunk to a new one.
+    pub(crate) fn compact(&mut self) {
+        self.seal();
+        let Some((chunk, _)) = self.namespace.chunks_from(ChunkId(0)).next() else { return };
+        let live = self.namespace.live_extents(chunk, 0).map(|from| (from, self.bytes(from)));
+        for (from, text) in Vec::from_iter(live) {
+            let to = self.upload(&text);
+            self.run(Command::Relocate { from, to }).unwrap();
+        }
+        assert_eq!(self.namespace.chunk(chunk), None);
+    }
+
+    /// Returns the number of commands that it took.
+    pub(crate) fn collect(&mut self, unix_ms: i64) -> usize {
+        let before = self.log.len();
+        while self.namespace.collect_due_ms().is_some_and(|due| due <= unix_ms) {
+            self.run(Command::Collect { unix_ms }).unwrap();
+        }
+        self.log.len() - before
+    }
+
+    /// All pages of an answer, or none if the query is refused.
+    pub(crate) fn pages(&self, path: &str, ask: Ask) -> impl Iterator<Item = Answer> {
+        let mut next = Some(Query { caller: Caller::superuser("hdfs"), path: path.into(), ask });
+        std::iter::from_fn(move || {
+            let query = next.take()?;
+            self.namespace.query(&query).ok().inspect(|answer| next = query.next_page(answer))
+        })
+    }
+
+    pub(crate) fn list(&self, path: &str) -> Vec<(String, Inode)> {
+        let pages = self.pages(path, Ask::List { after: String::new() });
+        let entries = pages.flat_map(|page| match page {
+            Answer::Listing { entries, .. } => entries,
+            other => panic!("{other:?}"),
+        });
+        entries.collect()
+    }
+
+    pub(crate) fn extents(&self, path: &str, offset: u64, length: u64) -> Vec<Extent> {
+        let pages = self.pages(path, Ask::Read { offset, length, file_id: None });
+        let extents = pages.flat_map(|page| match page {
+            Answer::Slice(slice) => slice.extents,
+            other => panic!("{other:?}"),
+        });
+        extents.collect()
+    }
+
+    /// Reads in two parts, to exercise ranges.
+    pub(crate) fn read(&self, path: &str) -> String {
+        let extents = [self.extents(path, 0, 5), self.extents(path, 5, u64::MAX)].concat();
+        extents.into_iter().map(|extent| self.bytes(extent)).collect()
+    }
+
+    fn bytes(&self, extent: Extent) -> String {
+        self.chunks[&extent.chunk][extent.offset as usize..extent.end() as usize].to_owned()
+    }
+}
