@@ -21,7 +21,7 @@ use super::hub::{Order, Shared};
 use super::thread::{Setup, start_on_first_use};
 use crate::admin::{Metrics, NodeStatus};
 use crate::config::{ConfigError, ServeConfig};
-use crate::dashboard::Dashboard;
+use crate::dashboard::{Dashboard, Page};
 use crate::data_dir::random_u64;
 use crate::group::Front;
 use crate::members::{Introduction, Lane};
@@ -72,6 +72,15 @@ impl Service for Files {
 
     fn recovery_entry(&self, group: GroupId, node: NodeId) -> Option<Bytes> {
         (group == GROUP).then(|| quorate_files::recovery_entry(node))
+    }
+
+    fn page(&self) -> Option<&'static Page> {
+        Some(&Page {
+            name: "files",
+            title: "Files",
+            html: include_str!("dashboard/files.html"),
+            script: include_str!("dashboard/files.js"),
+        })
     }
 
     fn dashboard_routes(&self) -> Router<Dashboard> {

@@ -1,0 +1,220 @@
+// The Files page: chunkservers, disks and repair, and a browser with previews and the replicas of each chunk.
+// The address `#files/PATH?AFTER` selects the file, or the directory and its page.
+
+import { pack, showData } from "./data.js";
+import { byId, bytes, fillTable, make, say, span, whole } from "./dom.js";
+import { leading, membersOf } from "./members.js";
+
+/**
+ * @typedef {"files" | "bytes" | "missing" | "under_replicated" | "repair_bytes" | "chunkservers" | "live_chunkservers" | "full_disks" | "failed_disks"} Figure
+ * @typedef {Record<Figure, number> & { state: string, address: string }} Status
+ * @typedef {{ nodes: { id: number, files?: Status }[] }} Cluster
+ * @typedef {{ capacity: number, free: number, full: boolean, failed: boolean }} Disk
+ * @typedef {{ node: number, rack: string, state: string, chunks: number, used: number, disks: Disk[] }} Server
+ * @typedef {{ servers: Server[], repairBytesDone: number, repairBytesLeft: number, repairSecondsLeft: number | null }} Health
+ * @typedef {Record<"pathSuffix" | "type" | "owner" | "group" | "permission", string>} Names
+ * @typedef {Names & Record<"length" | "childrenNum" | "replication" | "modificationTime", number> & { snapshotEnabled?: boolean }} Entry
+ * @typedef {{ chunk: number, offset: number, length: number, nodes: number[] }} Block
+ */
+/** @template Row @typedef {[string, (row: Row) => string | Node, string?][]} Columns */
+
+const PREVIEW_BYTES = 16 << 10;
+const BLOCKS_MAX = 1000;
+const HEALTH_PAUSE_MS = 1000;
+
+/** @type {Record<string, string>} */
+const TONES = { live: "good", stale: "warn", draining: "warn", dead: "bad" };
+/** @type {Columns<Server>} */
+const SERVER = [
+  ["Node", ({ node }) => `n${node}`],
+  ["Rack", ({ rack }) => rack || "–"],
+  ["State", ({ state }) => pill(TONES[state] ?? "", state)],
+  ["Chunks", ({ chunks }) => whole(chunks), "right"],
+  ["Stored", ({ used }) => bytes(used), "right"],
+  ["Disks", ({ disks }) => make("div", {}, ...disks.map(showDisk))],
+];
+/** @type {Columns<Entry>} */
+const ATTRIBUTES = [
+  ["Size", (it) => (it.type === "FILE" ? bytes(it.length) : count(it.childrenNum, "item")), "right"],
+  ["Replication", ({ replication }) => String(replication || "–"), "right"],
+  ["Owner", ({ owner, group }) => `${owner}:${group}`],
+  ["Mode", ({ permission }) => permission.padStart(3, "0")],
+  ["Modified", ({ modificationTime }) => new Date(modificationTime).toLocaleString([], { hour12: false })],
+];
+
+/** The address that the browser shows or is loading. */
+let browsed = "";
+let isHealthDue = true;
+
+/** @param {Cluster} cluster @returns {{ state: string, text: string, next?: string }} */
+export function summarize(cluster) {
+  const all = cluster.nodes.flatMap(({ files }) => (files && files.state !== "off" ? [files] : []));
+  if (!all.length) return { state: "off", text: "It is off in the configuration." };
+  if (all.every(({ state }) => state === "unused")) return { state: "unused", text: "No client has connected yet." };
+  /** @type {Status | undefined} */
+  const master = leading(membersOf(cluster, "files"))?.node.files;
+  if (!master) return { state: "failing", text: "There is no leading master." };
+  if (master.missing) {
+    return { state: "failing", text: `No replica of ${count(master.missing, "chunk")} is available.`, next: "Start the chunkservers. `quorate fs fsck` names the files." };
+  }
+  const trouble = cluster.nodes.flatMap(nodeTroubles)[0];
+  if (trouble) return { state: "degraded", ...trouble };
+  if (master.live_chunkservers < master.chunkservers) return { state: "degraded", text: `${master.live_chunkservers} of ${master.chunkservers} chunkservers serve.` };
+  if (master.under_replicated) return { state: "repairing", text: `Too few replicas of ${count(master.under_replicated, "chunk")}.` };
+  return { state: "healthy", text: `${count(master.files, "file")} with ${bytes(master.bytes)}.` };
+}
+
+/** @param {Cluster["nodes"][number]} node */
+function nodeTroubles({ id, files }) {
+  if (files?.state === "failed") return [{ text: `The chunkserver on n${id} has stopped.`, next: "Read the node's log, then restart it." }];
+  if (files?.failed_disks) return [{ text: `A disk of n${id} has failed.`, next: "Replace it, then restart the node." }];
+  return files?.full_disks ? [{ text: `A disk of n${id} is full.`, next: "Empty the trash, or add a disk." }] : [];
+}
+
+export function openPage() {
+  browsed = "";
+  byId("files-refresh")?.addEventListener("click", browse);
+}
+
+/** @param {Cluster} cluster */
+export function updatePage(cluster) {
+  const { state, text, next = "" } = summarize(cluster);
+  say(byId("files-note"), `${text} ${state === "unused" ? "To store a file, run: quorate fs put FILE /" : next}`);
+  // Any request would start an unused service.
+  const isServing = cluster.nodes.some(({ files }) => files?.state === "serving");
+  byId("files-browser")?.toggleAttribute("hidden", !isServing);
+  if (isServing && isHealthDue) updateHealth();
+  if (isServing && browsed !== location.hash) browse();
+}
+
+async function updateHealth() {
+  isHealthDue = false;
+  await ask("/", "GETHEALTH").then(showHealth, (error) => fillTable(byId("files-servers"), SERVER, [], error.message));
+  setTimeout(() => (isHealthDue = true), HEALTH_PAUSE_MS);
+}
+
+/** @param {Health} health */
+function showHealth({ servers, repairBytesDone: done, repairBytesLeft: left, repairSecondsLeft: seconds }) {
+  fillTable(byId("files-servers"), SERVER, servers, "No chunkserver has reported yet.");
+  const progress = make("progress", { value: done, max: done + left, "aria-label": "Repair" });
+  const text = `Repair has ${bytes(left)} left to copy${seconds ? `, and ends in about ${span(1000 * seconds)}` : ""}.`;
+  byId("files-repair")?.replaceChildren(...(left ? [progress, text] : []));
+}
+
+/** @param {Disk} disk */
+function showDisk({ capacity, free, full, failed }) {
+  if (failed) return make("div", {}, pill("bad", "failed"));
+  const meter = make("meter", { value: capacity - free, max: capacity, high: 0.9 * capacity, "aria-label": "Used space" });
+  return make("div", {}, meter, ` ${bytes(free)} of ${bytes(capacity)} free `, full ? pill("warn", "full") : null);
+}
+
+async function browse() {
+  const address = (browsed = location.hash);
+  const [path, after = ""] = address.slice("#files".length).split("?").map(decode);
+  const names = path.split("/").filter(Boolean);
+  const content = await showPath(`/${names.join("/")}`, after).catch((error) => [make("p", { class: "error", text: error.message })]);
+  if (address !== browsed) return;
+  // The link that was followed is about to be replaced.
+  if (document.activeElement?.matches("#files-browser a")) byId("files-path")?.focus();
+  const crumbs = names.flatMap((name, at) => [" / ", link(name, names.slice(0, at + 1).join("/"))]);
+  byId("files-path")?.replaceChildren(link("Root", ""), ...crumbs);
+  byId("files-content")?.replaceChildren(...content);
+}
+
+/** @param {string} path @param {string} after @returns {Promise<Node[]>} */
+async function showPath(path, after) {
+  /** @type {Entry} */
+  const entry = await ask(path, "GETFILESTATUS");
+  return entry.type === "FILE" ? showFile(path, entry) : showDirectory(path, entry, after);
+}
+
+/** @param {string} path @param {Entry} directory @param {string} after */
+async function showDirectory(path, directory, after) {
+  const { partialListing, remainingEntries } = await ask(path, `LISTSTATUS_BATCH&startAfter=${encodeURIComponent(after)}`);
+  /** @type {Entry[]} */
+  const entries = partialListing.FileStatuses.FileStatus;
+  const name = (/** @type {Entry} */ { pathSuffix, type }) => link(type === "FILE" ? pathSuffix : `${pathSuffix}/`, `${path}/${pathSuffix}`);
+  const next = remainingEntries ? link("Next page", path, entries.at(-1)?.pathSuffix) : null;
+  const snapshots = directory.snapshotEnabled && !path.includes("/.snapshot") ? link("Snapshots", `${path}/.snapshot`) : null;
+  return [table([["Name", name], ...ATTRIBUTES], entries, "The directory is empty."), make("p", { class: "bar" }, next, snapshots)];
+}
+
+/** @param {string} path @param {Entry} file */
+async function showFile(path, file) {
+  /** @type {Block[]} */
+  const blocks = (await ask(path, "GETFILEBLOCKLOCATIONS&nodes=true")).BlockLocation;
+  const facts = ATTRIBUTES.flatMap(([title, value]) => [make("dt", { text: title }), make("dd", {}, value(file))]);
+  /** @type {Columns<Block>} */
+  const columns = [
+    ["Chunk", ({ chunk }) => String(chunk)],
+    ["Position in the file", ({ offset }) => whole(offset), "right"],
+    ["Length", ({ length }) => bytes(length), "right"],
+    ["Replicas", ({ nodes }) => showReplicas(nodes, file.replication)],
+  ];
+  const more = make("p", { class: "soft", text: blocks.length > BLOCKS_MAX ? `These are the first ${whole(BLOCKS_MAX)} parts.` : "" });
+  return [make("dl", { class: "facts" }, ...facts), preview(path, file), table(columns, blocks.slice(0, BLOCKS_MAX), "An empty file has no chunks."), more];
+}
+
+/** @param {number[]} nodes @param {number} wanted */
+function showReplicas(nodes, wanted) {
+  if (!nodes.length) return pill("bad", "none");
+  return pill(nodes.length < wanted ? "warn" : "good", nodes.sort((a, b) => a - b).map((node) => `n${node}`).join(", "));
+}
+
+/** Fills in later, because reading a lost chunk takes long to fail. @param {string} path @param {Entry} file */
+function preview(path, file) {
+  const place = make("div", { text: "Loading the preview…" });
+  request(path, `OPEN&data=true&length=${PREVIEW_BYTES}`)
+    .then(async (reply) => place.replaceChildren(...showData(pack(new Uint8Array(await reply.arrayBuffer())), file.length)))
+    .catch((error) => place.replaceChildren(make("p", { class: "error", text: error.message })));
+  return place;
+}
+
+/** @param {string} path @param {string} operation */
+async function request(path, operation) {
+  const reply = await fetch(`/dashboard/webhdfs/v1${encodePath(path)}?op=${operation}`);
+  if (reply.ok) return reply;
+  const { RemoteException, error } = await reply.json().catch(() => ({}));
+  throw new Error(RemoteException?.message ?? error ?? `The node answered with status ${reply.status}.`);
+}
+
+/** The value inside a JSON reply. @param {string} path @param {string} operation */
+async function ask(path, operation) {
+  return Object.values(await (await request(path, operation)).json())[0];
+}
+
+/** @param {string} path */
+function encodePath(path) {
+  return `/${path.split("/").filter(Boolean).map(encodeURIComponent).join("/")}`;
+}
+
+/** A typed address may contain a stray `%`. @param {string} text */
+function decode(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
+/** @param {string} text @param {string} path @param {string} [after] */
+function link(text, path, after) {
+  return make("a", { text, href: `#files${encodePath(path)}${after ? `?${encodeURIComponent(after)}` : ""}` });
+}
+
+/** @template Row @param {Columns<Row>} columns @param {Row[]} rows @param {string} empty */
+function table(columns, rows, empty) {
+  const element = make("table");
+  fillTable(element, columns, rows, empty);
+  return make("div", { class: "scroll" }, element);
+}
+
+/** @param {string} tone @param {string} text */
+function pill(tone, text) {
+  return make("span", { class: `pill ${tone}`, text });
+}
+
+/** @param {number} number @param {string} noun */
+function count(number, noun) {
+  return `${whole(number)} ${noun}${number === 1 ? "" : "s"}`;
+}
