@@ -110,7 +110,7 @@ pub enum Change {
     Concat { sources: Vec<String> },
     /// Shortens a file.
     Truncate { length: u64 },
-    /// Creates a copy of a file that shares its chunks.
+    /// Creates a copy of a file that shares its chunks. The file may lie in a snapshot.
     Clone { destination: String },
     /// Sets a file's number of replicas. False for a directory.
     SetReplication { replication: u16 },

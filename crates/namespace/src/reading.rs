@@ -45,7 +45,7 @@ impl Namespace {
         query.caller.check(&inode, wanted, &query.path).map(|()| Answer::Status(inode))
     }
 
-    fn find(&self, Query { caller, path, ask }: &Query) -> Result<Version> {
+    pub(crate) fn find(&self, Query { caller, path, ask }: &Query) -> Result<Version> {
         let mut version = (self.root(), CURRENT);
         for pair in steps(path)?.windows(2) {
             if version.0.is_directory() {

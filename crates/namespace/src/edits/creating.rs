@@ -7,8 +7,9 @@ use crate::command::{Caller, CreateOptions, DONE, Edit, Mode, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{Directory, File, Inode, Kind, Usage};
+use crate::query::{Ask, Query};
 use crate::state::Namespace;
-use crate::trail::Trail;
+use crate::trail::{Trail, open_file};
 
 /// HDFS's lower limit. It keeps the list of block digests in a file checksum short.
 const BLOCK_BYTES_MIN: u64 = 1 << 20;
@@ -67,14 +68,14 @@ impl Namespace {
         self.add_new(edit, trail, options.mode, Kind::File(file))
     }
 
-    pub(super) fn clone_file(
-        &mut self,
-        edit: &Edit,
-        source: &Trail<'_>,
-        destination: &str,
-    ) -> Outcome {
-        let file @ File { replication, block_size, .. } = source.file(&edit.caller, READ)?;
-        let mode = source.existing()?.permission.into();
+    pub(super) fn clone_file(&mut self, edit: &Edit, destination: &str) -> Outcome {
+        let (source, _) = self.find(&Query {
+            caller: edit.caller.clone(),
+            path: edit.path.clone(),
+            ask: Ask::Status,
+        })?;
+        let file = open_file(&source, &edit.caller, READ, &edit.path)?;
+        let (File { replication, block_size, .. }, mode) = (file, source.permission.into());
         let options = CreateOptions { mode, replication, block_size, ..CreateOptions::default() };
         let trail = self.trail(&edit.caller, destination)?;
         trail.check_create(&edit.caller, options, file.length)?;

@@ -14,36 +14,40 @@ impl Namespace {
     pub(crate) fn edit(&mut self, edit: &Edit) -> Outcome {
         let caller = &edit.caller;
         attributes::check_principal(&caller.user)?;
-        let trail = self.trail(caller, &edit.path)?;
+        let trail = self.trail(caller, &edit.path);
         match &edit.change {
-            Change::Create { options, extents } => self.create(edit, trail, *options, extents),
-            Change::Append { record, extents } => self.append(edit, trail, *record, extents),
-            Change::MakeDirectory { mode } => self.make_directory(edit, trail, *mode),
-            Change::Rename { destination, mode } => self.rename(edit, trail, destination, *mode),
-            Change::Delete { recursive, keep_ms } => self.delete(edit, trail, *recursive, *keep_ms),
+            Change::Create { options, extents } => self.create(edit, trail?, *options, extents),
+            Change::Append { record, extents } => self.append(edit, trail?, *record, extents),
+            Change::MakeDirectory { mode } => self.make_directory(edit, trail?, *mode),
+            Change::Rename { destination, mode } => self.rename(edit, trail?, destination, *mode),
+            Change::Delete { recursive, keep_ms } => {
+                self.delete(edit, trail?, *recursive, *keep_ms)
+            }
             Change::Undelete { id, destination } => {
                 self.undelete(edit, *id, destination.as_deref())
             }
-            Change::Expunge => self.expunge(edit),
-            Change::Concat { sources } => self.concat(edit, trail, sources),
-            Change::Truncate { length } => self.truncate(edit, trail, *length),
-            Change::Clone { destination } => self.clone_file(edit, &trail, destination),
+            Change::Expunge => trail.and_then(|_| self.expunge(edit)),
+            Change::Concat { sources } => self.concat(edit, trail?, sources),
+            Change::Truncate { length } => self.truncate(edit, trail?, *length),
+            Change::Clone { destination } => self.clone_file(edit, destination),
             Change::SetReplication { replication } => {
-                self.set_replication(caller, trail, *replication)
+                self.set_replication(caller, trail?, *replication)
             }
             Change::SetOwner { owner, group } => {
-                self.set_owner(caller, trail, owner.as_ref(), group.as_ref())
+                self.set_owner(caller, trail?, owner.as_ref(), group.as_ref())
             }
-            Change::SetPermission { permission } => self.set_permission(caller, trail, *permission),
+            Change::SetPermission { permission } => {
+                self.set_permission(caller, trail?, *permission)
+            }
             Change::SetTimes { modified_ms, accessed_ms } => {
-                self.set_times(caller, trail, *modified_ms, *accessed_ms)
+                self.set_times(caller, trail?, *modified_ms, *accessed_ms)
             }
-            Change::SetAcl(change) => self.set_acl(caller, trail, change),
-            Change::SetQuota { names, space } => self.set_quota(caller, trail, *names, *space),
-            Change::AllowSnapshots { allowed } => self.allow_snapshots(caller, trail, *allowed),
-            Change::CreateSnapshot { name } => self.create_snapshot(edit, trail, name),
-            Change::RenameSnapshot { old, new } => self.rename_snapshot(caller, &trail, old, new),
-            Change::DeleteSnapshot { name } => self.delete_snapshot(caller, trail, name),
+            Change::SetAcl(change) => self.set_acl(caller, trail?, change),
+            Change::SetQuota { names, space } => self.set_quota(caller, trail?, *names, *space),
+            Change::AllowSnapshots { allowed } => self.allow_snapshots(caller, trail?, *allowed),
+            Change::CreateSnapshot { name } => self.create_snapshot(edit, trail?, name),
+            Change::RenameSnapshot { old, new } => self.rename_snapshot(caller, &trail?, old, new),
+            Change::DeleteSnapshot { name } => self.delete_snapshot(caller, trail?, name),
         }
     }
 }

@@ -90,3 +90,21 @@ fn java_gets_json_without_a_content_type() {
     assert_eq!(response.content_type(b"Java/17.0.2"), None);
     assert_eq!(response.content_type(b"curl/8.0"), Some("application/json"));
 }
+
+/// The expected values are the replies of Apache HDFS 3.4.2.
+#[test]
+fn checksums_equal_those_of_hdfs_at_the_boundaries_of_blocks() {
+    let bytes = Vec::from_iter(0..251).repeat(21_000);
+    for (length, expected) in [
+        (513, "00000000ab994f19a9734efcd16576cfd7a9cfec"),
+        (1_048_576, "000000005308c3e1a769f0720d623f114382e545"),
+        (1_048_577, "00000800745e83782217476516c5d6f59dae93f0"),
+        (2_097_852, "0000080090b7289f9ce594bdc6c3d239cc03987a"),
+        (5_242_880, "00000800febd94da6f3ce9aba82b5cb4b7279c22"),
+    ] {
+        let mut server = Server::default();
+        server.call("PUT", "/f?op=CREATE&blocksize=1048576", &bytes[..length]);
+        let checksum = get(&mut server, "/f?op=GETFILECHECKSUM", "/FileChecksum/bytes");
+        assert_eq!(checksum, format!("0000020000000000{expected}00000000"), "{length}");
+    }
+}
