@@ -74,10 +74,13 @@ pub(super) fn append(call: Call<'_>) -> Result<Operation> {
     })
 }
 
-/// The id names the record within its file, and is remembered for as long as the file exists.
+/// The id names the record within its file, and is remembered for as long as the file exists. With `remember`, it
+/// also names the request, so that a retry is recognized after the file has been renamed or replaced.
 pub(super) fn record_append(call: Call<'_>) -> Result<Operation> {
-    let change = Change::Append { record: call.id()?, extents: Vec::new() };
-    Ok(Operation::Record(Edit { id: None, ..call.edit(change)? }, EditReply::Record))
+    let record = call.id()?;
+    let id = if call.request.flag("remember", false)? { record } else { None };
+    let change = Change::Append { record, extents: Vec::new() };
+    Ok(Operation::Record(Edit { id, ..call.edit(change)? }, EditReply::Record))
 }
 
 impl Call<'_> {
