@@ -87,7 +87,8 @@ impl Request<'_> {
 
     /// Hadoop's client recognizes the error for an unknown operation, and falls back to an older one.
     fn handler(&self) -> Result<Handler> {
-        let op = self.text("op").ok_or_else(|| Response::unsupported("NULL is not supported"))?;
+        let op =
+            self.text("op").ok_or_else(|| Response::unsupported("op=NULL is not supported"))?;
         let method = if self.method == "HEAD" { "GET" } else { self.method };
         let route =
             ROUTES.iter().find(|route| route.1.eq_ignore_ascii_case(op) && route.0 == method);
