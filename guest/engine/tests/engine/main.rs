@@ -1,0 +1,7 @@
+//! Real modules on the real engine.
+
+mod endings;
+mod generator;
+mod harness;
+mod recordings;
+mod transfer;

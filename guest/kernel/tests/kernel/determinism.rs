@@ -1,0 +1,52 @@
+//! VM-2: random calls with random arguments never panic, and a kernel that is copied at every pause answers them like
+//! one that is not.
+
+use quorate_contracts::Random;
+use quorate_kernel::{CALLS, Step};
+use quorate_machine::{ConnectionId, Event, Turn};
+
+use crate::harness::{DATA, Guest, VECTORS};
+
+const PATHS: u64 = 512;
+
+fn argument(random: &mut Random, width: char) -> u64 {
+    let largest = if width == 'I' { u64::MAX } else { u32::MAX.into() };
+    let choices =
+        [0, 1, 1, 2, 5, 5, random.below(10), VECTORS, PATHS + random.below(6), DATA, largest];
+    choices[random.below(choices.len() as u64) as usize]
+}
+
+#[test]
+fn a_copied_kernel_behaves_like_the_original() {
+    for seed in 0..100 {
+        let (mut random, mut guests, mut turns) =
+            (Random::new(seed), [Guest::new(), Guest::new()], 0);
+        for _ in 0..10_000 {
+            let call = &CALLS[random.below(CALLS.len() as u64) as usize];
+            let arguments: Vec<u64> =
+                call.parameters.chars().map(|width| argument(&mut random, width)).collect();
+            if matches!(call.name, "fd_close" | "fd_renumber") && arguments.contains(&5) {
+                continue;
+            }
+            let steps = guests.each_mut().map(|guest| {
+                guest.vectors(10);
+                guest.put(PATHS, b"a/b/../c/a");
+                guest.call(call.name, &arguments)
+            });
+            assert_eq!(steps[0], steps[1], "seed {seed}: {} {arguments:?}", call.name);
+            if steps[0] == Step::Pause {
+                turns += 1;
+                let [new, old] = [turns, random.below(turns)].map(ConnectionId);
+                let events = vec![
+                    Event::Opened(new),
+                    Event::Received(new, "hello".into()),
+                    Event::Finished(old),
+                ];
+                assert_eq!(guests[0].outputs(), guests[1].turn(turns, &events), "seed {seed}");
+                guests[0].kernel.begin(&Turn { call: 0, time_ns: turns, events });
+            }
+        }
+        assert_eq!(guests[0].kernel.digest(), guests[1].kernel.digest(), "seed {seed}");
+        assert!(guests[0].memory == guests[1].memory, "seed {seed}");
+    }
+}
