@@ -1,0 +1,179 @@
+"""What fault tolerance costs a guest (VM-9). Prints the tables of docs/performance/guests.md.
+
+    guests.py --quorate target/release/quorate [--size 1.0] [--rounds 5]
+
+The baseline is the module as its compiler made it, under `quorate-guest solo --plain`. The measured process has one core to itself. The client,
+the edge, the backup and the nodes share the others. Runs alternate, and each figure is a median.
+"""
+
+import argparse
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import astuple, dataclass, field
+from functools import partial
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop"))
+
+from cluster import QuorateCluster, is_free, wait_until
+from solo_guest import build, solo
+
+CORES = sorted(os.sched_getaffinity(0))
+MIB = 1 << 20
+
+
+@dataclass
+class Target:
+    port: int
+    pid: int
+    nodes: list[int] = field(default_factory=list)
+    log_bytes: Callable[[], int] = int
+
+
+@dataclass
+class Cost:
+    """Per unit of work. `total_cpu` also counts the backup, the edges and the nodes."""
+
+    seconds: float
+    cpu: float
+    total_cpu: float
+    log_bytes: float
+
+
+def cpu_seconds(pid: int) -> float:
+    return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
+
+
+def output_of(*command: object) -> str:
+    done = subprocess.run(list(map(str, command)), check=False, capture_output=True, text=True, timeout=600)
+    assert done.returncode == 0, f"{command}: {done.stderr}"
+    return done.stdout
+
+
+def requests(clients: int, pipeline: int, port: int, count: int) -> None:
+    output_of("redis-benchmark", "-h", "127.0.0.1", "-p", port, "-q", "-t", "set", "-d", 100, "-r", 10000, "-n", count, "-c", clients, "-P", pipeline)
+
+
+def exchange(port: int, messages: list[bytes]) -> int:
+    """Sends the messages, and counts the bytes that come back before the guest closes."""
+    with socket.create_connection(("127.0.0.1", port), 120) as client:
+        for message in messages:
+            client.sendall(message)
+        client.shutdown(socket.SHUT_WR)
+        return sum(iter(partial(client.recv_into, bytearray(MIB)), 0))
+
+
+def compute(port: int, count: int) -> None:
+    assert exchange(port, [b"c 5\n" * count]) > count
+
+
+def receive(port: int, count: int) -> None:
+    assert exchange(port, [b"r %d\n" % MIB + bytes(MIB)] * count + [b"t 1\n"]) == 1
+
+
+def transmit(port: int, count: int) -> None:
+    assert exchange(port, [b"t 65536\n" * 16 * count]) == count * MIB
+
+
+Work = Callable[[int, int], None]
+WORKLOADS: dict[str, list[tuple[str, Work, int]]] = {
+    "kv": [
+        ("SET, 1 client", partial(requests, 1, 1), 16_000),
+        ("SET, 8 clients", partial(requests, 8, 1), 48_000),
+        ("SET, 64 clients", partial(requests, 64, 1), 64_000),
+        ("SET, 1 client with a pipeline of 8", partial(requests, 1, 8), 96_000),
+    ],
+    "meter": [("sort and format 50,000 numbers", compute, 30), ("receive 1 MiB", receive, 200), ("transmit 1 MiB", transmit, 200)],
+}
+
+
+@contextmanager
+def replicated(cluster: QuorateCluster, name: str) -> Iterator[Target]:
+    """Clients connect to the node that has neither the primary nor the backup."""
+
+    def guest(*words: object) -> str:
+        return output_of(cluster.binary, "guest", *words, "--dir", cluster.data)
+
+    def reports() -> dict[str, Any]:
+        (listed,) = json.loads(guest("list", "--json"))
+        return {report["role"]: report for report in listed["nodes"].values()}
+
+    def log_bytes() -> int:
+        time.sleep(0.5)  # Replicas report at intervals.
+        now = reports()["primary"]
+        assert now["epoch"] == primary["epoch"], "a failover disturbed the run"
+        return int(now["log_bytes"])
+
+    guest("run", name, build(name), "--port", next(port for port in range(9100, 9900, 3) if all(map(is_free, range(port, port + 3)))))
+    spare, primary = wait_until("a spare", lambda: reports().get("spare")), reports()["primary"]
+    yield Target(int(spare["address"].rpartition(":")[2]), primary["pid"], [cluster.pid(i) for i in cluster.ids], log_bytes)
+    guest("stop", name)
+
+
+def measure(target: Target, work: Work, count: int) -> tuple[float, ...]:
+    children = [int(pid) for node in target.nodes for pid in output_of("ps", "-o", "pid=", "--ppid", node).split()]
+
+    def clocks() -> list[float]:
+        return [time.monotonic(), cpu_seconds(target.pid), sum(map(cpu_seconds, target.nodes + children))]
+
+    os.sched_setaffinity(target.pid, CORES[-1:])
+    logged, before = target.log_bytes(), clocks()
+    work(target.port, count)
+    seconds, cpu, total_cpu = (new - old for new, old in zip(clocks(), before, strict=True))
+    return tuple(value / count for value in astuple(Cost(seconds, cpu, total_cpu, target.log_bytes() - logged)))
+
+
+def compare(targets: list[Target], work: Work, count: int, rounds: int) -> list[Cost]:
+    runs = [[measure(target, work, count) for target in targets] for _ in range(rounds)]
+    return [Cost(*map(median, zip(*costs, strict=True))) for costs in zip(*runs, strict=True)]
+
+
+def capture_pauses(engine: str, rounds: int) -> list[float]:
+    with solo(engine, build("meter"), "--move-every", "1") as server:
+        for message in [b"m 64\n"] + [b"t 1\n"] * rounds:
+            exchange(server.port, [message])
+        return [float(ms) for size, ms in re.findall(r"captured (\d+) bytes in (\S+) ms", server.log.read_text()) if int(size) > 64 * MIB]
+
+
+def print_tables(rows: dict[str, list[Cost]]) -> None:
+    print("| operation | alone, CPU µs | primary, CPU µs | change | whole cluster, CPU µs |\n| --- | --: | --: | --: | --: |")
+    for name, (alone, pair) in rows.items():
+        print(f"| {name} | {alone.cpu * 1e6:,.1f} | {pair.cpu * 1e6:,.1f} | {pair.cpu / alone.cpu - 1:+.0%} | {pair.total_cpu * 1e6:,.1f} |")
+    print("\n| operation | alone, per s | replicated, per s | ratio | log, bytes each | log, Mbit/s |\n| --- | --: | --: | --: | --: | --: |")
+    for name, (alone, pair) in rows.items():
+        rates = f"{1 / alone.seconds:,.0f} | {1 / pair.seconds:,.0f} | {alone.seconds / pair.seconds:.2f}"
+        print(f"| {name} | {rates} | {pair.log_bytes:,.0f} | {pair.log_bytes * 8e-6 / pair.seconds:,.1f} |")
+    alone, pair = rows["SET, 1 client"]
+    print(f"\nOne client's mean latency is {alone.seconds * 1e6:.0f} µs alone and {pair.seconds * 1e6:.0f} µs replicated.")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", required=True, type=Path, help="quorate-guest must be beside it, or named by QUORATE_GUEST")
+    parser.add_argument("--size", type=float, default=1.0, help="scales the work of each run")
+    parser.add_argument("--rounds", type=int, default=5)
+    args = parser.parse_args()
+    engine = os.environ.get("QUORATE_GUEST") or str(args.quorate.resolve().with_name("quorate-guest"))
+    os.sched_setaffinity(0, CORES[:-1] or CORES)
+    rows = {}
+    with QuorateCluster(args.quorate) as cluster:
+        for module, workloads in WORKLOADS.items():
+            with solo(engine, build(module), "--plain") as alone, replicated(cluster, module) as pair:
+                for name, work, count in workloads:
+                    rows[name] = compare([Target(alone.port, alone.process.pid), pair], work, max(1, int(count * args.size)), args.rounds)
+    print_tables(rows)
+    pauses = capture_pauses(engine, args.rounds)
+    print(f"Capturing 64 MiB pauses a guest for {median(pauses):.0f} ms (at most {max(pauses):.0f} ms in {len(pauses)} captures).")
+
+
+if __name__ == "__main__":
+    main()
