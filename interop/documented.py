@@ -186,6 +186,7 @@ def cluster_id(typist):
 THINGS = {
     "127.0.0.1:8000": web_site,
     "./job.sh": lambda typist, name: typist.write(name, "#!/bin/sh\ntrue\n", 0o755),
+    "target/guests": lambda typist, name: typist.run("mkdir -p %s && cp %s/*.wasm %s" % (name, BIN, name)),
     "history.edn": lambda typist, name: typist.write(name, JEPSEN),
     "history.jsonl": lambda typist, name: typist.write(name, LINEARIZABLE),
     "reads.jsonl": lambda typist, name: typist.write(name, LINEARIZABLE),
@@ -230,6 +231,8 @@ def arrange(binary):
     os.makedirs(BIN)
     os.makedirs(SCRATCH)
     shutil.copy(binary, BIN + "/quorate")
+    for built in glob.glob(binary + "-guest") + glob.glob(ROOT + "/target/guests/*.wasm"):
+        shutil.copy(built, BIN)
     for directory in ("/etc", "/tmp", "/var/lib"):
         namespaces.own(directory)
     subprocess.run(["ip", "address", "add", "10.0.0.4/32", "dev", "lo"], check=True)

@@ -7,6 +7,7 @@ there (`namespaces`). Knows the instructions that the Dockerfile uses, and refus
 """
 
 import argparse
+import glob
 import json
 import os
 import pwd
@@ -48,7 +49,8 @@ class Image:
 
     def do_copy(self, files):
         source, target = files.split()
-        shutil.copy(os.path.join(self.context, source), self.root + target)
+        for path in glob.glob(os.path.join(self.context, source)):
+            shutil.copy(path, self.root + target)
 
     def do_user(self, name):
         self.user = name

@@ -1,13 +1,15 @@
 # Packages a prebuilt binary:
 #   cargo build --profile dist -p quorate
 #   install -D --strip target/dist/quorate target/image/quorate
+#   cargo build --release --manifest-path guest/Cargo.toml                # these two only for guests
+#   install --strip guest/target/release/quorate-guest target/image
 #   docker build -f packaging/Dockerfile -t quorate target/image
 #   docker run -v ./etc:/etc/quorate:ro -v quorate-data:/var/lib/quorate --network host quorate
 # Before the first run, create the data directory: docker run -v quorate-data:/var/lib/quorate quorate format --dir /var/lib/quorate --node 1
 # Debian 13 has glibc 2.41: a binary built on a newer system may not start here.
 FROM debian:13-slim
 RUN useradd --system --uid 7400 --home-dir /var/lib/quorate --create-home --shell /usr/sbin/nologin quorate
-COPY quorate /usr/bin/quorate
+COPY quorate* /usr/bin/
 USER quorate
 VOLUME /var/lib/quorate
 # SIGTERM triggers a graceful shutdown with leadership transfer.

@@ -66,6 +66,16 @@ fn all_files(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+/// The tests in the workspace of `quorate-guest`.
+fn guest_tests() -> Vec<PathBuf> {
+    let crates = std::fs::read_dir(Workspace::root().join("guest")).expect("guest/ exists");
+    let folders = crates.flatten().map(|entry| entry.path().join("tests"));
+    let mut files = Vec::new();
+    folders.filter(|folder| folder.is_dir()).for_each(|folder| all_files(&folder, &mut files));
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "rs"));
+    files
+}
+
 /// The ids that some test names: in the comment on a test, at the head of a file of tests, or in a golden script.
 fn shown(workspace: &Workspace) -> BTreeSet<String> {
     let mut shown = BTreeSet::new();
@@ -74,6 +84,7 @@ fn shown(workspace: &Workspace) -> BTreeSet<String> {
         .values()
         .flat_map(|krate| [krate.files("src"), krate.files("tests"), krate.scripts()].concat())
         .chain(Workspace::interop_tests())
+        .chain(guest_tests())
         .filter(|path| !path.ends_with("tidy/promises.rs"));
     for path in files {
         let in_tests = path.iter().any(|part| part == "tests" || part == "interop");
