@@ -184,6 +184,9 @@ fn explain(what: &str, error: KvError) -> Failure {
             Kind::Refused,
             "nothing was changed: start the member, and wait until it has caught up",
         ),
+        KvError::Refused(Refusal::TooManyLearners) => {
+            (Kind::Refused, "promote a learner, or raise `learners_max` in `[etcd]`")
+        }
         KvError::Refused(Refusal::MemberNotFound) => {
             (Kind::Refused, "`quorate member list` shows the ids")
         }

@@ -79,6 +79,7 @@ pub(crate) struct About {
     pub(super) schemes: Schemes,
     pub(super) request_bytes_max: usize,
     pub(super) quota_bytes: u64,
+    pub(super) learners_max: usize,
     /// Host names accepted in requests from browsers.
     pub(super) names: Vec<String>,
     /// The directory that holds the snapshots.
@@ -99,6 +100,7 @@ impl About {
             schemes,
             request_bytes_max: etcd.request_bytes_max,
             quota_bytes: etcd.quota_bytes,
+            learners_max: etcd.learners_max,
             names: config.admin_names.clone(),
             log: node.data_dir.log(),
         }

@@ -26,8 +26,6 @@ use crate::services::moved;
 /// The key is absent until the member has started.
 pub(crate) const PUBLISHED: &str = "etcd";
 
-/// etcd's limit on learners.
-const LEARNERS_MAX: usize = 1;
 /// Attempts made while another membership change is in progress.
 const ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -47,6 +45,7 @@ struct Facts<'a> {
     members: &'a List,
     /// The connected members, including this node.
     alive: BTreeSet<NodeId>,
+    learners_max: usize,
 }
 
 impl Facts<'_> {
@@ -102,7 +101,7 @@ impl Facts<'_> {
             MemberChange::Add { address, learner } => {
                 self.check_address(address, None)?;
                 let learners = self.members.len() - self.voters().count();
-                if *learner && learners >= LEARNERS_MAX {
+                if *learner && learners >= self.learners_max {
                     return Err(Refusal::TooManyLearners);
                 }
                 if !learner {
@@ -275,7 +274,8 @@ impl Api {
             let now = self.about.enrolment.now().await.map_err(|_| Refusal::Stopped)?;
             let Progress { roster, connected: mut alive, .. } = now;
             alive.insert(self.about.node);
-            let facts = Facts { members: &roster.members, alive };
+            let facts =
+                Facts { members: &roster.members, alive, learners_max: self.about.learners_max };
             let (edit, goal) = match facts.judge(requested) {
                 Err(Refusal::LearnerNotReady) if may_get_ready => {
                     tokio::time::sleep(RETRY_DELAY).await;
@@ -319,7 +319,7 @@ mod tests {
     fn judge(text: &str, alive: &[u64], requested: &MemberChange) -> Result<Edit, Refusal> {
         let members = members(text);
         let alive = alive.iter().copied().map(NodeId).collect();
-        Facts { members: &members, alive }.judge(requested).map(|(edit, _)| edit)
+        Facts { members: &members, alive, learners_max: 1 }.judge(requested).map(|(edit, _)| edit)
     }
 
     fn add(host: u64, learner: bool) -> MemberChange {

@@ -26,6 +26,8 @@ pub struct Config {
     pub client_idle_ms: u64,
     /// Revisions older than this are compacted; 0 disables automatic compaction.
     pub history_ms: u64,
+    /// The number of learners beyond which MemberAdd refuses another.
+    pub learners_max: usize,
     /// TLS on the members' `etcd` addresses. If client certificates are required, a call without a token is
     /// authenticated by the certificate's common name.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,6 +59,7 @@ impl Default for Config {
             progress_notify_ms: 600_000,
             client_idle_ms: 3_600_000,
             history_ms: 0,
+            learners_max: 1,
             tls: None,
             also_plain: false,
             jwt: None,

@@ -147,6 +147,7 @@ pub(super) mod tests {
             schemes: Schemes { peer: "http", client: "http" },
             request_bytes_max: 1 << 20,
             quota_bytes: 1 << 30,
+            learners_max: 1,
             names: Vec::new(),
             log: PathBuf::new(),
         };
