@@ -1,12 +1,13 @@
 //! Replies of any length: the bytes of a file, and the entries of a directory.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::stream::{StreamExt, try_unfold};
 use hyper::header::{self, HeaderValue};
-use quorate_files::{Input, Output};
-use quorate_namespace::{Answer, Extent, Query, Slice};
+use quorate_files::{Error, Input, Output};
+use quorate_namespace::{Ask, ChunkId, Extent, Query, Slice};
 use quorate_webhdfs::{Checksum, Listing, Response, opened};
 
 use super::api::{Api, Handled, explain};
@@ -16,41 +17,68 @@ use crate::services::files::hub::Transferring;
 /// Reads a range of a file, one page of extents after another.
 struct Reader {
     api: Rc<Api>,
-    /// The extents of the page, until their transfer begins.
-    extents: Vec<Extent>,
-    next_page: Option<Query>,
-    transfer: Transferring,
-    left_in_page: u64,
+    query: Query,
+    file_id: u64,
+    unread: Range<u64>,
+    page: Page,
 }
 
-impl Reader {
-    async fn open(api: &Rc<Api>, query: Query) -> Handled<(Self, Slice)> {
-        let answer = api.query(query.clone()).await?;
-        let next_page = answer.as_ref().ok().and_then(|answer| query.next_page(answer));
-        let mut slice = opened(&query, answer)?;
-        Ok((Self::new(api, std::mem::take(&mut slice.extents), next_page), slice))
+struct Page {
+    /// The extents, until their transfer begins.
+    extents: Vec<Extent>,
+    transfer: Transferring,
+    bytes_left: u64,
+}
+
+impl Page {
+    fn new(api: &Api, extents: Vec<Extent>) -> Self {
+        Self { bytes_left: Extent::total(&extents), transfer: api.hub.begin_transfer(), extents }
     }
 
-    fn new(api: &Rc<Api>, extents: Vec<Extent>, next_page: Option<Query>) -> Self {
-        let (transfer, left_in_page) = (api.hub.begin_transfer(), Extent::total(&extents));
-        Self { api: api.clone(), extents, next_page, transfer, left_in_page }
-    }
-
-    async fn next(&mut self) -> Handled<Option<Bytes>> {
-        while self.left_in_page == 0 {
-            let Some(Answer::Slice(slice)) = self.api.next_page(&mut self.next_page).await? else {
-                return Ok(None);
-            };
-            *self = Self::new(&self.api, slice.extents, self.next_page.take());
-        }
+    async fn next(&mut self) -> Result<Bytes, Error> {
         let extents = std::mem::take(&mut self.extents);
         let ask = |id| if extents.is_empty() { Input::Next(id) } else { Input::Read(id, extents) };
         let Output::Data(_, bytes) = self.transfer.step(ask).await else {
             unreachable!("a download gets only data")
         };
-        let bytes = bytes.map_err(explain)?;
-        self.left_in_page -= bytes.len() as u64;
-        Ok(Some(bytes))
+        bytes.inspect(|bytes| self.bytes_left -= bytes.len() as u64)
+    }
+}
+
+impl Reader {
+    async fn open(api: &Rc<Api>, query: Query) -> Handled<(Self, Slice)> {
+        let mut slice = opened(&query, api.query(query.clone()).await?)?;
+        let page = Page::new(api, std::mem::take(&mut slice.extents));
+        let unread = slice.offset..slice.offset + slice.length;
+        Ok((Self { api: api.clone(), query, file_id: slice.file_id, unread, page }, slice))
+    }
+
+    async fn next(&mut self) -> Handled<Option<Bytes>> {
+        while !self.unread.is_empty() {
+            if self.page.bytes_left == 0 {
+                self.look_up().await?;
+            }
+            match self.page.next().await {
+                Ok(bytes) => {
+                    self.unread.start += bytes.len() as u64;
+                    return Ok(Some(bytes));
+                }
+                // Compaction may have moved the bytes since they were looked up.
+                Err(Error::Unreadable(chunk)) if self.look_up().await? != chunk => {}
+                Err(error) => return Err(explain(error)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Starts a page at the first unread byte, and returns that byte's chunk.
+    async fn look_up(&mut self) -> Handled<ChunkId> {
+        let (offset, length) = (self.unread.start, self.unread.end - self.unread.start);
+        self.query.ask = Ask::Read { offset, length, file_id: Some(self.file_id) };
+        let slice = opened(&self.query, self.api.query(self.query.clone()).await?)?;
+        let first = slice.extents.first().map(|extent| extent.chunk);
+        self.page = Page::new(&self.api, slice.extents);
+        first.ok_or_else(|| Response::refused("the file was truncated while it was being read"))
     }
 }
 
