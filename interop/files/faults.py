@@ -10,6 +10,7 @@ import random
 import signal
 import sys
 import time
+from functools import partial
 
 from file_cluster import MIB, FileNodes, Record, wait_until
 from workload import Workload, content
@@ -88,11 +89,33 @@ def lost_chunkserver(nodes: FileNodes, args: argparse.Namespace) -> str:
     return f"{fullest['used'] // MIB} MiB in {took:.1f} s, of which {DEAD_AFTER_S} s detection; {load} ({before_s:.2f} s before)"
 
 
-CASES = {case.__name__: case for case in (kills, blackouts, frozen_replica, lost_chunkserver)}
+def replaced_chunkserver(nodes: FileNodes, _: argparse.Namespace) -> str:
+    """a chunkserver joins; another is drained and removed"""
+    old, new = nodes.chunkservers[0], max(nodes.ids) + 1
+    member = partial(nodes.quorate, "member", "--servers", nodes.etcd(1))
+    with Workload(nodes) as load:
+        load.wait_for_progress()
+        nodes.client(old).put("/only-copy", content("only", MIB), replication=1)
+        member("add", "--learner", nodes.member(new))
+        nodes.chunkservers.append(new)
+        nodes.format([new])
+        nodes.write_config(new, [*nodes.ids, new], join=True)
+        nodes.start_all([new])
+        nodes.client().call("PUT", "/", "DRAIN", node=old)
+        wait_until("the drain", lambda: any(server["state"] == "drained" for server in nodes.client().ask("GETHEALTH")["servers"]), 180, 0.2)
+        nodes.kill(old)
+        member("remove", str(old))
+        wait_until("chunks on the new server", lambda: nodes.chunk_files(new), 120)
+    nodes.wait_healthy()
+    assert nodes.client(new).get("/only-copy") == content("only", MIB)
+    return str(load)
+
+
+CASES = {case.__name__: case for case in (kills, blackouts, frozen_replica, lost_chunkserver, replaced_chunkserver)}
 
 
 def run(name: str, args: argparse.Namespace) -> object:
-    with FileNodes(args.quorate, 3, 5, f"dead_after_ms = {DEAD_AFTER_S * 1000}") as nodes:
+    with FileNodes(args.quorate, 3, 5, f"dead_after_ms = {DEAD_AFTER_S * 1000}\n[etcd]\nlearners_max = 6") as nodes:
         nodes.start_all()
         nodes.wait_healthy()
         return CASES[name](nodes, args)

@@ -21,7 +21,7 @@ sys.path.append(str(Path(__file__).resolve().parent.parent))
 
 import namespaces
 from cluster import WEBHDFS_BASE, QuorateCluster, Record, wait_until
-from nodes import Nodes
+from nodes import MEMBER, Nodes
 
 __all__ = ["MIB", "UNKNOWN", "FileNodes", "QuorateCluster", "Record", "Refused", "WebHdfs", "addresses", "namespaces", "refused", "run_cases", "wait_until"]
 
@@ -97,6 +97,9 @@ class FileNodes(Nodes):
 
     def webhdfs(self, i: int) -> str:
         return str(self.address(WEBHDFS_BASE, i))
+
+    def member(self, i: int) -> str:
+        return str(self.address(MEMBER, i))
 
     def client(self, i: int | None = None) -> WebHdfs:
         """A connection to this node, or to any that runs."""

@@ -1,7 +1,10 @@
 //! Tests that this build can use the data directories and backups of released builds. `interop/formats.py` made and
 //! describes them; docs/storage.md lists the formats.
 
+use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -170,6 +173,40 @@ fn the_redis_data_of_each_format_is_read() {
             assert_eq!(redis::send(&cluster, 1, "INCR log_queued"), ":2\r\n");
         }
     }
+}
+
+/// `interop/files/fixture.py` made and describes these files.
+#[test]
+fn the_file_system_of_each_format_is_read() {
+    for format in formats_in("tests/files-formats") {
+        let reads = std::fs::read(format.file("reads")).unwrap();
+        let cluster = Cluster::start_on(format.node("n1").0);
+        for top in 1..=2 {
+            let retry = format!("/{top}/records?op=RECORDAPPEND&client=9&sequence=1");
+            assert!(webhdfs(&cluster, "POST", &retry, "again").contains(r#""duplicate":true"#));
+        }
+        for (target, expected) in
+            serde_json::from_slice::<BTreeMap<String, String>>(&reads).unwrap()
+        {
+            assert_eq!(
+                webhdfs(&cluster, "GET", &target, ""),
+                expected,
+                "format {}: {target}",
+                format.name
+            );
+        }
+    }
+}
+
+/// The body of the reply.
+fn webhdfs(cluster: &Cluster, method: &str, target: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(cluster.nodes()[0]["webhdfs"].as_str().unwrap()).unwrap();
+    let head = format!(
+        "{method} /webhdfs/v1{target}&data=true HTTP/1.0\r\nContent-Length: {}",
+        body.len()
+    );
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+    std::io::read_to_string(stream).unwrap().split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
 async fn connect(cluster: &Cluster) -> Client {

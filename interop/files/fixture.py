@@ -1,0 +1,84 @@
+"""Writes the files with which `cargo test` checks that later builds read this build's file system.
+
+    fixture.py --quorate target/release/quorate --to crates/quorate/tests/files-formats/VERSION
+
+`n1` is a data directory with the effect of every change, both in a snapshot and in the log after it.
+`reads` is a JSON object of requests, with what this build answered. All are compressed.
+"""
+
+import argparse
+import gzip
+import json
+import tempfile
+import urllib.parse
+from pathlib import Path
+
+from file_cluster import QuorateCluster, WebHdfs, addresses, wait_until
+
+CONFIG = "segment_bytes = 65536\nlog_reserve_bytes = 65536\nsnapshot_log_bytes = 16384\n[files]\ntrash_ms = 9000000000000\n"
+# The method, the path below the top directory `@`, the operation, its parameters, and the number of lines in the body.
+CHANGES = [
+    ("PUT", "/small", "CREATE", "client=@7&sequence=1", 3),
+    ("PUT", "/large", "CREATE", "", 30_000),
+    ("PUT", "/part", "CREATE", "", 1),
+    ("PUT", "/records", "CREATE", "", 0),
+    ("POST", "/records", "RECORDAPPEND", "client=9&sequence=1", 1),
+    ("POST", "/small", "APPEND", "", 2),
+    ("PUT", "", "ALLOWSNAPSHOT", "", 0),
+    ("PUT", "", "CREATESNAPSHOT", "snapshotname=first", 0),
+    ("PUT", "", "RENAMESNAPSHOT", "oldsnapshotname=first&snapshotname=kept", 0),
+    ("PUT", "", "CREATESNAPSHOT", "snapshotname=dropped", 0),
+    ("DELETE", "", "DELETESNAPSHOT", "snapshotname=dropped", 0),
+    ("POST", "/small", "CONCAT", "sources=/@/part", 0),
+    ("PUT", "/large", "CLONE", "destination=/@/clone", 0),
+    ("POST", "/clone", "TRUNCATE", "newlength=25", 0),
+    ("PUT", "/clone", "RENAME", "destination=/@/short", 0),
+    ("DELETE", "/short", "DELETE", "", 0),
+    ("PUT", "/short", "UNDELETE", "", 0),
+    ("DELETE", "", "EXPUNGE", "", 0),
+    ("PUT", "/deleted", "MKDIRS", "", 0),
+    ("DELETE", "/deleted", "DELETE", "", 0),
+    ("PUT", "/small", "SETREPLICATION", "replication=2", 0),
+    ("PUT", "/small", "SETOWNER", "owner=ann&group=staff", 0),
+    ("PUT", "/small", "SETPERMISSION", "permission=640", 0),
+    ("PUT", "/small", "SETTIMES", "modificationtime=1000&accesstime=2000", 0),
+    ("PUT", "", "MODIFYACLENTRIES", "aclspec=user:bob:r-x,default:user:bob:r--", 0),
+    ("PUT", "", "SETQUOTA", "namespacequota=100", 0),
+]
+READS = [("", op) for op in ("LISTSTATUS", "GETCONTENTSUMMARY", "GETACLSTATUS", "LISTTRASH")]
+READS += [(path, "OPEN") for path in ("/small", "/large", "/short", "/records", "/.snapshot/kept/small", "/.snapshot/kept/part")]
+
+
+def fill(client: WebHdfs, top: str) -> dict[str, str]:
+    for method, path, op, query, lines in CHANGES:
+        parameters = dict(urllib.parse.parse_qsl(query.replace("@", top)))
+        client.call(method, f"/{top}{path}", op, f"{top} {op} {path}\n".encode() * lines, **parameters)
+    return {f"/{top}{path}?op={op}": client.call("GET", f"/{top}{path}", op).decode() for path, op in READS}
+
+
+def make(binary: str, place: Path) -> dict[Path, bytes]:
+    config, data = place / "small.toml", place / "data"
+    config.write_text(CONFIG)
+    with QuorateCluster(binary, 1, str(place), str(config)) as cluster:
+        client = WebHdfs(addresses(cluster)[0])
+        reads = fill(client, "1")
+        wait_until("a snapshot", lambda: client.call("PUT", "/" + "x" * 200, "MKDIRS") and any(data.glob("n1/log/snapshot-5-*.snap")), 60, 0)
+        reads |= fill(client, "2")
+    kept = [data / "n1/identity.json", *data.glob("n1/log/*"), *data.glob("n1/files/**/*.*")]
+    return {path.relative_to(data): path.read_bytes() for path in kept} | {Path("reads"): json.dumps(reads).encode()}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--to", required=True, type=Path)
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory() as place:
+        files = make(args.quorate, Path(place))
+    args.to.mkdir(parents=True)
+    for name, content in files.items():
+        (args.to / name.parent).mkdir(parents=True, exist_ok=True)
+        (args.to / f"{name}.gz").write_bytes(gzip.compress(content, mtime=0))
+
+
+main()
