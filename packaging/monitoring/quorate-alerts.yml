@@ -102,3 +102,24 @@ groups:
         annotations:
           summary: "the group {{ $labels.group }} has frequent elections"
           description: "Check for a slow disk, CPU overload or packet loss."
+      - alert: QuorateChunksMissing
+        expr: min by (job) (quorate_fs_missing_chunks) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} chunks have no intact replica"
+          description: "Start the chunkservers that are down. `quorate fs fsck` lists the files."
+      - alert: QuorateChunksUnderReplicated
+        expr: min by (job) (quorate_fs_under_replicated_chunks) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} chunks lack replicas"
+          description: "`quorate fs health` shows whether repair makes progress."
+      - alert: QuorateChunkDiskUnusable
+        expr: quorate_fs_failed_disks + quorate_fs_full_disks > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a full or failed disk for chunks"
+          description: "Free some space, or replace the disk that the node's log names."
