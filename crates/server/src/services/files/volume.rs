@@ -2,17 +2,19 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::num::NonZero;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
 use quorate_files::Volume;
+use rustix::fs::{Advice, fadvise};
 
 use super::buffers::Buffers;
 
-/// A file is synced whenever it has grown by this much. A sync of the consensus log on the same disk waits for all
-/// queued writes, so their size decides its latency.
-const WRITE_BACK_BYTES: u64 = 4 << 20;
+/// A write of this size goes to the disk at once. The disk then works while the next part is copied, and a sync does not
+/// queue a burst of writes ahead of the consensus log's.
+const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 pub(super) struct ChunkFiles<'a> {
     /// If the directory is unusable, every operation fails with the reason.
@@ -82,12 +84,13 @@ impl Volume for ChunkFiles<'_> {
     fn write(&mut self, name: &str, mut offset: u64, parts: &[Bytes]) -> io::Result<()> {
         let file = self.file(name, Mode::Write)?;
         for part in parts {
-            let end = offset + part.len() as u64;
+            let length = part.len() as u64;
             file.write_all_at(part, offset)?;
-            if offset / WRITE_BACK_BYTES < end / WRITE_BACK_BYTES {
-                file.sync_data()?;
+            if length >= WRITE_BACK_BYTES {
+                // For dirty pages, Linux starts the write-back and keeps them in the cache.
+                _ = fadvise(file, offset, NonZero::new(length), Advice::DontNeed);
             }
-            offset = end;
+            offset += length;
         }
         Ok(())
     }
