@@ -123,3 +123,33 @@ impl Message {
         if matches!(self.head, Head::Append { .. }) { 0 } else { crc32c(&self.payload) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Random;
+
+    use super::*;
+
+    #[test]
+    fn a_changed_header_is_refused_or_decodes_to_what_it_says() {
+        let route = Route { chunk: ChunkId(7), primary: NodeId(1), rest: vec![NodeId(2)] };
+        let heartbeat = Heartbeat { changes: vec![(ChunkId(7), None)], ..Heartbeat::default() };
+        let heads = [
+            Head::Append { route, offset: 0, sums: vec![1, 2], tail: Tail::default() },
+            Head::Record { id: 1, replication: 3, edit: "edit".into() },
+            Head::Heartbeat { heartbeat },
+            Head::Orders { orders: Orders { delete: vec![ChunkId(7)], ..Orders::default() } },
+        ];
+        let mut random = Random::new(1);
+        for head in heads.iter().cycle().take(4_000).cloned() {
+            let message = Message { head, payload: "payload".into() };
+            let (header, payload) = message.encode();
+            let decode = |header: &[u8]| Message::decode(header, payload.clone());
+            assert_eq!(decode(&header), Ok(message));
+            let (mut header, at) = (header.to_vec(), random.below(header.len() as u64) as usize);
+            assert!(decode(&header[..at]).is_err());
+            header[at] = random.next_u64() as u8;
+            assert!(decode(&header).iter().all(|other| header.starts_with(&other.encode().0)));
+        }
+    }
+}

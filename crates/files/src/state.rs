@@ -204,3 +204,45 @@ impl StateMachine for State {
         self.namespace.snapshot_bytes_estimate()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORMAT_1: &[u8] = &[0, 0, 0, 1];
+
+    /// A batch of n1 in boot 9, which registers and drains n2.
+    fn entry(number: u64, oldest: bool) -> Vec<u8> {
+        let [n1, n2, boot, number] = [1, 2, 9, number].map(u64::to_be_bytes);
+        [FORMAT_1, &n1, &boot, &number, &[oldest.into(), 0, 0, 0, 2, 2], &n2, &[3], &n2, &[1]]
+            .concat()
+    }
+
+    #[test]
+    fn batches_of_format_1_apply_once_and_in_order() {
+        let mut state = State::default();
+        for (number, oldest, applies) in [
+            (1, false, false),
+            (0, true, true),
+            (0, true, false),
+            (2, true, true),
+            (1, true, false),
+        ] {
+            let outcome = state.apply(LogIndex(1), &entry(number, oldest), &mut Vec::new());
+            assert_eq!(outcome.is_some(), applies, "batch {number}");
+        }
+        let [n1, n2, boot, next] = [1, 2, 9, 3].map(u64::to_be_bytes);
+        let saved =
+            [FORMAT_1, &[0, 0, 0, 41, 0, 0, 0, 1], &n1, &boot, &next, &[0, 0, 0, 1], &n2, &[1]]
+                .concat();
+        assert_eq!(state.tables.save(), saved);
+        assert_eq!(Tables::load(&mut &saved[..]).unwrap().servers, [(NodeId(2), true)]);
+    }
+
+    #[test]
+    fn recovery_skips_chunk_ids() {
+        let (mut state, entry) = (State::default(), Proposal::from_data(recovery_entry(NodeId(1))));
+        state.apply(LogIndex(1), entry.unwrap().command(), &mut Vec::new());
+        assert!(state.namespace().next_chunk_id().0 > 1 << 32);
+    }
+}

@@ -20,7 +20,7 @@ pub struct DiskJob {
 
 #[derive(Debug)]
 pub(crate) enum Work {
-    /// Lists the chunks, and deletes unfinished copies.
+    /// Lists the chunks and unfinished copies.
     Scan,
     /// Measures the free space, after a test write if the disk has failed.
     Probe {
@@ -67,8 +67,15 @@ pub struct DiskDone {
 #[derive(Debug)]
 pub(crate) enum Done {
     Changed,
-    Measured { capacity: u64, free: u64, chunks: Vec<(ChunkId, u32)> },
+    Measured { capacity: u64, free: u64, listing: Listing },
     Read(Verified),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    /// Each chunk with its size.
+    pub(crate) chunks: Vec<(ChunkId, u32)>,
+    pub(crate) staged: Vec<(ChunkId, String)>,
 }
 
 impl DiskJob {
@@ -102,7 +109,7 @@ impl Work {
     fn run(&self, volume: &mut dyn Volume) -> io::Result<Done> {
         match self {
             Self::Scan => scan(volume),
-            Self::Probe { test: false } => measure(volume, Vec::new()),
+            Self::Probe { test: false } => measure(volume, Listing::default()),
             Self::Probe { test: true } => test(volume),
             Self::Append { chunk, slot, pieces } => append(volume, *chunk, *slot, pieces),
             Self::Stage { chunk, name, piece, last } => {
@@ -115,32 +122,32 @@ impl Work {
     }
 }
 
-fn measure(volume: &mut dyn Volume, chunks: Vec<(ChunkId, u32)>) -> io::Result<Done> {
-    volume.space().map(|(capacity, free)| Done::Measured { capacity, free, chunks })
+fn measure(volume: &mut dyn Volume, listing: Listing) -> io::Result<Done> {
+    volume.space().map(|(capacity, free)| Done::Measured { capacity, free, listing })
 }
 
 fn scan(volume: &mut dyn Volume) -> io::Result<Done> {
-    let mut chunks = Vec::new();
+    let mut listing = Listing::default();
     for (name, size) in volume.list()? {
         let size = size.saturating_sub(HEADER_BYTES).min(CHUNK_BYTES_MAX.into());
-        chunks.extend(layout::chunk_of(&name).map(|chunk| (chunk, size as u32)));
-        if name.ends_with(STAGED_SUFFIX) {
-            // A read-only disk must still offer its chunks.
-            let _ = volume.remove(&name);
+        match layout::chunk_of(&name) {
+            Some(chunk) if name == file_name(chunk) => listing.chunks.push((chunk, size as u32)),
+            Some(chunk) if name.ends_with(STAGED_SUFFIX) => listing.staged.push((chunk, name)),
+            _ => {}
         }
     }
-    // The previous process may have died before it synced a name that will now be reported.
+    // The previous process may have died before it synced a name. A read-only disk must still offer its chunks.
     let _ = volume.sync_directory();
-    measure(volume, chunks)
+    measure(volume, listing)
 }
 
 fn test(volume: &mut dyn Volume) -> io::Result<Done> {
-    let name = format!("probe{STAGED_SUFFIX}");
+    let name = layout::staged_name(ChunkId(0), 0);
     volume.create(&name)?;
     volume.write(&name, 0, &[Bytes::from_static(b"probe")])?;
     volume.sync(&name)?;
     volume.remove(&name)?;
-    measure(volume, Vec::new())
+    measure(volume, Listing::default())
 }
 
 fn append(

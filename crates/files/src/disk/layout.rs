@@ -39,9 +39,9 @@ pub(crate) fn staged_name(chunk: ChunkId, serial: u64) -> String {
     format!("{:016x}.{serial:x}{STAGED_SUFFIX}", chunk.0)
 }
 
+/// The id that a name starts with.
 pub(super) fn chunk_of(name: &str) -> Option<ChunkId> {
-    let chunk = ChunkId(u64::from_str_radix(name.get(..16)?, 16).ok()?);
-    (file_name(chunk) == name).then_some(chunk)
+    u64::from_str_radix(name.get(..16)?, 16).ok().map(ChunkId)
 }
 
 fn identity(chunk: ChunkId) -> Vec<u8> {
@@ -162,5 +162,24 @@ impl Header {
         let within = |offset: u32| (offset.min(end) - start) as usize;
         let at_tail = self.tails().filter(|tail| tail.length <= end).count() == SLOTS.len();
         Ok(Verified { bytes: blocks.slice(within(range.offset)..within(stop)), end, at_tail })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The header of chunk 42, after appends of 100 and 69,900 bytes.
+    const FORMAT_1: &[u8] = include_bytes!("../../fixtures/chunk-header-1");
+
+    #[test]
+    fn a_chunk_of_format_1_is_verified() {
+        let content = b"quorate".repeat(10_000);
+        let (full, rest) = content.split_at(BLOCK_BYTES as usize);
+        let header = Header(Bytes::from_static(FORMAT_1));
+        assert!(header.is_flawless(ChunkId(42), 70_000));
+        assert_eq!(header.verify(0, full) + header.verify(BLOCK_BYTES, rest), 70_000);
+        assert_eq!(header.verify(0, &full[..5_000]), 100, "the second append is torn");
+        assert_eq!(header.verify(0, &full[1..]), 0);
     }
 }

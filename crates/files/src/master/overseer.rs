@@ -134,19 +134,8 @@ impl Overseer {
         let chunks = std::mem::take(&mut sweep.found.to_seal);
         let seal = (!chunks.is_empty()).then(|| Command::Seal { chunks }.to_bytes());
         let seal = seal.map(|command| Item::Namespace { command });
-        let listings = self.servers.all().filter_map(|server| self.listing(server));
+        let listings = self.servers.all().filter_map(listing);
         listings.chain(seal).filter(|_| self.is_leading()).collect()
-    }
-
-    /// The change that a server calls for in the replicated list.
-    fn listing(&self, server: &Server) -> Option<Item> {
-        let node = server.node;
-        let is_gone = !server.is_live() && !self.servers.masters.contains(&node);
-        if server.registered {
-            (!server.is_chunkserver() || is_gone).then_some(Item::Forget { node })
-        } else {
-            (server.is_chunkserver() && server.is_live()).then_some(Item::Register { node })
-        }
     }
 
     /// Starts the next step of compaction, unless one is running.
@@ -175,5 +164,14 @@ impl Overseer {
             repair_estimate: self.progress.estimate(now),
             servers: servers.map(Server::health).collect(),
         }
+    }
+}
+
+/// The change that a server calls for in the replicated list.
+fn listing(server: &Server) -> Option<Item> {
+    match (server.registered, server.is_chunkserver()) {
+        (true, false) => Some(Item::Forget { node: server.node }),
+        (false, true) => Some(Item::Register { node: server.node }),
+        _ => None,
     }
 }

@@ -26,6 +26,10 @@ impl Placement<'_> {
         avoid: &[NodeId],
         random: &mut Random,
     ) -> Result<Vec<NodeId>, Error> {
+        // A master that is still loading its snapshot would take itself for the whole cluster.
+        if self.servers.masters.is_empty() {
+            return Err(Error::Busy);
+        }
         let able = || self.servers.all().filter(|server| server.takes_chunks());
         if able().count() < replication && self.expects_more_servers() {
             return Err(Error::Busy);
@@ -40,7 +44,8 @@ impl Placement<'_> {
 
     /// The fewest replicas with which a write is acknowledged. A master that was never heard may have disks.
     fn needed(&self, replication: usize) -> usize {
-        let counts = |server: &&Server| server.is_chunkserver() || !server.is_heard();
+        let counts =
+            |server: &&Server| server.is_chunkserver() || !(server.is_heard() || server.has_left);
         let servers = self.servers.all().filter(counts).filter(|server| !server.draining).count();
         let floor = servers.saturating_sub(SPARE_SERVERS).max(self.config.min_replicas.into());
         floor.min(servers).min(replication).max(1)

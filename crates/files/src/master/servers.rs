@@ -25,6 +25,8 @@ pub(super) struct Server {
     pub(super) loaded: bool,
     pub(super) registered: bool,
     pub(super) draining: bool,
+    /// Whether it is silent and no member, so that nothing waits for its return.
+    pub(super) has_left: bool,
     pub(super) holdings: Holdings,
     /// Deletions and copies that were ordered, until a heartbeat shows their effect.
     pub(super) doomed: BTreeMap<ChunkId, Fence>,
@@ -43,6 +45,7 @@ impl Server {
             loaded: false,
             registered: false,
             draining: false,
+            has_left: false,
             holdings: Holdings::default(),
             doomed: BTreeMap::new(),
             expected: BTreeMap::new(),
@@ -54,7 +57,8 @@ impl Server {
     }
 
     pub(super) fn is_chunkserver(&self) -> bool {
-        if self.is_heard() { !self.last.disks.is_empty() } else { self.registered }
+        !self.has_left
+            && if self.is_heard() { !self.last.disks.is_empty() } else { self.registered }
     }
 
     pub(super) fn is_live(&self) -> bool {
@@ -153,7 +157,9 @@ impl Servers {
             (server.registered, server.draining) = (row.is_some(), row.is_some_and(|row| row.1));
             let liveness = server.liveness_at(now, config);
             self.changed |= std::mem::replace(&mut server.liveness, liveness) != liveness;
-            server.registered || liveness != Liveness::Dead || self.masters.contains(node)
+            let is_member = self.masters.is_empty() || self.masters.contains(node);
+            server.has_left = !is_member && !server.is_live();
+            server.registered || !server.has_left
         });
     }
 

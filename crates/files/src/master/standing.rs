@@ -86,7 +86,7 @@ impl<'a> Standing<'a> {
     }
 
     pub(super) fn need(&self) -> Need {
-        match self.good.len() + self.leaving.len() {
+        match self.intact().count() {
             _ if self.good.len() >= self.wanted && self.is_misplaced() => Need::OneRack,
             _ if self.good.len() >= self.wanted => Need::Balance,
             0 => Need::Salvage,

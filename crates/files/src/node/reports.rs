@@ -121,3 +121,26 @@ impl Reports {
         obeys
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// GFS-11: two leaders must not each delete a different surplus replica.
+    #[test]
+    fn only_the_newest_leader_is_obeyed() {
+        let (mut reports, mut store) = (Reports::new(7), Store::new(0));
+        reports.set_masters(&[NodeId(1), NodeId(2)]);
+        for (what, master, boot, sequence, term, obeys) in [
+            ("the leader", 1, 7, 1, 1, true),
+            ("a repeated message", 1, 7, 1, 1, false),
+            ("orders from before a restart", 1, 6, 9, 1, false),
+            ("a new leader", 2, 7, 2, 2, true),
+            ("the deposed leader", 1, 7, 3, 1, false),
+        ] {
+            let fence = Fence { term, serial: sequence };
+            let orders = Orders { boot, sequence, fence, ..Orders::default() };
+            assert_eq!(reports.accept(NodeId(master), &orders, &mut store), obeys, "{what}");
+        }
+    }
+}

@@ -25,7 +25,7 @@ struct Disk {
     jobs: usize,
     scanned: bool,
     probing: bool,
-    /// Files to delete once the disk works: duplicates, and those whose deletion failed.
+    /// Files to delete once the disk works: duplicates, unfinished copies, and those whose deletion failed.
     strays: Vec<(ChunkId, String)>,
 }
 
@@ -210,8 +210,9 @@ impl Store {
         if disk.health.failed != before.failed {
             self.report_disk(cx, job.disk, result.as_ref().err());
         }
-        if let (Work::Scan, Ok(Done::Measured { chunks, .. })) = (&job.work, result) {
-            self.adopt(cx, job.disk, chunks);
+        if let (Work::Scan, Ok(Done::Measured { listing, .. })) = (&job.work, result) {
+            self.adopt(cx, job.disk, &listing.chunks);
+            self.disks[job.disk].strays.extend_from_slice(&listing.staged);
         }
     }
 
