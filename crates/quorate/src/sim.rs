@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_scenarios::{
-    RunOptions, Situation, chain, jobs, kv, labs, lessons, raft, roster, together, views, zk,
+    RunOptions, Situation, chain, files, jobs, kv, labs, lessons, raft, roster, together, views, zk,
 };
 
 use crate::failure::{Done, Failure, tell};
@@ -37,6 +37,8 @@ pub(crate) enum Sim {
     Kv(Recorded),
     /// Test the chain configuration service under faults, checking that no node acts on an expired view
     Views(Storm),
+    /// Test the file system under faults for consistency, durable replicas and eventual repair
+    Files(Storm),
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual repair
     Chain(Recorded),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
@@ -119,6 +121,7 @@ impl Sim {
             Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
             Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),
             Self::Kv(recorded) => recorded.run(kv::NAME, &kv::run),
+            Self::Files(storm) => storm.run(files::NAME, None, &files::run),
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
             Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),

@@ -8,8 +8,8 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Report, RunOptions, Situations, Summary, Test, TraceHash, chain, jobs, kv, labs, lessons, raft,
-    roster, together, views, zk,
+    Report, RunOptions, Situations, Summary, Test, TraceHash, chain, files, jobs, kv, labs,
+    lessons, raft, roster, together, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -59,6 +59,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
     match scenario {
         chain::NAME => chain::run(seed, &options),
         chain::redis::NAME => chain::redis::run(seed, &options),
+        files::NAME => files::run(seed, &options),
         kv::NAME => kv::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),
         raft::NAME => raft::run_over(nodes, seed, &options),

@@ -10,6 +10,7 @@
 //! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
+//! | [`files`] | the file system: masters, chunkservers and their disks, under all faults |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`jobs`] | MapReduce jobs under all faults, MIT 6.824 lab 1, and the paper's experiments |
 //! | [`together`] | the system group, coordination and key/value on the same servers, with one log for all |
@@ -21,6 +22,7 @@
 //! shrunk.
 
 pub mod chain;
+pub mod files;
 pub mod jobs;
 mod judged;
 pub mod kv;

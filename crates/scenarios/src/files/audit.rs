@@ -1,0 +1,102 @@
+//! Compares the disks with the committed chunk table, without trusting what the masters believe about replicas.
+
+use std::collections::BTreeSet;
+
+use quorate_contracts::NodeId;
+use quorate_files::file_name;
+use quorate_namespace::{ChunkId, Extent};
+
+use super::deployment::Deployment;
+use super::faults::Faults;
+use super::model::require;
+use crate::Failure;
+
+/// The committed part of each chunk that files use.
+pub(super) fn committed(site: &Deployment) -> Vec<Extent> {
+    let chunks = site.namespace().into_iter().flat_map(|names| names.chunks_from(ChunkId(0)));
+    let used = chunks.filter(|(_, row)| row.live_bytes > 0);
+    used.map(|(chunk, row)| Extent { chunk, offset: 0, length: row.length }).collect()
+}
+
+pub(super) fn holders(site: &Deployment, range: Extent) -> Vec<NodeId> {
+    let holding = site.hosts.iter().filter(|(_, host)| host.has_durably(range.chunk, range.length));
+    holding.map(|(node, _)| *node).collect()
+}
+
+/// The chunks that a node has at full length, but cannot verify.
+fn damaged(site: &mut Deployment, node: NodeId) -> Vec<Extent> {
+    let (mut ranges, host) = (committed(site), site.host(node));
+    ranges.retain(|range| host.has_durably(range.chunk, range.length));
+    host.unreadable(ranges)
+}
+
+/// GFS-11: visible bytes would survive a power failure on enough servers.
+pub(super) fn check_durability(site: &Deployment, faults: &Faults) -> Result<(), Failure> {
+    committed(site).into_iter().try_for_each(|range| {
+        let holders = holders(site, range);
+        let is_safe = holders.len() + faults.wipes >= faults.replicas_min;
+        require(is_safe, "enough durable replicas", || format!("{range:?} is only on {holders:?}"))
+    })
+}
+
+/// A crash in an append leaves the acknowledged bytes verifiable.
+pub(super) fn check_crashed(site: &mut Deployment, faults: &Faults) -> Result<(), Failure> {
+    while let Some(node) = site.crashed.pop() {
+        let mut torn = damaged(site, node);
+        torn.retain(|it| {
+            faults.rotten.get(&file_name(it.chunk)).is_none_or(|on| !on.contains(&node))
+        });
+        require(torn.is_empty(), "replicas stay intact", || {
+            format!("{node} cannot verify {torn:?}")
+        })?;
+    }
+    Ok(())
+}
+
+/// GFS-7: every chunk has exactly its replicas on the reachable servers that stay, in two racks if there are two.
+pub(super) fn replication(site: &Deployment, observer: NodeId) -> Result<(), String> {
+    let health = site.namespace().and(site.health(observer)).ok_or("no master is up to date")?;
+    let is_reachable = |node: &NodeId| !site.hosts[node].is_isolated;
+    let staying = health.servers.iter().filter(|server| !server.draining).map(|server| server.node);
+    let staying: Vec<NodeId> = staying.filter(is_reachable).collect();
+    let racks = |nodes: &[NodeId]| {
+        nodes.iter().map(|node| &site.hosts[node].config.rack).collect::<BTreeSet<_>>().len()
+    };
+    for range in committed(site) {
+        let mut holders = holders(site, range);
+        holders.retain(|node| staying.contains(node));
+        if holders.len() != staying.len().min(3) || racks(&holders) < racks(&staying).min(2) {
+            return Err(format!("{range:?} is on {holders:?} of {staying:?}; {:?}", health.census));
+        }
+    }
+    Ok(())
+}
+
+/// GFS-6: no open, sparse, damaged or unreferenced chunk is left, and drained servers are empty.
+pub(super) fn tidiness(site: &mut Deployment, observer: NodeId) -> Result<(), String> {
+    replication(site, observer)?;
+    let (names, health) = site.namespace().zip(site.health(observer)).ok_or("no master")?;
+    let mut chunks = names.chunks_from(ChunkId(0));
+    if let Some(untidy) =
+        chunks.find(|(_, it)| !it.sealed || it.live_bytes < (it.length / 2).into())
+    {
+        return Err(format!("{untidy:?} is open or sparse"));
+    }
+    drop(chunks);
+    let ranges = committed(site);
+    for server in &health.servers {
+        let host = &site.hosts[&server.node];
+        let kept =
+            ranges.iter().filter(|it| !server.draining && host.has_durably(it.chunk, it.length));
+        let kept: Vec<String> = kept.map(|range| file_name(range.chunk)).collect();
+        let mut files = host.volumes.iter().flat_map(|volume| volume.names());
+        if let Some(name) = files.find(|name| !kept.contains(name)) {
+            return Err(format!("{} still has {name}", server.node));
+        }
+    }
+    if health.loading || health.census.under_replicated + health.census.damaged > 0 {
+        return Err(format!("{:?}", health.census));
+    }
+    let rotten = site.world.ids().into_iter().find(|node| !damaged(site, *node).is_empty());
+    rotten.map_or(Ok(()), |node| Err(format!("{node} has a damaged replica")))
+}

@@ -1,0 +1,350 @@
+//! Single behaviours of the file system, each on an otherwise healthy cluster.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::NodeId;
+use quorate_files::{
+    BLOCK_BYTES, Config, Counters, Error, HEADER_BYTES, Health, Request, file_name,
+};
+use quorate_namespace::{CallId, Change, ChunkId, Done};
+use quorate_raft::Members;
+use quorate_sim::WorldOptions;
+
+use super::audit;
+use super::deployment::{Deployment, quick_config};
+use super::faults::reboot;
+use super::host::Host;
+use super::model::noise;
+use super::operation::{Ending, Operation, create};
+use crate::RunOptions;
+
+const DONE: Ending = Ending::Written(Ok(Done::Bool(true)));
+const N1: NodeId = NodeId(1);
+
+struct Case {
+    site: Deployment,
+    last_id: u64,
+}
+
+impl Case {
+    /// One node for each number of disks.
+    fn with(disks: &[u64], config: &Config) -> Self {
+        let hosts = disks.iter().map(|disks| Host::new(config.clone(), *disks)).collect();
+        let mut case =
+            Self { site: Deployment::new(1, WorldOptions::default(), hosts), last_id: 0 };
+        case.wait(3_000);
+        case
+    }
+
+    fn new(nodes: usize) -> Self {
+        Self::with(&vec![1; nodes], &quick_config())
+    }
+
+    /// Advances operations until all have ended or the time is up.
+    fn drive(&mut self, operations: &mut [Operation], ms: u64) -> Vec<Ending> {
+        let (end, mut endings) = (self.site.world.now() + Duration::from_millis(ms), Vec::new());
+        while self.site.world.now() < end && endings.len() < operations.len().max(1) {
+            self.site.run_until(end).unwrap();
+            for (id, news) in std::mem::take(&mut self.site.news) {
+                let operation = operations.iter_mut().find(|operation| operation.id == id);
+                endings
+                    .extend(operation.and_then(|operation| operation.hear(&mut self.site, news)));
+            }
+        }
+        endings
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.drive(&mut [], ms);
+    }
+
+    fn begin(&mut self, node: u64, path: &str, change: Change, body: Bytes) -> Operation {
+        self.last_id += 1;
+        let mut operation = Operation::new(self.last_id, NodeId(node));
+        operation.write(&mut self.site, path, change, body);
+        operation
+    }
+
+    fn write(&mut self, node: u64, path: &str, change: Change, length: usize) -> Ending {
+        let operation = self.begin(node, path, change, noise(length));
+        self.drive(&mut [operation], 60_000).remove(0)
+    }
+
+    fn put(&mut self, path: &str, length: usize) {
+        assert_eq!(self.write(1, path, create(true), length), DONE);
+    }
+
+    fn get(&mut self, path: &str) -> Ending {
+        self.last_id += 1;
+        let operation = Operation::new(self.last_id, N1);
+        operation.read(&mut self.site, path);
+        self.drive(&mut [operation], 60_000).remove(0)
+    }
+
+    fn has(&mut self, path: &str, length: usize) -> bool {
+        self.get(path) == Ending::Read(noise(length).into())
+    }
+
+    fn rot(&mut self, node: u64, position: u64) {
+        self.site.host(NodeId(node)).volumes[0].rot(&file_name(ChunkId(1)), position);
+    }
+
+    fn total(&self, counter: fn(Counters) -> u64) -> u64 {
+        self.site
+            .hosts
+            .values()
+            .flat_map(|host| &host.data)
+            .map(|data| counter(data.counters()))
+            .sum()
+    }
+
+    fn health(&self) -> Health {
+        self.site.health(N1).unwrap()
+    }
+
+    fn lengths(&self) -> Vec<u32> {
+        audit::committed(&self.site).iter().map(|range| range.length).collect()
+    }
+
+    /// How many chunks have exactly this many replicas on running nodes.
+    fn chunks_with(&self, replicas: usize) -> usize {
+        let holders =
+            audit::committed(&self.site).into_iter().map(|it| audit::holders(&self.site, it));
+        holders
+            .filter(|on| on.iter().filter(|it| self.site.world.is_up(**it)).count() == replicas)
+            .count()
+    }
+
+    fn settle(&mut self) {
+        self.wait(15_000);
+        assert_eq!(audit::tidiness(&mut self.site, N1), Ok(()));
+    }
+}
+
+/// GFS-2, GFS-6, GFS-9, GFS-11: a sample of seeds. The command line runs thousands.
+#[test]
+fn files_stay_consistent_and_durable_through_storms() {
+    for seed in 1..=6 {
+        super::run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+    }
+}
+
+/// GFS-1
+#[test]
+fn a_file_is_split_into_chunks_with_three_replicas_or_one_per_server() {
+    for (nodes, replicas) in [(1, 1), (2, 2), (5, 3)] {
+        let mut case = Case::new(nodes);
+        case.put("/a", 450_000);
+        assert_eq!(case.lengths(), [200_000, 200_000, 50_000]);
+        assert_eq!(case.chunks_with(replicas), 3);
+        assert!(case.has("/a", 450_000));
+    }
+}
+
+/// GFS-3: the positions cover the identity, padding, both slots, a used and an unused sum, a full and a partial block.
+#[test]
+fn a_flipped_bit_anywhere_is_found_and_repaired() {
+    let mut case = Case::new(3);
+    case.put("/a", 100_000);
+    for (earlier, position) in
+        [0, 19, 100, 513, 517, 1033, 4097, 8000, 8192, 108_191].into_iter().enumerate()
+    {
+        case.rot(1, position);
+        assert!(case.has("/a", 100_000));
+        case.wait(6_000);
+        assert_eq!(case.total(|it| it.copied_bytes), (earlier as u64 + 1) * 100_000, "{position}");
+    }
+    case.settle();
+}
+
+/// GFS-3
+#[test]
+fn damaged_replicas_add_up_unless_they_lack_the_same_block() {
+    let mut case = Case::new(3);
+    case.put("/a", 200_000);
+    (1..=3).for_each(|node| case.rot(node, HEADER_BYTES + (node - 1) * u64::from(BLOCK_BYTES)));
+    assert!(case.has("/a", 200_000));
+    case.settle();
+    (1..=3).for_each(|node| case.rot(node, HEADER_BYTES));
+    assert_eq!(case.get("/a"), Ending::Failed(Error::Unreadable(ChunkId(1))));
+    assert_eq!(case.health().census.missing, 1);
+}
+
+/// GFS-4
+#[test]
+fn a_stalled_replica_holds_back_the_client_until_it_is_replaced() {
+    for stalled in 1..=3 {
+        let mut case = Case::new(3);
+        let until = case.site.world.now() + Duration::from_secs(8);
+        case.site.host(NodeId(stalled)).disks_stalled_until = until;
+        let mut upload = [case.begin(1, "/a", create(true), noise(1_000_000))];
+        assert_eq!(case.drive(&mut upload, 400), []);
+        assert_eq!(upload[0].unsent.len(), 860_000, "two parts fill the window");
+        assert_eq!(case.drive(&mut upload, 4_000), [DONE]);
+        assert!(case.has("/a", 1_000_000));
+        case.settle();
+    }
+}
+
+/// GFS-4: the primary is paused for longer than its lease, at each point of a write.
+#[test]
+fn a_primary_that_lost_its_lease_cannot_extend_its_chunk() {
+    let mut rewrites = 0;
+    for pause_after_ms in (1..40).step_by(4) {
+        let mut case =
+            Case::with(&[1; 4], &Config { patience: Duration::from_secs(20), ..quick_config() });
+        case.put("/a", 100);
+        let mut upload = [case.begin(1, "/b", create(true), noise(200))];
+        if case.drive(&mut upload, pause_after_ms).is_empty() {
+            let pause = Duration::from_secs(8);
+            case.site.world.pause(N1, pause);
+            case.site.host(N1).paused_until = case.site.world.now() + pause;
+            assert_eq!(case.drive(&mut upload, 7_900), []);
+            let sealed = case.site.namespace().unwrap().chunk(ChunkId(1)).unwrap();
+            assert_eq!(case.drive(&mut upload, 20_000), [DONE]);
+            assert_eq!((sealed.sealed, sealed.length), (true, case.lengths()[0]));
+            rewrites += usize::from(sealed.length == 100);
+        }
+        assert!(case.has("/b", 200));
+    }
+    assert!(rewrites > 0);
+}
+
+/// GFS-4
+#[test]
+fn heartbeats_keep_the_lease_of_a_slow_upload() {
+    let mut case = Case::new(3);
+    let mut upload = [case.begin(1, "/a", create(true), noise(100_000))];
+    case.wait(10_000);
+    case.site.news.push((upload[0].id, super::deployment::News::More));
+    assert_eq!(case.drive(&mut upload, 1_000), [DONE]);
+}
+
+/// GFS-5
+#[test]
+fn records_from_all_nodes_meet_at_one_primary_and_count_once() {
+    let mut case = Case::new(3);
+    case.put("/log", 0);
+    let record = |client| Change::Append {
+        record: Some(CallId { client, sequence: 1 }),
+        extents: Vec::new(),
+    };
+    let appended = |offset, duplicate| Ending::Written(Ok(Done::Appended { offset, duplicate }));
+    for client in 0..30 {
+        assert_eq!(
+            case.write(1 + client % 3, "/log", record(client), 10),
+            appended(client * 10, false)
+        );
+    }
+    assert_eq!(case.write(1, "/log", record(7), 10), appended(70, true));
+    assert_eq!(case.lengths(), [20, 280], "the third append opens the file's own chunk");
+}
+
+/// GFS-6
+#[test]
+fn small_files_share_a_chunk_that_is_compacted_when_most_are_gone() {
+    let mut case = Case::new(3);
+    let begin = |number| case.begin(1, &format!("/{number}"), create(true), noise(1_000));
+    let mut uploads: Vec<Operation> = (0..50).map(begin).collect();
+    assert_eq!(case.drive(&mut uploads, 200).len(), 50, "they share syncs");
+    assert_eq!(case.lengths(), [50_000]);
+    (0..50).filter(|number| number % 10 != 0).for_each(|number| case.put(&format!("/{number}"), 0));
+    case.settle();
+    assert_eq!(case.lengths(), [5_000]);
+    assert!(case.has("/40", 1_000));
+}
+
+/// GFS-7, GFS-11
+#[test]
+fn repair_starts_with_last_replicas_and_keeps_to_its_rate() {
+    let mut case =
+        Case::with(&[0, 1, 1, 1, 1, 1], &Config { repair_rate: 200_000, ..quick_config() });
+    case.put("/a", 8_000_000);
+    [5, 6].into_iter().for_each(|node| case.site.world.crash(NodeId(node), true));
+    let (urgent, complete, began) =
+        (case.chunks_with(1), case.chunks_with(3), case.site.world.now());
+    assert!(urgent > 6);
+    let before = case.total(|it| it.copied_bytes);
+    while case.chunks_with(1) > 0 {
+        case.wait(200);
+        let seconds = case.site.world.now().since(began).as_secs() + 1;
+        assert!(seconds < 20 && case.total(|it| it.copied_bytes) - before <= seconds * 3 * 200_000);
+    }
+    // A server takes other work when it already has all the urgent chunks.
+    let (others_done, others) = (case.chunks_with(3) - complete, 40 - urgent - complete);
+    assert!(others_done < others / 2, "{others_done} of {others} came before {urgent} urgent ones");
+    assert!(case.health().repair_estimate.is_some());
+    case.wait(30_000);
+    assert_eq!((case.chunks_with(3), case.health().repair_estimate), (40, None));
+    assert!(case.has("/a", 8_000_000));
+}
+
+/// GFS-7: 300 chunks also take a sweep past its first slice.
+#[test]
+fn a_restart_starts_no_copies() {
+    let mut case = Case::with(&[0, 1, 1, 1, 1], &Config { chunk_bytes: 1_000, ..quick_config() });
+    case.put("/a", 300_000);
+    case.settle();
+    case.site.world.ids().into_iter().for_each(|node| reboot(&mut case.site, node));
+    case.site.world.crash(NodeId(4), true);
+    case.wait(2_000);
+    case.site.world.restart(NodeId(4));
+    case.settle();
+    assert_eq!((case.total(|it| it.copied_bytes), case.health().census.chunks), (0, 300));
+}
+
+/// GFS-7
+#[test]
+fn a_drained_server_empties_and_rebalancing_fills_it_again() {
+    let mut case = Case::new(4);
+    case.put("/a", 4_000_000);
+    for (draining, expected) in [(true, 0..1), (false, 12..17)] {
+        case.site.request(N1, Request::Drain(0, NodeId(4), draining));
+        case.settle();
+        assert!(expected.contains(&case.health().servers[3].chunks), "{:?}", case.health());
+    }
+}
+
+#[test]
+fn removed_members_do_not_count_towards_the_replicas_of_a_write() {
+    let mut case =
+        Case::with(&[1; 3], &Config { dead_after: Duration::from_secs(600), ..quick_config() });
+    let leader = case.site.world.leader().unwrap();
+    let alone = Members { voters: [leader].into(), learners: [].into() };
+    case.site.world.change_members(leader, alone).unwrap();
+    case.wait(1_000);
+    for node in case.site.world.ids().into_iter().filter(|node| *node != leader) {
+        case.site.world.crash(node, true);
+    }
+    assert_eq!(case.write(leader.0, "/a", create(true), 100), DONE);
+}
+
+#[test]
+fn full_and_failed_disks_refuse_a_write_and_keep_the_old_content() {
+    let too_few = Error::TooFewServers { needed: 2, found: 1 };
+    for (is_full, fuse, error) in [(true, None, Error::NoSpace), (false, Some(0), too_few)] {
+        let mut case = Case::new(3);
+        case.put("/a", 10_000);
+        for node in [1, 2] {
+            let volume = &mut case.site.host(NodeId(node)).volumes[0];
+            (volume.is_full, volume.fuse) = (is_full, fuse);
+        }
+        assert_eq!(case.write(1, "/a", create(true), 500_000), Ending::Failed(error));
+        assert!(case.has("/a", 10_000));
+    }
+}
+
+#[test]
+fn the_chunks_of_a_failed_disk_move_to_another_disk() {
+    let mut case = Case::with(&[2, 1, 1], &quick_config());
+    case.put("/a", 800_000);
+    case.site.host(N1).volumes[0].fuse = Some(0);
+    case.put("/b", 400_000);
+    case.wait(5_000);
+    let health = case.health();
+    assert_eq!((health.servers[0].disks[1].used, health.census.under_replicated), (1_200_000, 0));
+    case.site.host(N1).volumes[0].fuse = None;
+    ["/a", "/b"].into_iter().for_each(|path| case.put(path, 0));
+    case.settle();
+}

@@ -1,0 +1,173 @@
+//! The workload: clients at random nodes replace files, append to shared logs, abandon uploads, and read.
+
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_files::Error;
+use quorate_namespace::{CallId, Change, Done};
+
+use super::deployment::{Deployment, News};
+use super::model::{BODY_BYTES_MAX, File, Model};
+use super::operation::{Ending, Operation, create};
+use crate::Failure;
+
+const FILES: u64 = 12;
+const LOGS: u64 = 2;
+const CLIENTS_PER_NODE: usize = 3;
+
+#[derive(Clone, Copy, Debug)]
+enum Task {
+    Read(File),
+    CreateLog(File),
+    /// A create or a plain append, which is never repeated.
+    Write(usize),
+    /// A record, which is repeated at other nodes while its outcome is unknown.
+    Record {
+        number: usize,
+        in_doubt: bool,
+    },
+}
+
+struct Running {
+    task: Task,
+    operation: Operation,
+    life: u64,
+    began: Time,
+}
+
+pub(super) struct Clients {
+    random: Random,
+    model: Model,
+    running: Vec<Running>,
+    backlog: Vec<Task>,
+    last_id: u64,
+    /// The chance per tick of a new operation.
+    pub(super) start_ppm: u32,
+    /// The nodes that clients use.
+    pub(super) gateways: Vec<NodeId>,
+    /// Whether every operation must succeed.
+    pub(super) is_strict: bool,
+}
+
+impl Clients {
+    pub(super) fn new(mut random: Random, gateways: Vec<NodeId>) -> Self {
+        Self {
+            start_ppm: random.between(100_000, 500_000) as u32,
+            random,
+            model: Model::new(),
+            running: Vec::new(),
+            backlog: (0..LOGS).map(File::Log).map(Task::CreateLog).collect(),
+            last_id: 0,
+            gateways,
+            is_strict: false,
+        }
+    }
+
+    pub(super) fn are_idle(&self) -> bool {
+        self.running.is_empty() && self.backlog.is_empty()
+    }
+
+    pub(super) fn read_everything(&mut self) {
+        let files = (0..FILES).map(File::Whole).chain((0..LOGS).map(File::Log));
+        self.backlog.extend(files.map(Task::Read));
+    }
+
+    pub(super) fn tick(&mut self, site: &mut Deployment) -> Result<(), Failure> {
+        let (world, now) = (&site.world, site.world.now());
+        let is_cut = |it: &Running| {
+            !world.is_up(it.operation.node) || world.life(it.operation.node) != it.life
+        };
+        while let Some(at) = self.running.iter().position(is_cut) {
+            self.finish(now, at, Ending::Failed(Error::Unknown))?;
+        }
+        let node = self.gateways[self.random.below(self.gateways.len() as u64) as usize];
+        let load = self.running.iter().filter(|running| running.operation.node == node).count();
+        if load < CLIENTS_PER_NODE
+            && world.is_up(node)
+            && let Some(task) = self.backlog.pop().or_else(|| self.draw(now))
+        {
+            self.start(site, node, task);
+        }
+        Ok(())
+    }
+
+    /// Files with high numbers rarely change, so they pin their chunks until compaction moves them.
+    fn draw(&mut self, now: Time) -> Option<Task> {
+        let Self { random, model, .. } = self;
+        let whole = File::Whole(random.below(FILES).min(random.below(FILES)));
+        let log = File::Log(random.below(LOGS));
+        random.chance_ppm(self.start_ppm).then(|| match random.below(20) {
+            0..=4 => Task::Read(whole),
+            5 => Task::Read(log),
+            6..=10 => Task::Write(model.begin(now, whole, random.below(4_000))),
+            11..=12 => Task::Write(model.begin(now, whole, random.below(BODY_BYTES_MAX))),
+            13..=14 => Task::Write(model.begin(now, log, random.below(6_000))),
+            _ => {
+                Task::Record { number: model.begin(now, log, random.below(1_000)), in_doubt: false }
+            }
+        })
+    }
+
+    fn start(&mut self, site: &mut Deployment, node: NodeId, task: Task) {
+        self.last_id += 1;
+        let mut operation = Operation::new(self.last_id, node);
+        match task {
+            Task::Read(file) => operation.read(site, &file.path()),
+            Task::CreateLog(file) => {
+                operation.write(site, &file.path(), create(false), Default::default())
+            }
+            Task::Write(number) | Task::Record { number, .. } => {
+                let id = CallId { client: number as u64 + 1, sequence: 1 };
+                let record = matches!(task, Task::Record { .. }).then_some(id);
+                let write = &self.model.writes[number];
+                let change = match write.file {
+                    File::Whole(_) => create(true),
+                    File::Log(_) => Change::Append { record, extents: Vec::new() },
+                };
+                operation.write(site, &write.file.path(), change, write.body.clone());
+            }
+        }
+        let (life, began) = (site.world.life(node), site.world.now());
+        self.running.push(Running { task, operation, life, began });
+    }
+
+    pub(super) fn hear(&mut self, site: &mut Deployment) -> Result<(), Failure> {
+        for (id, news) in std::mem::take(&mut site.news) {
+            let Some(at) = self.running.iter().position(|it| it.operation.id == id) else {
+                continue;
+            };
+            let operation = &mut self.running[at].operation;
+            let breaks_off =
+                operation.edit.is_some() && !self.is_strict && self.random.chance_ppm(50_000);
+            let news = if breaks_off { News::Failed(Error::Interrupted) } else { news };
+            if let Some(ending) = operation.hear(site, news) {
+                self.finish(site.world.now(), at, ending)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, now: Time, at: usize, ending: Ending) -> Result<(), Failure> {
+        let Running { task, began, operation, .. } = self.running.remove(at);
+        match (task, ending) {
+            (_, ending @ (Ending::Failed(_) | Ending::Written(Err(_)))) if self.is_strict => {
+                let what = format!("{task:?} at {} since {began}: {ending:?}", operation.node);
+                return Err(Failure::liveness("clients see no error", what));
+            }
+            (Task::Read(file), Ending::Read(content)) => {
+                self.model.read((began, now), file, &content)?
+            }
+            (Task::CreateLog(_), Ending::Failed(_)) => self.backlog.push(task),
+            (Task::Read(_) | Task::CreateLog(_), _)
+            | (Task::Write(_), Ending::Failed(Error::Unknown)) => {}
+            (Task::Write(number) | Task::Record { number, .. }, Ending::Written(Ok(done))) => {
+                let offset = if let Done::Appended { offset, .. } = done { offset } else { 0 };
+                self.model.see(now, number, offset)?;
+            }
+            (Task::Record { number, .. }, Ending::Failed(Error::Unknown)) => {
+                self.backlog.push(Task::Record { number, in_doubt: true });
+            }
+            (Task::Record { in_doubt: true, .. }, _) => {}
+            (Task::Write(number) | Task::Record { number, .. }, _) => self.model.refuse(number)?,
+        }
+        Ok(())
+    }
+}

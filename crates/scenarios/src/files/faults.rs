@@ -1,0 +1,135 @@
+//! Faults of the data path, on top of Raft's. They never destroy as many replicas of a chunk as a write needs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Random};
+use quorate_files::Request;
+
+use super::deployment::Deployment;
+use super::volume::SimVolume;
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Rot,
+    Wipe,
+    Fill,
+    Break,
+    Stall,
+    Isolate,
+    Reboot,
+    Blackout,
+    Drain,
+}
+
+/// Each fault with its highest chance per tick, in parts per million.
+const FAULTS: [(Fault, u64); 9] = [
+    (Fault::Rot, 100_000),
+    (Fault::Wipe, 4_000),
+    (Fault::Fill, 8_000),
+    (Fault::Break, 8_000),
+    (Fault::Stall, 10_000),
+    (Fault::Isolate, 10_000),
+    (Fault::Reboot, 20_000),
+    (Fault::Blackout, 4_000),
+    (Fault::Drain, 2_000),
+];
+
+pub(super) struct Faults {
+    random: Random,
+    chances: Vec<(Fault, u32)>,
+    /// The only node that may be drained.
+    leaver: Option<NodeId>,
+    /// The fewest replicas that an acknowledged write can have.
+    pub(super) replicas_min: usize,
+    /// How many servers have lost their disks.
+    pub(super) wipes: usize,
+    /// The servers on which a bit was flipped, by file name.
+    pub(super) rotten: BTreeMap<String, Vec<NodeId>>,
+}
+
+impl Faults {
+    pub(super) fn draw(mut random: Random, chunkservers: u64) -> Self {
+        let chance = |(fault, ppm_max)| (fault, (random.below(2) * random.below(ppm_max)) as u32);
+        let chances = FAULTS.map(chance).to_vec();
+        let leaver = (chunkservers > 3 && random.chance_ppm(400_000)).then_some(NodeId(2));
+        let replicas_min = if chunkservers - u64::from(leaver.is_some()) >= 5 { 3 } else { 2 };
+        Self { random, chances, leaver, replicas_min, wipes: 0, rotten: BTreeMap::new() }
+    }
+
+    pub(super) fn tick(&mut self, site: &mut Deployment) {
+        let node = NodeId(1 + self.random.below(site.hosts.len() as u64));
+        if !self.chances.is_empty() && self.random.chance_ppm(40_000) {
+            mend(site, node);
+        }
+        for (fault, ppm) in self.chances.clone() {
+            if self.random.chance_ppm(ppm) && !site.host(node).volumes.is_empty() {
+                site.world.say(Some(node), || format!("data path: {fault:?}"));
+                self.inject(site, node, fault);
+            }
+        }
+    }
+
+    fn inject(&mut self, site: &mut Deployment, node: NodeId, fault: Fault) {
+        let (now, host) = (site.world.now(), site.host(node));
+        let disk = self.random.below(host.volumes.len() as u64) as usize;
+        match fault {
+            Fault::Rot => self.rot(node, &mut host.volumes[disk]),
+            Fault::Wipe => self.wipe(site, node),
+            Fault::Fill => host.volumes[disk].is_full = true,
+            Fault::Break => host.volumes[disk].fuse = Some(self.random.below(10)),
+            Fault::Stall => {
+                host.disks_stalled_until = now + Duration::from_millis(self.random.below(3_000))
+            }
+            Fault::Isolate => host.is_isolated = true,
+            Fault::Reboot => reboot(site, node),
+            Fault::Blackout => site.world.ids().into_iter().for_each(|node| reboot(site, node)),
+            Fault::Drain => self
+                .leaver
+                .into_iter()
+                .for_each(|it| site.request(node, Request::Drain(0, it, true))),
+        }
+    }
+
+    fn rot(&mut self, node: NodeId, volume: &mut SimVolume) {
+        let pick = self.random.below(volume.names().count() as u64 + 1) as usize;
+        let Some(name) = volume.names().nth(pick).filter(|it| it.ends_with(".chunk")).cloned()
+        else {
+            return;
+        };
+        let nodes = self.rotten.entry(name.clone()).or_default();
+        if self.wipes + nodes.len() + 1 < self.replicas_min {
+            nodes.push(node);
+            volume.rot(&name, self.random.next_u64());
+        }
+    }
+
+    fn wipe(&mut self, site: &mut Deployment, node: NodeId) {
+        if self.wipes + self.rotten.values().map(Vec::len).max().unwrap_or(0) + 1
+            < self.replicas_min
+        {
+            self.wipes += 1;
+            reboot(site, node);
+            site.host(node).volumes.fill_with(SimVolume::default);
+        }
+    }
+
+    pub(super) fn stop(&mut self, site: &mut Deployment) {
+        self.chances.clear();
+        site.mishap_ppm = 0;
+        site.world.ids().into_iter().for_each(|node| mend(site, node));
+    }
+}
+
+pub(super) fn reboot(site: &mut Deployment, node: NodeId) {
+    site.world.crash(node, true);
+    site.follow_masters();
+    site.world.restart(node);
+    site.follow_masters();
+}
+
+fn mend(site: &mut Deployment, node: NodeId) {
+    let host = site.host(node);
+    host.is_isolated = false;
+    host.volumes.iter_mut().for_each(|volume| (volume.is_full, volume.fuse) = (false, None));
+}

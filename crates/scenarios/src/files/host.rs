@@ -1,0 +1,82 @@
+//! One simulated machine's data path and disks.
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_files::{Config, DataNode, DiskJob, HEADER_BYTES, Input, Output, Transfer, file_name};
+use quorate_namespace::{ChunkId, Extent};
+
+use super::volume::SimVolume;
+
+#[derive(Default)]
+pub(super) struct Host {
+    pub(super) config: Config,
+    pub(super) data: Option<DataNode>,
+    /// The generation of the process that `data` belongs to.
+    pub(super) life: u64,
+    pub(super) volumes: Vec<SimVolume>,
+    /// Submitted jobs. Each takes effect when it completes, or partly in a crash.
+    pub(super) jobs: BTreeMap<u64, DiskJob>,
+    pub(super) wake_at: Option<Time>,
+    pub(super) paused_until: Time,
+    pub(super) disks_stalled_until: Time,
+    /// Whether the data path is cut off from all others, while the master is not.
+    pub(super) is_isolated: bool,
+}
+
+impl Host {
+    pub(super) fn new(config: Config, disks: u64) -> Self {
+        Self {
+            config,
+            volumes: (0..disks).map(|_| SimVolume::default()).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Stops each running job at a random point. Most crashes also lose the page cache.
+    pub(super) fn crash(&mut self, random: &mut Random) {
+        (self.data, self.wake_at) = (None, None);
+        for job in std::mem::take(&mut self.jobs).into_values() {
+            let volume = &mut self.volumes[job.disk()];
+            let fuse = volume.fuse;
+            volume.fuse = fuse.or(Some(random.below(7)));
+            job.run(volume);
+            volume.fuse = fuse;
+        }
+        if random.chance_ppm(800_000) {
+            self.volumes.iter_mut().for_each(|volume| volume.lose_power(random));
+        }
+    }
+
+    pub(super) fn has_durably(&self, chunk: ChunkId, length: u32) -> bool {
+        let (name, size) = (file_name(chunk), HEADER_BYTES + u64::from(length));
+        self.volumes.iter().any(|volume| volume.durable_size(&name) >= size)
+    }
+
+    /// The ranges that a freshly started chunkserver cannot read from any one of these disks.
+    pub(super) fn unreadable(&mut self, mut ranges: Vec<Extent>) -> Vec<Extent> {
+        for volume in &mut self.volumes {
+            let fuse = volume.fuse.replace(0);
+            let mut node = DataNode::new(NodeId(1), Config::default(), 1, 0);
+            step_alone(&mut node, volume, Input::Wake);
+            ranges.retain(|range| {
+                !step_alone(&mut node, volume, Input::Read(Transfer(range.chunk.0), vec![*range]))
+            });
+            volume.fuse = fuse;
+        }
+        ranges
+    }
+}
+
+/// Steps a node without a network, and returns whether it delivered data.
+fn step_alone(node: &mut DataNode, volume: &mut SimVolume, input: Input) -> bool {
+    let mut out = Vec::new();
+    node.step(Time::ZERO, input, &mut out);
+    out.into_iter().any(|output| match output {
+        Output::Disk(job) => {
+            let done = job.run(volume);
+            step_alone(node, volume, Input::Disk(done))
+        }
+        other => matches!(other, Output::Data(_, Ok(_))),
+    })
+}

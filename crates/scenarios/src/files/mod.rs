@@ -1,0 +1,37 @@
+//! The file system under all faults: Raft's, and torn, rotten, full, failing and wiped chunk disks.
+//!
+//! | file | what is in it |
+//! | --- | --- |
+//! | `deployment`, `host`, `volume` | masters and data nodes, with their network and disks |
+//! | `clients`, `operation` | the workload |
+//! | `model` | what reads may return |
+//! | `audit` | what the disks must hold |
+//! | `faults`, `run` | fault injection, and the phases of a run |
+//! | `cases` | tests of single behaviours |
+
+mod audit;
+#[cfg(test)]
+mod cases;
+mod clients;
+mod deployment;
+mod faults;
+mod host;
+mod model;
+mod operation;
+mod run;
+mod volume;
+
+use quorate_contracts::Random;
+
+use crate::raft::weather::Weather;
+use crate::script::{self, Script};
+use crate::{Report, RunOptions, Summary};
+
+/// The scenario's name.
+pub const NAME: &str = "files";
+
+/// Runs one seed. Shrinking removes only Raft's faults.
+pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
+    let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
+    script::run(Script::draw(NAME.to_string(), seed, weather), options, run::Run::new)
+}

@@ -1,0 +1,195 @@
+//! The phases of a run: faults, recovery, the loss of one chunkserver under load, and the final checks.
+
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_files::Config;
+use quorate_sim::MessageFault;
+
+use super::audit;
+use super::clients::Clients;
+use super::deployment::{Deployment, quick_config};
+use super::faults::Faults;
+use super::host::Host;
+use crate::raft::STORM;
+use crate::raft::plan::{Deed, Planned, TICK};
+use crate::script::{Keep, Script, Scripted};
+use crate::{Failure, Report, Summary};
+
+/// How long each step of recovery may take.
+const CALM_MAX: Duration = Duration::from_secs(150);
+/// The master whose view of health is checked.
+const OBSERVER: NodeId = NodeId(1);
+/// The chunkserver that fails after recovery.
+const VICTIM: NodeId = NodeId(3);
+
+pub(super) struct Run {
+    script: Script,
+    site: Deployment,
+    clients: Clients,
+    faults: Faults,
+    ticks: u32,
+}
+
+/// Leases are short enough to end at any point of a write during a fault.
+fn draw_config(random: &mut Random) -> Config {
+    Config {
+        chunk_bytes: [30_000, 131_072, 200_000][random.below(3) as usize],
+        piece_bytes: [20_000, 65_536, 100_000][random.below(3) as usize],
+        lease: Duration::from_millis(random.between(600, 4_000)),
+        dead_after: Duration::from_millis(random.between(1_200, 4_000)),
+        ..quick_config()
+    }
+}
+
+impl Run {
+    pub(super) fn new(script: Script, keep: Keep) -> Self {
+        let mut random = Random::new(script.seed).derive("files");
+        let (config, racks) = (draw_config(&mut random), 1 + random.below(3));
+        let chunkservers = script.weather.nodes.min(5 + random.below(2));
+        let hosts = (0..script.weather.nodes).map(|index| {
+            let config = Config { rack: format!("r{}", index % racks), ..config.clone() };
+            Host::new(config, if index < chunkservers { 1 + random.below(2) } else { 0 })
+        });
+        let mut options = script.weather.world(keep.trace);
+        // The ledger's tiny pieces would take too long for a namespace.
+        options.limits.snapshot_piece_bytes *= 16;
+        let mut site = Deployment::new(script.seed, options, hosts.collect());
+        site.mishap_ppm = (random.below(2) * random.below(30_000)) as u32;
+        script.prepare(keep, &mut site.world);
+        let clients = Clients::new(random.derive("clients"), site.world.ids());
+        let faults = Faults::draw(random.derive("faults"), chunkservers);
+        Self { script, site, clients, faults, ticks: 0 }
+    }
+
+    fn run_until(&mut self, end: Time) -> Result<(), Failure> {
+        while self.now() < end {
+            let tick = Time::ZERO + TICK * self.ticks;
+            self.site.run_until(end.min(tick))?;
+            self.clients.hear(&mut self.site)?;
+            if self.now() >= tick {
+                self.tick()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn tick(&mut self) -> Result<(), Failure> {
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(8) {
+            audit::check_durability(&self.site, &self.faults)?;
+        }
+        self.faults.tick(&mut self.site);
+        audit::check_crashed(&mut self.site, &self.faults)?;
+        self.clients.tick(&mut self.site)
+    }
+
+    fn harm(&mut self, deed: &Deed) -> Result<(), Failure> {
+        if let Deed::Stop { node, duration } = *deed {
+            let (end, host) = (self.now() + duration, self.site.host(node));
+            host.paused_until = host.paused_until.max(end);
+        }
+        // `roster` tests changes of the Raft membership.
+        if !matches!(deed, Deed::Members { .. } | Deed::Shrink { .. }) {
+            deed.harm(&mut self.site.world, &self.script.weather)?;
+        }
+        self.site.follow_masters();
+        Ok(())
+    }
+
+    fn wait_for(
+        &mut self,
+        property: &str,
+        check: fn(&mut Self) -> Result<(), String>,
+    ) -> Result<(), Failure> {
+        let end = self.now() + CALM_MAX;
+        while let Err(what) = check(self) {
+            if self.now() >= end {
+                return Err(Failure::liveness(property, what));
+            }
+            self.site.world.restore_refused();
+            self.site.world.ids().into_iter().for_each(|node| self.site.world.restart(node));
+            self.run_until(self.now() + Duration::from_millis(500))?;
+        }
+        Ok(())
+    }
+
+    fn finish_operations(&mut self) -> Result<(), Failure> {
+        self.clients.start_ppm = 0;
+        self.wait_for("every request is answered", |run| {
+            run.clients.are_idle().then_some(()).ok_or("a client still waits".to_owned())
+        })
+    }
+
+    fn recover(&mut self) -> Result<(), Failure> {
+        self.site.world.stop_faults();
+        self.faults.stop(&mut self.site);
+        self.finish_operations()?;
+        self.wait_for("repair and cleanup finish", |run| {
+            run.site.world.ids().into_iter().try_for_each(|node| run.sees_all(node))?;
+            audit::tidiness(&mut run.site, OBSERVER)
+        })
+    }
+
+    /// Whether a master is up to date, and knows that every disk works.
+    fn sees_all(&self, node: NodeId) -> Result<(), String> {
+        let (world, host) = (&self.site.world, &self.site.hosts[&node]);
+        let is_current =
+            world.replica(node).is_some_and(|it| it.applied().index >= world.safety().committed());
+        let is_running =
+            host.paused_until.max(host.disks_stalled_until) + host.config.stale_after < self.now();
+        let health = self.site.health(node).filter(|it| is_current && is_running && !it.loading);
+        let mut disks = health.iter().flat_map(|it| &it.servers).flat_map(|server| &server.disks);
+        let is_well = health.is_some() && disks.all(|disk| !disk.failed && !disk.full);
+        is_well.then_some(()).ok_or(format!("{node} has not recovered"))
+    }
+
+    /// GFS-4: a chunkserver goes silent under load, and no client of the others notices. The leader is spared, because
+    /// a leader that hears no heartbeats ends all leases.
+    fn lose_a_chunkserver(&mut self) -> Result<(), Failure> {
+        let victim = if self.site.world.leader() == Some(VICTIM) { NodeId(2) } else { VICTIM };
+        self.clients.gateways.retain(|node| *node != victim);
+        (self.clients.is_strict, self.clients.start_ppm) = (true, 500_000);
+        self.run_until(self.now() + Duration::from_millis(500))?;
+        self.site.host(victim).is_isolated = true;
+        self.run_until(self.now() + Duration::from_secs(1))?;
+        self.finish_operations()?;
+        self.wait_for("lost replicas are replaced", |run| audit::replication(&run.site, OBSERVER))
+    }
+}
+
+impl Scripted for Run {
+    fn run(&mut self) -> Result<(), Failure> {
+        for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
+            self.run_until(at)?;
+            self.harm(&deed)?;
+        }
+        self.run_until(Time::ZERO + STORM)?;
+        self.recover()?;
+        self.lose_a_chunkserver()?;
+        self.recover()?;
+        self.clients.read_everything();
+        self.finish_operations()
+    }
+
+    fn now(&self) -> Time {
+        self.site.world.now()
+    }
+
+    fn mishaps(&mut self) -> Vec<MessageFault> {
+        self.site.world.network().recorded().to_vec()
+    }
+
+    fn history(&self) -> Option<String> {
+        None
+    }
+
+    fn summary(&self) -> Summary {
+        Summary::of(self.script.seed, &self.site.world)
+    }
+
+    fn report(&self, failure: Failure) -> Report {
+        let Script { name, seed, weather, .. } = &self.script;
+        Report::of(name.clone(), *seed, weather.to_string(), failure, &self.site.world)
+    }
+}
