@@ -84,7 +84,9 @@ impl Files {
         let request = Request::new("GET", path, "GETFILECHECKSUM").with("data", true);
         let mut reply = self.query(request, "/FileChecksum")?;
         let mut field = |pointer| decode(&mut reply, pointer).map_err(Error::Unreachable);
-        Ok((field("/algorithm")?, field("/bytes")?))
+        let (algorithm, padded): (String, String) = (field("/algorithm")?, field("/bytes")?);
+        let length: u16 = decode(&mut reply, "/length").map_err(Error::Unreachable)?;
+        Ok((algorithm, padded.chars().take(2 * usize::from(length)).collect()))
     }
 
     /// Creates a directory and its parents, unless they exist.

@@ -42,7 +42,7 @@ impl Files {
     /// Returns a writer of framed records. Creates the file if necessary.
     pub fn record_writer(&self, path: &str) -> Result<RecordWriter> {
         self.create_if_missing(path)?;
-        let (request, id) = (Request::new("POST", path, "RECORDAPPEND"), RequestId::random()?);
+        let (request, id) = (Request::record_append(path), RequestId::random()?);
         Ok(RecordWriter { files: self.clone(), request, id, number: 0, batch: Vec::new() })
     }
 

@@ -39,6 +39,11 @@ impl Request {
         Self { method, target: format!("/webhdfs/v1/{path}?op={op}"), is_in_doubt: false }
     }
 
+    /// A file remembers the ids of its records. With `remember` the master does too, in case the file is rotated.
+    pub(super) fn record_append(path: &str) -> Self {
+        Self::new("POST", path, "RECORDAPPEND").with("remember", true)
+    }
+
     pub(super) fn with(mut self, name: &str, value: impl Display) -> Self {
         let _ = write!(self.target, "&{name}={}", percent_encoded(&value.to_string()));
         self

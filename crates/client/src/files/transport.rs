@@ -15,6 +15,8 @@ use super::request::{Request, RequestId, percent_encoded};
 use crate::tls::{Tls, is_distrust};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
+/// Servers close idle connections, which would look like a failure and leave a change in doubt.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 /// A body up to this size is sent in one write with the head.
 const INLINE_BYTES_MAX: usize = 32 << 10;
@@ -71,8 +73,8 @@ struct Shared {
 struct Pool {
     /// The server that gets all requests until it fails.
     current: usize,
-    /// Connections to the current server.
-    idle: Vec<Connection>,
+    /// Connections to the current server, each with the time of its last use.
+    idle: Vec<(Connection, Instant)>,
     ids: Vec<RequestId>,
     has_had_reply: bool,
 }
@@ -237,7 +239,7 @@ impl Files {
     pub(super) fn release(&self, response: Response) {
         let mut pool = self.pool();
         if response.server() == pool.current && pool.idle.len() < IDLE_CONNECTIONS_MAX {
-            pool.idle.extend(response.into_idle());
+            pool.idle.extend(response.into_idle().map(|idle| (idle, Instant::now())));
         }
     }
 
@@ -258,7 +260,9 @@ impl Files {
     fn connection(&self) -> (usize, io::Result<Connection>) {
         let (server, idle) = {
             let mut pool = self.pool();
-            (pool.current, pool.idle.pop())
+            let oldest = pool.idle.partition_point(|(_, used)| used.elapsed() > IDLE_TIME_MAX);
+            pool.idle.drain(..oldest);
+            (pool.current, pool.idle.pop().map(|(idle, _)| idle))
         };
         (server, idle.map_or_else(|| self.dial(server, self.options().timeout / 2), Ok))
     }

@@ -73,7 +73,7 @@ impl Files {
                 "a record must have 1 to {APPEND_BYTES_MAX} bytes"
             )));
         }
-        let send = || self.change(Request::new("POST", path, "RECORDAPPEND"), record);
+        let send = || self.change(Request::record_append(path), record);
         let mut reply = match send() {
             Err(error) if error.is_not_found() => {
                 self.create_if_missing(path).and_then(|()| send())
@@ -86,7 +86,7 @@ impl Files {
     /// Like [`Files::append_record`], under the caller's own id, so that another process can repeat the call. The file
     /// must exist. `writer` must be unique in the cluster and not 0, and `sequence` must rise from 1.
     ///
-    /// If this or a later sequence number of the writer has been appended already, nothing is added.
+    /// If this or a later sequence number of the writer has been appended to this file, nothing is added.
     pub fn append_record_as(
         &self,
         path: &str,
