@@ -6,6 +6,7 @@ use quorate_client::files::{Error, Files, Options};
 use quorate_client::is_distrust;
 
 use crate::admin;
+use crate::cluster::ClusterFile;
 use crate::failure::{Failure, Kind};
 use crate::servers::{host_and_port, listed_address, next_step};
 
@@ -30,11 +31,18 @@ pub(crate) fn client(
 }
 
 fn default_servers() -> Result<Vec<String>, Failure> {
-    let list = variable(SERVERS).unwrap_or_else(|| USUAL.to_owned());
+    let list = variable(SERVERS).or_else(local_cluster).unwrap_or_else(|| USUAL.to_owned());
     list.split(',').map(listed_address).collect::<Result<_, _>>().map_err(|cause| {
         let help = format!("set {SERVERS} to the WebHDFS ports, such as {USUAL}");
         Failure::new(Kind::Usage, format!("use {SERVERS}={list}"), cause, help)
     })
+}
+
+/// The ports of a `quorate up` in the current directory. They move if another program has the usual ones.
+fn local_cluster() -> Option<String> {
+    let nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
+    let ports = nodes.iter().map(|node| Some(node.webhdfs?.to_string()));
+    Some(ports.collect::<Option<Vec<_>>>()?.join(","))
 }
 
 fn variable(name: &str) -> Option<String> {
