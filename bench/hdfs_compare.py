@@ -1,0 +1,237 @@
+"""`bench/compare hdfs`: three Quorate nodes against Apache HDFS and SeaweedFS, in turn.
+
+--rows chooses among ROWS below. Results are saved after each row, and rows that are not chosen keep their saved results.
+The row `huge` needs disk space for 30 times --file-mib. HADOOP_LIB and WEED_BIN name rivals that are installed already.
+"""
+
+import argparse
+import contextlib
+import itertools
+import json
+import math
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import hdfs_report
+from hdfs_systems import HADOOP_LIB, MIB, WebHdfs, hdfs, install, memory_mib, quorate, run, seaweedfs
+from redis_compare import Results, finish
+
+Options = argparse.Namespace
+BLOCK = os.urandom(MIB)
+CHUNK_MIB = 64
+# The files that are created to measure each point of the plot.
+SAMPLE = 1000
+
+
+@contextlib.contextmanager
+def local_file(options: Options, size: int) -> Iterator[str]:
+    with tempfile.NamedTemporaryFile(dir=options.dir, buffering=0) as file:
+        file.writelines(BLOCK[: size - at] for at in range(0, size, MIB))
+        os.fsync(file.fileno())
+        yield file.name
+
+
+def put(servers: WebHdfs, source: str, path: str) -> float:
+    location = servers.call("PUT", servers.url(path, "CREATE&noredirect=true"))["Location"]
+    return float(run("curl", "-sSf", "-w", "%{time_total}", "-T", source, location))
+
+
+def bulk(servers: WebHdfs, source: str, path: str) -> Results:
+    size, before = os.path.getsize(source), sum(servers.cpu_seconds())
+    writing = put(servers, source, path)
+    # HDFS leaves its data in the page cache. Writing that back must not slow down the next measurement.
+    os.sync()
+    length, reading = run("curl", "-sSfL", "-o", os.devnull, "-w", "%{size_download} %{time_total}", servers.url(path, "OPEN")).split()
+    assert int(length) == size, f"{length} of {size} bytes came back"
+    return {"put": size / 1e6 / writing, "get": size / 1e6 / float(reading), "cpu": (sum(servers.cpu_seconds()) - before) * (1 << 30) / size}
+
+
+def plain_copies(folder: str, mib: int, mib_per_second: float = math.inf) -> float:
+    """Writes three new files at once, syncs them, and returns the seconds."""
+    began = time.monotonic()
+
+    def copy(_: int) -> None:
+        with tempfile.NamedTemporaryFile(dir=folder, buffering=0, delete=False) as file:
+            for written in range(1, mib + 1):
+                file.write(BLOCK)
+                if written % CHUNK_MIB == 0 or written == mib:
+                    os.fdatasync(file.fileno())
+                    time.sleep(max(began + written / mib_per_second - time.monotonic(), 0))
+
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(copy, range(3)))
+    return time.monotonic() - began
+
+
+def speeds(servers: WebHdfs, source: str, warm_up: int) -> Results:
+    seen = {"idle": sum(map(memory_mib, servers.pids))}
+    bulk(servers, source, "/warm-up")
+    seen |= bulk(servers, source, "/large")
+    for verb, clients in (("stat", 64), ("mkdirs", 64), ("create", 16)):
+        servers.load(verb, clients, f"{warm_up}s")
+        seen[verb] = servers.load(verb, clients, f"{servers.options.seconds}s")["ops/s"]
+    return seen
+
+
+def speed(options: Options) -> Results:
+    seen: Results = {}
+    with local_file(options, options.file_mib * MIB) as source:
+        for name, system, warm_up in (("quorate", quorate(options), 1), ("hdfs", hdfs(options), 2 * options.seconds)):
+            with system as servers:
+                seen |= {f"{name} {figure}": value for figure, value in speeds(servers, source, warm_up).items()}
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+        seen["plain put"] = options.file_mib * MIB / 1e6 / plain_copies(folder, options.file_mib)
+    with local_file(options, 1024) as source, seaweedfs(options) as filer:
+        # A new filer fails its first concurrent requests.
+        upload = ["curl", "-sS", "--parallel", "--parallel-immediate", "--parallel-max", 16, "-H", "Expect:", "-T", source]
+        run(*upload, f"{filer}/warm-up/[1-500]")
+        began = time.monotonic()
+        created = run(*upload, f"{filer}/[1-{options.seconds}]/[1-1000]").count('"size":1024')
+        seen["seaweedfs create"] = created / (time.monotonic() - began)
+    return seen
+
+
+@contextlib.contextmanager
+def repeating(work: Callable[[int], object]) -> Iterator[list[float]]:
+    """Repeats `work` in the background. Yields the durations, which are complete after the block."""
+    stop, durations = threading.Event(), list[float]()
+
+    def repeat() -> None:
+        while not stop.is_set():
+            began = time.monotonic()
+            work(len(durations))
+            durations.append(time.monotonic() - began)
+
+    with ThreadPoolExecutor(1) as pool:
+        repeated = pool.submit(repeat)
+        try:
+            yield durations
+        finally:
+            stop.set()
+        repeated.result()
+
+
+def failover(options: Options) -> Results:
+    """The clients use another node and never retry, so any error fails the row."""
+    with (
+        quorate(options) as servers,
+        repeating(lambda i: servers.call("PUT", servers.url(f"/directories/{i}", "MKDIRS", 1))) as mkdirs,
+        repeating(lambda i: servers.call("PUT", servers.url(f"/files/{i}", "CREATE&data=true", 1), BLOCK[:1024])) as creates,
+    ):
+        time.sleep(2)
+        os.kill(servers.pids[0], signal.SIGKILL)
+        time.sleep(3)
+    return {"mkdirs": 1000 * max(mkdirs), "create": 1000 * max(creates)}
+
+
+def coordination(options: Options) -> Results:
+    mib = min(options.file_mib, 4 * CHUNK_MIB)
+    with quorate(options) as servers, local_file(options, mib * MIB) as source:
+
+        def elections() -> int:
+            return sum(log.read_text().count("became leader") for log in Path(servers.folder).glob("n*/node.log"))
+
+        def p99_ms() -> float:
+            return float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])
+
+        seen, before = {"alone": p99_ms()}, elections()
+        with repeating(lambda i: put(servers, source, f"/{i}")) as uploads:
+            seen["beside"] = p99_ms()
+        rate = mib / statistics.mean(uploads)
+        seen |= {"elections": elections() - before, "bulk": rate * MIB / 1e6}
+    with local_file(options, MIB) as name, open(name, "r+b") as log, tempfile.TemporaryDirectory(dir=options.dir) as folder:
+
+        def sync(i: int) -> None:
+            os.pwrite(log.fileno(), BLOCK[:4096], i * 4096 % MIB)
+            os.fdatasync(log.fileno())
+
+        with repeating(sync) as syncs:
+            plain_copies(folder, math.ceil(rate * options.seconds), rate)
+    return seen | {"plain": 1000 * statistics.quantiles(syncs, n=100)[-1], "plain waits": 1000 * p99_wait(syncs)}
+
+
+def p99_wait(syncs: list[float]) -> float:
+    """If a write arrives each millisecond, it waits for the running sync and for the next one. A slow sync delays many writes."""
+    waits, arrival = [], 0.0
+    for start, end in itertools.pairwise(itertools.accumulate(syncs)):
+        while arrival < start:
+            waits.append(end - arrival)
+            arrival += 0.001
+    return statistics.quantiles(waits, n=100)[-1]
+
+
+def growth(options: Options) -> Results:
+    seen, files = Results(), 0
+    with quorate(options) as servers:
+        for size in (10**power for power in range(3, len(str(options.entries)))):
+            servers.load("create", 64, size - files)
+            seen |= {"files": float(size), "resident": servers.resident_mib()}
+            for verb, count in (("stat", 2000 * options.seconds), ("open", 2000 * options.seconds), ("create", SAMPLE)):
+                seen[f"{verb} {size}"] = statistics.median(servers.load(verb, 16, count)["cpu_us"] for _ in range(3))
+            files = size + 3 * SAMPLE
+    return seen
+
+
+def namenode(options: Options) -> Results:
+    # The retry cache would hold every create for ten minutes.
+    with hdfs(options, "dfs.namenode.enable.retrycache=false") as servers:
+        java = ["java", "-DHADOOP_USER_NAME=root", "-cp", f"{servers.folder}/conf:{HADOOP_LIB}/*"]
+        run(*java, Path(__file__).with_name("EmptyFiles.java"), options.entries)
+        return {"files": options.entries, "resident": memory_mib(servers.pids[0])}
+
+
+def huge(options: Options) -> Results:
+    """Streams one file in and out, in a single request each, and compares every byte."""
+    mib = 10 * options.file_mib
+
+    def blocks() -> Iterator[bytes]:
+        return (i.to_bytes(8) + BLOCK[8:] for i in range(mib))
+
+    with quorate(options) as servers:
+        fs = [options.quorate, "fs", "--servers", servers.addresses[0]]
+        with subprocess.Popen([*fs, "put", "-", "/huge"], stdin=subprocess.PIPE, stdout=sys.stderr) as writer:
+            assert writer.stdin
+            writer.stdin.writelines(blocks())
+            client = memory_mib(writer.pid, "VmHWM")
+        with subprocess.Popen([*fs, "cat", "/huge"], stdout=subprocess.PIPE) as reader:
+            assert reader.stdout
+            assert all(reader.stdout.read(MIB) == block for block in itertools.chain(blocks(), [b""])), "other bytes came back"
+        return {"gib": mib / 1024, "client": client, "node": max(memory_mib(pid, "VmHWM") for pid in servers.pids)}
+
+
+REPEATED = (speed, failover, coordination)
+ROWS = {row.__name__: row for row in (*REPEATED, growth, namenode, huge)}
+
+
+def compare(options: Options) -> None:
+    chosen = options.rows.split(",") if options.rows else list(ROWS)
+    if unknown := set(chosen) - set(ROWS):
+        sys.exit(f"compare: no row {min(unknown)}; there are: {', '.join(ROWS)}")
+    versions, saved, failed = install(options), Path(options.out, "hdfs.json"), []
+    saved.parent.mkdir(parents=True, exist_ok=True)
+    rows = json.loads(saved.read_text()) if saved.exists() else {}
+    for name in chosen:
+        try:
+            rows[name] = [ROWS[name](options) for _ in range(options.rounds if ROWS[name] in REPEATED else 1)]
+        except (AssertionError, OSError, RuntimeError, SystemExit):
+            traceback.print_exc()
+            failed.append(name)
+            rows.pop(name, None)
+        print(time.strftime("%T"), name, rows.get(name, "failed"), file=sys.stderr)
+        saved.write_text(json.dumps(rows, indent=1) + "\n")
+        saved.with_suffix(".md").write_text(hdfs_report.page(rows, versions, options))
+        if "growth" in rows:
+            saved.with_suffix(".svg").write_text(hdfs_report.plot(rows["growth"][0]))
+    print(saved.with_suffix(".md").read_text())
+    if failed:
+        sys.exit(f"compare: these rows failed: {', '.join(failed)}")
