@@ -1,10 +1,15 @@
 //! Writes a task's part of the job's output as lines, into the attempt's own folder.
 
+use std::fs::File;
+use std::io::{Read, Seek, Write};
+
 use crate::context::Context;
 use crate::error::{Doing, Result};
-use crate::job::{Compression, Job};
-use crate::record::{BATCH_BYTES, Sink};
+use crate::job::{Compression, Job, Step};
+use crate::record::Sink;
 use crate::storage::NewFile;
+
+const WRITE_BYTES: usize = 256 << 10;
 
 pub(crate) fn part_name(job: &Job, task: u32) -> String {
     format!("part-{task:05}{}", job.output.compression.map_or("", Compression::suffix))
@@ -15,27 +20,59 @@ pub(crate) struct Part<'a> {
     path: String,
     /// Created by the first write.
     file: Option<Box<dyn NewFile>>,
+    /// Collects the output of user code, which may pause for longer than the file system keeps an upload open.
+    spool: Option<File>,
     batch: Vec<u8>,
     records: u64,
 }
 
 impl<'a> Part<'a> {
-    pub(crate) fn new(context: &'a Context<'a>) -> Self {
+    pub(crate) fn new(context: &'a Context<'a>, writer: &Step) -> Result<Self> {
         let name = part_name(context.job, context.order.assignment.id.task);
         let path = format!("{}/{name}", context.output_folder());
-        Self { context, path, file: None, batch: Vec::new(), records: 0 }
+        let spool = match writer {
+            Step::Builtin(_) => None,
+            _ => Some(File::create_new(context.spill_path()).doing("buffer", &path)?),
+        };
+        Ok(Self { context, path, file: None, spool, batch: Vec::new(), records: 0 })
     }
 
     /// Makes the file durable, and returns the number of its records.
     pub(crate) fn finish(mut self) -> Result<u64> {
         if self.records > 0 || !self.context.job.output.is_lazy {
             self.flush()?;
+            self.upload_spool()?;
         }
         self.file.map_or(Ok(()), NewFile::finish).doing("write", &self.path)?;
         Ok(self.records)
     }
 
+    fn upload_spool(&mut self) -> Result<()> {
+        let Some(mut spool) = self.spool.take() else { return Ok(()) };
+        spool.rewind().doing("buffer", &self.path)?;
+        loop {
+            let count = (&spool)
+                .take(WRITE_BYTES as u64)
+                .read_to_end(&mut self.batch)
+                .doing("buffer", &self.path)?;
+            self.flush()?;
+            if count == 0 {
+                return spool.set_len(0).doing("buffer", &self.path);
+            }
+        }
+    }
+
     fn flush(&mut self) -> Result<()> {
+        match &mut self.spool {
+            Some(spool) => spool.write_all(&self.batch).doing("buffer", &self.path)?,
+            None => self.upload()?,
+        }
+        self.context.progress.touch();
+        self.batch.clear();
+        Ok(())
+    }
+
+    fn upload(&mut self) -> Result<()> {
         let file = self.file.take().map_or_else(|| self.create(), Ok)?;
         self.file.insert(file).write_all(&self.batch).doing("write", &self.path)?;
         self.context.count_in(
@@ -43,8 +80,6 @@ impl<'a> Part<'a> {
             "Bytes Written",
             self.batch.len() as i64,
         );
-        self.context.progress.touch();
-        self.batch.clear();
         Ok(())
     }
 
@@ -74,6 +109,6 @@ impl Sink for Part<'_> {
         self.batch.extend_from_slice(value);
         self.batch.push(b'\n');
         self.records += 1;
-        if self.batch.len() >= 4 * BATCH_BYTES { self.flush() } else { Ok(()) }
+        if self.batch.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }
 }

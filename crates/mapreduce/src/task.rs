@@ -54,7 +54,7 @@ fn map(context: &Context<'_>) -> Result<Vec<u64>> {
     let work = Work { context, step: &context.job.mapper, role: Role::Mapper, open: &open };
     context.count_in("File Input Format Counters", "Bytes Read", split.length().cast_signed());
     if context.order.assignment.reduces == 0 {
-        let mut part = Part::new(context);
+        let mut part = Part::new(context, work.step)?;
         work.run(&mut part)?;
         context.count("Map output records", part.finish()?);
         return Ok(Vec::new());
@@ -76,7 +76,7 @@ fn reduce(context: &Context<'_>) -> Result<()> {
         context.progress.begin(runs.iter().map(Run::length).sum());
         Ok(sort::restored(context.job, Box::new(Merge::open(&runs, &context.progress)?)))
     };
-    let mut part = Part::new(context);
+    let mut part = Part::new(context, &context.job.reducer)?;
     // Hadoop drops what a reducer without input prints, and many scripts rely on that.
     if !runs.is_empty() {
         Work { context, step: &context.job.reducer, role: Role::Reducer, open: &open }

@@ -75,6 +75,18 @@ fn a_mapper_may_stop_reading() {
     assert_eq!((ran.text().as_str(), ran.counter("Map input records")), ("a\t\n", 1000));
 }
 
+#[test]
+fn no_upload_waits_for_a_slow_command() {
+    let text = format!("k\t{}\n", "a".repeat(999)).repeat(1000);
+    let mapper = "sh -c 'cat; test ! -e ${mapreduce_task_output_dir#file:}'";
+    assert!(
+        Folder::with_input(&text)
+            .run(streaming(&format!("-reducer NONE -mapper {mapper:?}")))
+            .text()
+            == text
+    );
+}
+
 /// MR-8
 #[test]
 fn stderr_carries_counters_and_the_log() {
