@@ -9,8 +9,8 @@ use crate::machine::Job;
 
 /// A younger process gives no usable estimate.
 const AGE_MIN_MS: u64 = 1_000;
-/// A process without progress for this long is expected to stall for as long again.
-const STALL_MS: u64 = 6_000;
+/// A process has stalled if it makes no progress for three times the mean time of a task, within these bounds.
+const STALL_MS: (u64, u64) = (2_000, 6_000);
 /// A straggler takes at least this many times as long as the typical task.
 const SLOWNESS: u64 = 2;
 /// Attempts of one task that run at once.
@@ -22,10 +22,11 @@ struct Estimate {
     total_ms: u64,
 }
 
-fn estimate(Pace { progress, ran_ms, stalled_ms }: Pace) -> Option<Estimate> {
+/// A stalled process is expected to stall for as long again.
+fn estimate(Pace { progress, ran_ms, stalled_ms }: Pace, stall_ms: u64) -> Option<Estimate> {
     let at_this_rate =
         (progress > 0.0).then(|| (ran_ms as f64 * (1.0 - progress) / progress) as u64);
-    let left_ms = at_this_rate.max((stalled_ms >= STALL_MS).then_some(stalled_ms))?;
+    let left_ms = at_this_rate.max((stalled_ms >= stall_ms).then_some(stalled_ms))?;
     (ran_ms >= AGE_MIN_MS).then_some(Estimate { left_ms, total_ms: ran_ms.saturating_add(left_ms) })
 }
 
@@ -34,13 +35,17 @@ pub(super) fn stragglers(job: &Job, kind: Kind, workers: &Workers) -> Vec<u32> {
     if !job.policy(kind).backups {
         return Vec::new();
     }
+    let phase = job.phase(kind);
+    let mean_ms = phase.won_ms.checked_div(phase.won.into()).unwrap_or(u64::MAX);
+    let stall_ms = mean_ms.saturating_mul(3).clamp(STALL_MS.0, STALL_MS.1);
     // A task has no estimate until all its attempts have one.
-    let best = |task| job.runs(kind, task).map(|run| estimate(workers.pace(run)?)).min().flatten();
+    let best = |task| {
+        job.runs(kind, task).map(|run| estimate(workers.pace(run)?, stall_ms)).min().flatten()
+    };
     let mut tasks: Vec<_> =
         job.undecided(kind).filter_map(|task| Some((best(task)?, task))).collect();
-    let phase = job.phase(kind);
     let totals = tasks.iter().map(|(estimate, _)| estimate.total_ms).collect();
-    let typical = median(totals, phase.won.into(), phase.won_ms);
+    let typical = median(totals, phase.won, mean_ms);
     tasks.retain(|(estimate, task)| {
         estimate.left_ms > typical.max(AGE_MIN_MS)
             && estimate.total_ms / SLOWNESS > typical
@@ -51,9 +56,9 @@ pub(super) fn stragglers(job: &Job, kind: Kind, workers: &Workers) -> Vec<u32> {
 }
 
 /// The median time of a task. Each finished task counts with the mean of them all.
-fn median(mut running: Vec<u64>, won: u64, won_ms: u64) -> u64 {
+fn median(mut running: Vec<u64>, won: u32, mean_ms: u64) -> u64 {
     let weight = (won as usize).min(running.len() + 1);
-    running.extend(std::iter::repeat_n(won_ms / won.max(1), weight));
+    running.extend(std::iter::repeat_n(mean_ms, weight));
     running.sort_unstable();
     running.get(running.len().saturating_sub(1) / 2).copied().unwrap_or(0)
 }
