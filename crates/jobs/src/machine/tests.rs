@@ -197,3 +197,18 @@ fn a_snapshot_holds_the_state_at_its_start_whatever_the_commands() {
         assert!(Jobs::restore(&mut &bytes[..cut]).is_err(), "seed {seed}");
     }
 }
+
+/// The snapshot was taken after these commands, which include every kind.
+#[test]
+fn the_commands_and_the_snapshot_of_format_1_are_read() {
+    let mut replayed = Jobs::default();
+    for (at, json) in (1u64..).zip(include_str!("../../formats/1/commands.jsonl").lines()) {
+        let command = [&[1][..], &at.to_be_bytes(), json.as_bytes()].concat();
+        replayed.apply(LogIndex(at), &command, &mut Vec::new());
+    }
+    let maps = "failed, failed, stopped, output lost, output lost, won";
+    assert_eq!(replayed.states(), format!("committing: {maps}, failed, lost, won, running"));
+    let restored = Jobs::restore(&mut &include_bytes!("../../formats/1/snapshot")[..]).unwrap();
+    assert!(restored.all().eq(replayed.all()) && restored.totals == replayed.totals);
+    assert_eq!(restored.job(2).unwrap().state, JobState::Killed);
+}
