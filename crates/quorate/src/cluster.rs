@@ -136,7 +136,9 @@ fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = &mut config.services.jobs;
     jobs.slots.get_or_insert(cores.div_ceil(nodes) as u32);
-    jobs.hidden.extend((1..=nodes as u64).map(|id| node_directory(directory, id)));
+    for disk in config.services.files.directories.iter().map(PathBuf::as_path).chain([directory]) {
+        jobs.hidden.extend((1..=nodes as u64).map(|id| node_directory(disk, id)));
+    }
     jobs.hidden.extend(config.source.clone());
 }
 
