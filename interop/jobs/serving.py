@@ -1,0 +1,127 @@
+"""The job service's limits, the confinement of its tasks, and the access rules of its API.
+
+    serving.py --quorate BINARY
+"""
+
+import argparse
+import hashlib
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+from job_cluster import JobNodes, Record, namespaces, wait_until
+
+# The test gives this address to its own network namespace, so that it can be a client that is not on loopback.
+OWN_ADDRESS = "192.0.2.1"
+
+
+def submit(nodes: JobNodes, script: str, *more: str) -> int:
+    return nodes.submit("--mapper", nodes.script(script), "--reduces", "0", "--input", "/in", "--attempts", "1", *more)
+
+
+def unused_service(nodes: JobNodes) -> None:
+    assert nodes.get("/jobs") == []
+    assert "jobs" not in [group["name"] for group in nodes.get("/status")["groups"]]
+    assert "jobs\n" not in [thread.read_text() for thread in Path(f"/proc/{nodes.pid(1)}").glob("task/*/comm")]
+
+
+def confinement(nodes: JobNodes) -> None:
+    identity = Path(nodes.directory(1)) / "identity.json"
+    assert identity.exists()
+    (Path(nodes.dir) / "link").symlink_to(identity)
+    allowed = [
+        f"cat {nodes.dir}/n1.log", "mkdir a && touch b && mv b a && chmod 500 a", "rm $(mktemp -p /tmp)",
+        "[ $(nice) -ge 10 ]", "[ $(cat /proc/self/oom_score_adj) = 1000 ]", "grep 'CapEff:.0*$' /proc/self/status",
+    ]
+    refused = [
+        f"cat {identity}", f"cat {nodes.dir}/link", f"cat {nodes.config(1)}", f"cat {nodes.dir}/secret",
+        f"echo >> {identity}", f"touch {nodes.dir}/new", "printenv NODE_ONLY",
+    ]
+    script = "".join(f"if ({probe}) >/dev/null; then echo yes; else echo no; fi\n" for probe in allowed + refused)
+    answers = nodes.parts(nodes.wait(submit(nodes, script)))[0].split()
+    done = [probe for probe, answer in zip(allowed + refused, answers, strict=True) if answer == b"yes"]
+    assert done == allowed, done
+
+
+def limits(nodes: JobNodes) -> None:
+    for script, more, cause in (
+        ("dd if=/dev/zero bs=150M count=1 | sleep 600", [], "`task_memory_bytes` of `[jobs]` allows 128 MiB"),
+        ("head -c 9M /dev/zero > large; sleep 600", [], "`task_disk_bytes` of `[jobs]` allows 8 MiB"),
+        ("sleep 600", ["--timeout", "1"], "no progress for 1s"),
+    ):
+        failure = nodes.wait(submit(nodes, script, *more), "failed")["cause"]["failure"]
+        assert cause in failure["message"], failure
+
+
+def log_and_kill(nodes: JobNodes) -> None:
+    job = submit(nodes, "seq 100000 >&2; sleep 600 & sleep 600")
+    log = f"/jobs/{job}/logs/{job}-map-0.0"
+    wait_until("the log of a running task on another node", lambda: nodes.request("GET", log)[1].endswith(b"\n100000\n"), 60)
+    assert b"quorate_jobs_running 1" in nodes.request("GET", "/metrics")[1]
+    assert nodes.request("POST", f"/jobs/{job}/kill")[0] == 200
+    nodes.wait(job, "killed")
+    nodes.wait_clean()
+    assert len(nodes.request("GET", log)[1]) == 256 << 10
+    assert nodes.names("/out") == ["1"]
+
+
+def bad_requests(nodes: JobNodes) -> None:
+    spec = {"token": "t", "user": "u", "output": "/o", "reduces": 10**6}
+    for method, path, body, status, cause in (
+        ("POST", "/jobs", b"{", 400, "not a job"),
+        ("POST", "/jobs", json.dumps(spec).encode(), 400, "number of reduces"),
+        ("POST", "/jobs", bytes((2 << 20) + 1), 413, "fewer splits"),
+        ("POST", "/jobs/1/kill", b"", 409, "too late"),
+        ("GET", "/jobs/99", b"", 404, "does not exist"),
+        ("GET", "/jobs/1?wait=1", b"", 400, "wait_ms"),
+        ("GET", "/jobs/1/logs/stderr", b"", 400, "not the name of an attempt"),
+        ("GET", "/jobs/1/logs/1-map-7.0", b"", 404, "no attempt"),
+    ):
+        reply = nodes.request(method, path, body)
+        assert reply[0] == status and cause in json.loads(reply[1])["error"], (path, reply)
+
+
+def access(nodes: JobNodes) -> None:
+    assert nodes.request("POST", "/jobs", b"{}", Origin=f"http://{nodes.admin(nodes.entry)}")[0] == 403
+    subprocess.run(["ip", "address", "add", OWN_ADDRESS, "dev", "lo"], check=True)
+    for method, path in (("POST", "/jobs"), ("POST", "/jobs/1/kill"), ("GET", "/jobs/1/logs/1-map-0.0")):
+        assert nodes.request(method, path, host=OWN_ADDRESS)[0] == 403, path
+    status = json.loads(nodes.request("GET", "/jobs/2", host=OWN_ADDRESS)[1])
+    assert (status["state"], status["output"], status["cause"]) == ("failed", "", None), status
+
+
+def roles(nodes: JobNodes) -> None:
+    (Path(nodes.dir) / "tokens").write_text("".join(f"{it} {it} {hashlib.sha256(it.encode()).hexdigest()}\n" for it in ("admin", "viewer")))
+    with open(nodes.config(nodes.entry), "a") as config:
+        config.write('[admin_access]\ntokens = "tokens"\n')
+    nodes.stop(nodes.entry)
+    nodes.start_all([nodes.entry])
+    for method, path in (("POST", "/jobs"), ("GET", "/jobs/1/logs/malformed")):
+        assert nodes.request(method, path)[0] == 401
+        assert nodes.request(method, path, Authorization="Bearer viewer")[0] == 403
+        assert nodes.request(method, path, host=OWN_ADDRESS, Authorization="Bearer admin")[0] == 400
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--quorate", required=True)
+    args = parser.parse_args()
+    namespaces.enter()
+    record = Record()
+    with JobNodes(args.quorate, [1, 0], f"task_memory_bytes = {128 << 20}\ntask_disk_bytes = {8 << 20}") as nodes:
+        (Path(nodes.dir) / "secret").write_text("a secret that the members of this test share")
+        for i in nodes.ids:
+            config, admin = Path(nodes.config(i)), nodes.admin(i)
+            config.write_text('member_secret_file = "secret"\n' + config.read_text().replace(admin, admin.replace("127.0.0.1", "0.0.0.0")))
+            nodes.environments[i] = {"NODE_ONLY": "1"}
+        nodes.start_all()
+        nodes.wait_healthy()
+        nodes.client().put("/in", b"line\n")
+        for case in (unused_service, confinement, limits, log_and_kill, bad_requests, access, roles):
+            record.case(case.__name__.replace("_", " "), case, nodes)
+    return int(record.close())
+
+
+if __name__ == "__main__":
+    sys.exit(main())
