@@ -19,7 +19,7 @@ const RANKED_MAX: usize = 5000;
 const SHOWN_MAX: usize = 50;
 
 fn main() -> io::Result<()> {
-    let (listener, mut site, mut clients) = (system::listener(), Site::default(), Vec::new());
+    let (listener, mut site, mut clients) = (system::listener(3), Site::default(), Vec::new());
     loop {
         let mut fds: Vec<PollFd> = clients.iter().map(Client::interest).collect();
         fds.push(PollFd::new(listener.as_raw_fd(), true, false));
@@ -30,7 +30,7 @@ fn main() -> io::Result<()> {
             ready.next() == Some(false) || client.serve(&mut site).is_err_and(is_waiting)
         });
         if ready.next() == Some(true)
-            && let Ok(socket) = system::accept_from(listener.as_raw_fd())
+            && let Ok((socket, _)) = listener.accept()
             && clients.len() < CLIENTS_MAX
         {
             socket.set_nonblocking(true)?;
@@ -201,7 +201,7 @@ struct Upstream(TcpStream);
 impl Upstream {
     fn connect() -> io::Result<BufReader<Self>> {
         await_readable(UPSTREAM)?;
-        system::accept_from(UPSTREAM).map(Self).map(BufReader::new)
+        Ok(BufReader::new(Self(system::listener(UPSTREAM).accept()?.0)))
     }
 }
 

@@ -58,7 +58,7 @@ impl Room {
 }
 
 fn main() -> io::Result<()> {
-    let (listener, mut room) = (system::listener(), Room::default());
+    let (listener, mut room) = (system::listener(3), Room::default());
     listener.set_nonblocking(true)?;
     println!("the chat room is open");
     loop {
@@ -73,7 +73,7 @@ fn main() -> io::Result<()> {
         }
         room.flush();
         if fds.last().is_some_and(PollFd::is_ready)
-            && let Ok(socket) = system::accept_from(listener.as_raw_fd())
+            && let Ok((socket, _)) = listener.accept()
             && room.clients.len() < CLIENTS_MAX
         {
             socket.set_nonblocking(true)?;

@@ -66,13 +66,19 @@ impl From<wasmtime::Error> for Failure {
     }
 }
 
-/// The innermost functions on the stack. Their names come from the module, so they are shortened and escaped.
+/// The innermost functions on the stack, without those that only report a panic.
+/// Their names come from the module, so they are shortened and escaped.
 fn functions(backtrace: &WasmBacktrace) -> String {
     let names = backtrace.frames().iter().map(|frame| match frame.func_name() {
-        Some(name) => name.escape_debug().take(80).collect(),
+        Some(name) => {
+            format!("{:#}", rustc_demangle::demangle(name)).escape_debug().take(80).collect()
+        }
         None => format!("function {}", frame.func_index()),
     });
     let mut names: Vec<String> = names.collect();
+    let is_runtime = |name: &String| name == "abort" || name.starts_with("core::panicking::panic");
+    let reporting = names.iter().rposition(is_runtime).map_or(0, |last| last + 1);
+    names.drain(..reporting.min(names.len().saturating_sub(1)));
     names.dedup();
     names.truncate(4);
     format!(", in {}", names.join(" < "))

@@ -13,6 +13,8 @@ const PATH_BYTES_MAX: usize = 4096;
 const ENTRY_BYTES: u64 = 512;
 
 type Entries = BTreeMap<Vec<u8>, u64>;
+/// The cookie, name and inode of an entry.
+type Listed<'a> = (u64, &'a [u8], u64);
 
 #[derive(Default)]
 pub(crate) struct Inode {
@@ -92,7 +94,7 @@ impl Files {
 
     /// The entries of a directory with their cookies, in ascending order. A cookie depends only on the name, so a guest
     /// can remove entries while it reads the directory.
-    pub(crate) fn list(&self, id: u64) -> Result<Vec<(u64, &[u8], u64)>, Errno> {
+    pub(crate) fn list(&self, id: u64) -> Result<Vec<Listed<'_>>, Errno> {
         let cookie = |name| (xxhash_rust::xxh3::xxh3_64(name) >> 1).max(3);
         let mut list = vec![(1, &b"."[..], id), (2, b"..", self.get(id)?.parent)];
         list.extend(

@@ -6,6 +6,11 @@ use quorate_kernel::CALLS;
 use crate::harness::Treatment::Undisturbed;
 use crate::harness::{compile, module, run};
 
+const RUST_PANIC: &str = r#"
+    (func $abort unreachable)
+    (func $_ZN4core9panicking9panic_fmtE (call $abort))
+    (func $_ZN4chat4main17h0123456789abcdefE (export "_start") (call $_ZN4core9panicking9panic_fmtE))"#;
+
 fn main_of(code: &str) -> String {
     module(&format!(r#"(func $main (export "_start") {code})"#))
 }
@@ -14,6 +19,7 @@ fn main_of(code: &str) -> String {
 fn each_failure_has_its_message() {
     for (text, expected) in [
         (main_of("unreachable"), "the guest crashed: it aborted or panicked, in main"),
+        (module(RUST_PANIC), "panicked, in chat::main"),
         (main_of("(call $main)"), "the guest crashed: call stack exhausted, in main"),
         (main_of("(drop (i32.load (i32.const 65536)))"), "out of bounds memory access"),
         (main_of("(drop (i32.div_u (i32.const 1) (i32.const 0)))"), "divide by zero"),

@@ -67,7 +67,7 @@ impl Edge {
             last_announced: Socket(0),
             printed: 0,
             ticks: 0,
-ticks_without_route: 0,
+            ticks_without_route: 0,
             outbox: Vec::new(),
             effects: Vec::new(),
         }
@@ -106,7 +106,8 @@ ticks_without_route: 0,
         self.ticks += 1;
         self.ticks_without_route = self.route.map_or(self.ticks_without_route + 1, |_| 0);
         if self.ticks_without_route > PATIENCE_TICKS {
-            self.effects.extend(std::mem::take(&mut self.sockets).into_keys().map(EdgeEffect::Abort));
+            self.effects
+                .extend(std::mem::take(&mut self.sockets).into_keys().map(EdgeEffect::Abort));
             self.newest = Default::default();
         }
         let is_missing = |node: &NodeId| self.links.values().all(|link| link.node != *node);

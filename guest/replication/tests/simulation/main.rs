@@ -175,7 +175,10 @@ fn absent_edge() {
         world.isolate(NodeId(PLACES), 63_000);
         world.run(65_000);
         world.finish();
-        assert_eq!((world.record().restarts, world.edges.map(|edge| edge.resets > 0)), (0, [false, true]));
+        assert_eq!(
+            (world.record().restarts, world.edges.map(|edge| edge.resets > 0)),
+            (0, [false, true])
+        );
     });
 }
 
