@@ -29,6 +29,8 @@ from solo_guest import build, solo
 
 CORES = sorted(os.sched_getaffinity(0))
 MIB = 1 << 20
+# Time for the backup to catch up, and for the primary to report.
+SETTLE_SECONDS = 0.5
 
 
 @dataclass
@@ -73,7 +75,8 @@ def exchange(port: int, messages: list[bytes]) -> int:
 
 
 def compute(port: int, count: int) -> None:
-    assert exchange(port, [b"c 5\n" * count]) > count
+    for _ in range(count):
+        assert exchange(port, [b"c 5\n"]) > 1
 
 
 def receive(port: int, count: int) -> None:
@@ -108,7 +111,6 @@ def replicated(cluster: QuorateCluster, name: str) -> Iterator[Target]:
         return {report["role"]: report for report in listed["nodes"].values()}
 
     def log_bytes() -> int:
-        time.sleep(0.5)  # Replicas report at intervals.
         now = reports()["primary"]
         assert now["epoch"] == primary["epoch"], "a failover disturbed the run"
         return int(now["log_bytes"])
@@ -121,14 +123,13 @@ def replicated(cluster: QuorateCluster, name: str) -> Iterator[Target]:
 
 def measure(target: Target, work: Work, count: int) -> tuple[float, ...]:
     children = [int(pid) for node in target.nodes for pid in output_of("ps", "-o", "pid=", "--ppid", node).split()]
-
-    def clocks() -> list[float]:
-        return [time.monotonic(), cpu_seconds(target.pid), sum(map(cpu_seconds, target.nodes + children))]
-
     os.sched_setaffinity(target.pid, CORES[-1:])
-    logged, before = target.log_bytes(), clocks()
+    logged, total_cpu = target.log_bytes(), sum(map(cpu_seconds, target.nodes + children))
+    cpu, began = cpu_seconds(target.pid), time.monotonic()
     work(target.port, count)
-    seconds, cpu, total_cpu = (new - old for new, old in zip(clocks(), before, strict=True))
+    seconds, cpu = time.monotonic() - began, cpu_seconds(target.pid) - cpu
+    time.sleep(SETTLE_SECONDS if target.nodes else 0)
+    total_cpu = sum(map(cpu_seconds, target.nodes + children)) - total_cpu
     return tuple(value / count for value in astuple(Cost(seconds, cpu, total_cpu, target.log_bytes() - logged)))
 
 
