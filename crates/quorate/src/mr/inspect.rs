@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::coordinator::Coordinator;
 use super::text;
-use crate::failure::{Done, Failure, Kind, say, tell};
+use crate::failure::{Done, Failure, say, tell};
 
 /// Whose log is wanted.
 #[derive(Clone, Copy)]
@@ -87,15 +87,6 @@ pub(super) fn logs(
 
 pub(super) fn kill(coordinator: &Coordinator, job: JobId, json: bool) -> Result<Done, Failure> {
     let status = coordinator.kill(job)?;
-    if matches!(status.state, JobState::Committing | JobState::Succeeded) {
-        let help = format!("its output is in {}", status.output);
-        return Err(Failure::new(
-            Kind::Refused,
-            format!("kill job {job}"),
-            "all its tasks have finished",
-            help,
-        ));
-    }
     tell(&if json {
         json!(status).to_string()
     } else {
