@@ -1,0 +1,138 @@
+"""`bench/compare jobs`: the same jobs on Quorate, Hadoop and Spark, with DuckDB, Polars and GNU sort as yardsticks.
+
+The rows are wordcount, rust, mawk, sort, small and coordination. `--job-mb` sets the size of the sort; word counts read half as much.
+The output of each system's first round is checked.
+"""
+
+import argparse
+import contextlib
+import itertools
+import os
+import random
+import string
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop"))
+import jobs_report
+import jobs_systems
+import terasort
+from hdfs_systems import WebHdfs, run
+from jobs_systems import System
+from redis_compare import Results, finish
+
+INPUTS = {"wordcount": "words", "rust": "words", "mawk": "words", "sort": "records", "small": "small", "coordination": "records"}
+
+
+def shell(script: str) -> None:
+    run("bash", "-c", script)
+
+
+def generate_words(path: Path, megabytes: int) -> dict[bytes, int]:
+    """Writes 100,000 distinct words with Zipf's distribution, shorter ones more often. The text repeats after 50 MB. Returns the counts."""
+    source = random.Random(1)
+    distinct: dict[bytes, None] = {}
+    while len(distinct) < 100_000:
+        distinct[bytes(source.choices(string.ascii_lowercase.encode(), k=len(str(len(distinct))) + source.randrange(4)))] = None
+    words, weights = list(distinct), list(itertools.accumulate(1 / rank for rank in range(1, 100_001)))
+    copies, text, counts = -(-megabytes // 50), bytearray(), Counter[bytes]()
+    while len(text) * copies < megabytes * 1_000_000:
+        line = source.choices(words, cum_weights=weights, k=16)
+        counts.update(line)
+        text += b" ".join(line) + b"\n"
+    with path.open("wb") as file:
+        file.writelines([text] * copies)
+    return {word: count * copies for word, count in counts.items()}
+
+
+def generate(name: str, megabytes: int) -> object:
+    """Writes an input file, and returns what `summarize_output` must find."""
+    if name == "records":
+        return terasort.generate(Path(name), megabytes)
+    return generate_words(Path(name), max(1, megabytes // 2) if name == "words" else 1)
+
+
+def summarize_output(system: System, row: str) -> object:
+    with subprocess.Popen(["bash", "-c", system.read_output()], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as cat:
+        lines = cat.stdout or ()
+        return terasort.validate(lines) if row == "sort" else {word: int(count) for word, count in map(bytes.split, lines)}
+
+
+def resident_mib(servers: list[int]) -> float:
+    """The sum over the servers, the children of this process, and all their descendants."""
+    parents, pages = {}, {}
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with contextlib.suppress(OSError):
+            fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+            parents[pid], pages[pid] = int(fields[1]), int(fields[21])
+    family = {os.getpid(), *servers}
+    while children := {pid for pid, parent in parents.items() if parent in family} - family:
+        family |= children
+    return sum(pages[pid] for pid in family - {os.getpid()}) * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+
+
+def run_job(system: System, row: str) -> Results:
+    os.sync()
+    with ThreadPoolExecutor() as pool:
+        began, peak = time.monotonic(), 0.0
+        job = pool.submit(shell, system.jobs[row])
+        while row == "sort" and wait([job], 0.1).not_done:
+            peak = max(peak, resident_mib(system.servers.pids if system.servers else []))
+        job.result()
+        return {row: time.monotonic() - began} | ({"memory": peak} if peak else {})
+
+
+def coordination(system: System, servers: WebHdfs) -> Results:
+    def p99_ms_beside(script: str) -> float:
+        load = servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk")
+        while load.poll() is None:
+            shell(script)
+        return float(finish(load)["p99_ms"])
+
+    def elections() -> int:
+        return sum(log.read_text().count("became leader") for log in Path(servers.folder).glob("n*/node.log"))
+
+    before = elections()
+    seen = {"p99 beside job": p99_ms_beside(f"{system.jobs['sort']} && {system.remove_output()}"), "elections": elections() - before}
+    return seen | {"p99 beside plain": p99_ms_beside("LC_ALL=C nice -n 10 sort -S 150M -T . -o plain records && sync plain && rm plain")}
+
+
+def measure(name: str, system: System, rows: list[str], expected: dict[str, object]) -> Results:
+    seen: Results = {}
+    if system.fs:
+        shell(f"{system.fs} -put {' '.join({INPUTS[row] for row in rows})} /")
+    for row in (row for row in rows if row in system.jobs):
+        seen |= run_job(system, row)
+        if expected and summarize_output(system, row) != expected[INPUTS[row]]:
+            sys.exit(f"compare: the output of {row} on {name} is wrong")
+        shell(system.remove_output())
+    if "coordination" in rows and system.servers and system.servers.zookeeper:
+        seen |= coordination(system, system.servers)
+    print(name, {row: round(value, 2) for row, value in seen.items()}, file=sys.stderr)
+    return {f"{name} {row}": value for row, value in seen.items()}
+
+
+def compare(options: argparse.Namespace) -> None:
+    rows = options.rows.split(",") if options.rows else list(INPUTS)
+    if not set(rows) <= set(INPUTS):
+        sys.exit(f"compare: the rows are {', '.join(INPUTS)}")
+    for path in ("quorate", "rivals", "out", "dir"):
+        setattr(options, path, os.path.abspath(getattr(options, path) or tempfile.gettempdir()))
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder, contextlib.chdir(folder):
+        expected = {name: generate(name, options.job_mb) for name in {INPUTS[row] for row in rows}}
+        for name, text in jobs_systems.SCRIPTS.items():
+            Path(name).write_text(text + "\n")
+        rounds: list[Results] = []
+        for _ in range(options.rounds):
+            seen: Results = {}
+            for name in jobs_report.SYSTEMS:
+                with jobs_systems.start(name, options) as system:
+                    seen |= measure(name, system, rows, {} if rounds else expected)
+            rounds.append(seen)
+            # A round takes minutes, so an interrupted run keeps the finished ones.
+            print(jobs_report.save(rounds, options))

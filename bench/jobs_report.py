@@ -1,0 +1,64 @@
+"""The page of `bench/compare jobs`."""
+
+import argparse
+import json
+import os
+import statistics
+from pathlib import Path
+
+import report
+from hdfs_systems import HADOOP_LIB
+from jobs_systems import PACKAGES
+from redis_report import Rounds, median
+
+SYSTEMS = ("Quorate", "Hadoop", "Spark", "DuckDB", "Polars", "GNU sort")
+
+
+def cell(rounds: Rounds, system: str, row: str) -> str:
+    name = f"{system} {'wordcount' if row == 'rust' and system != 'Quorate' else row}"
+    if name not in rounds[0]:
+        return "-"
+    ratio = statistics.median(seen[name] / seen[f"Quorate {row}"] for seen in rounds)
+    return str(report.figure(median(rounds, name))) + (f" (**{ratio:.1f}**)" if system in ("Hadoop", "Spark") else "")
+
+
+def table(rounds: Rounds, megabytes: int) -> str:
+    titles = {
+        "wordcount": f"word count of {megabytes // 2} MB, seconds",
+        "rust": "the same, with Quorate's job written in Rust",
+        "mawk": "the same, streaming with `mawk`",
+        "small": "word count of 1 MB, seconds",
+        "sort": f"sort of {megabytes:,} MB, seconds",
+        "memory": "its peak resident memory, MiB in all processes",
+    }
+    rows = ([title, *(cell(rounds, system, row) for system in SYSTEMS)] for row, title in titles.items() if f"Quorate {row}" in rounds[0])
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in (["job", *SYSTEMS], ["---", *["--:"] * len(SYSTEMS)], *rows))
+
+
+def coordination(rounds: Rounds) -> str:
+    job, plain = (report.figure(median(rounds, f"Quorate p99 beside {load}")) for load in ("job", "plain"))
+    return f"""
+During Quorate's sort, ZooKeeper `setData` at 1,000 writes a second has a p99 of {job} ms. Beside GNU sort with the same priority and a 150 MiB buffer, \
+it has {plain} ms.
+Elections during the sorts: {sum(seen["Quorate elections"] for seen in rounds):.0f}.
+"""
+
+
+def save(rounds: Rounds, options: argparse.Namespace) -> str:
+    hadoop = next(HADOOP_LIB.glob("hadoop-streaming-*.jar")).stem.rpartition("-")[2]
+    versions = ", ".join(f"{name} {package.partition('==')[2]}" for name, package in PACKAGES.items())
+    page = f"""# Compared with Hadoop and Spark
+
+`bench/compare jobs --job-mb {options.job_mb} --rounds {len(rounds)}`, profile `{Path(options.quorate).parent.name}`, against Hadoop {hadoop}, {versions}.
+Everything shares {os.cpu_count()} cores ({report.cpu()}). Figures are medians over the rounds, from the start of the command to its end.
+The ratios to Quorate are in brackets.
+
+{table(rounds, options.job_mb)}
+Quorate has three nodes. Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both servers are already running.
+Spark (`local[2]`, DataFrames, a heap of up to 4 GB) and the others use local files. All write one copy of the output.
+The text is generated from 100,000 words with Zipf's distribution. The sort has random lines of 100 bytes.
+{coordination(rounds) if "Quorate elections" in rounds[0] else ""}"""
+    Path(options.out).mkdir(parents=True, exist_ok=True)
+    Path(options.out, "jobs.json").write_text(json.dumps(rounds, indent=1) + "\n")
+    Path(options.out, "jobs.md").write_text(page)
+    return page
