@@ -16,7 +16,7 @@ from browser import Browser
 
 START = '(module (memory (export "memory") 1) (func (export "_start") %s))'
 BAD_GUESTS = {
-    "trap": (START % "unreachable", "unreachable"),
+    "trap": (START % "unreachable", "crashed"),
     "loop": (START % "(loop (br 0))", "endless loop"),
     "greedy": (START % "(drop (memory.grow (i32.const 10000)))", "memory"),
     "prose": ("Dear reader", "WebAssembly"),

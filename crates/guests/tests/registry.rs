@@ -1,0 +1,116 @@
+//! The registry's rules and formats. The protocol's tests are in `guest/replication`.
+
+use quorate_contracts::{Incarnation, LogIndex, NodeId, Random, StateMachine};
+use quorate_guests::codec::Codec;
+use quorate_guests::{Action, Command, Greeting, Record, Registry, Rejection, Spec, check_name};
+use quorate_views::{Epoch, Member, Role};
+
+fn spec(id: u64) -> Spec {
+    let (arguments, upstream) = (vec!["-v".into()], vec!["db:6379".into()]);
+    Spec {
+        id,
+        port: 7000,
+        memory_mib: 256,
+        cpu_seconds: 10,
+        arguments,
+        upstream,
+        ..Spec::default()
+    }
+}
+
+fn change(from: u64, nodes: &[u64]) -> Action {
+    let member =
+        |node: &u64| Member { node: NodeId(*node), life: Incarnation(9), role: Role::Serving };
+    Action::Change(Epoch(from), nodes.iter().map(member).collect())
+}
+
+/// Each command with its outcome. The first has log index 1.
+fn story() -> Vec<(Command, Result<(), Rejection>)> {
+    let steps = [
+        ("chat", Action::Create(spec(1)), Ok(())),
+        ("chat", change(1, &[1]), Ok(())),
+        ("chat", Action::Create(spec(1)), Ok(())),
+        ("chat", Action::Create(spec(2)), Err(Rejection::Exists)),
+        ("game", Action::Create(spec(2)), Err(Rejection::PortTaken("chat".into()))),
+        ("chat", Action::End(Epoch(2), "it trapped".into()), Ok(())),
+        ("chat", change(2, &[2]), Err(Rejection::Ended)),
+        ("chat", Action::Create(spec(3)), Ok(())),
+        ("chat", change(1, &[3]), Err(Rejection::Outdated)),
+        ("chat", change(8, &[1]), Ok(())),
+        ("chat", change(9, &[1, 2]), Ok(())),
+        ("chat", Action::Move(Some(NodeId(2))), Ok(())),
+        ("chat", change(10, &[2]), Ok(())),
+        ("chat", change(10, &[1]), Err(Rejection::Outdated)),
+        ("chat", Action::End(Epoch(10), "late".into()), Err(Rejection::Outdated)),
+        ("game", Action::Remove, Err(Rejection::Unknown)),
+    ];
+    steps.map(|(name, action, outcome)| (Command { name: name.into(), action }, outcome)).into()
+}
+
+fn play() -> Registry {
+    let mut registry = Registry::default();
+    for ((command, outcome), at) in story().into_iter().zip(1..) {
+        assert_eq!(
+            registry.apply(LogIndex(at), &command.encoded(), &mut Vec::new()),
+            outcome,
+            "entry {at}"
+        );
+    }
+    registry
+}
+
+/// VM-5: only one replica wins an epoch, and a late proposal cannot reach a new guest of the same name.
+#[test]
+fn one_change_wins_each_epoch() {
+    let registry = play();
+    let record = &registry.records()["chat"];
+    assert_eq!((record.primary().map(|it| it.node), record.backup()), (Some(NodeId(2)), None));
+    assert_eq!(
+        (record.run, record.failovers, record.restarts, record.target),
+        (Epoch(9), 1, 0, None)
+    );
+}
+
+/// The fixtures hold the story's commands and its snapshot.
+#[test]
+fn format_1_stays_readable() {
+    let commands: Vec<Command> = story().into_iter().map(|(command, _)| command).collect();
+    let (mut registry, mut snapshot) = (play(), Vec::new());
+    registry.begin_snapshot();
+    registry.snapshot_slice(usize::MAX, &mut snapshot);
+    let fixture = |name| std::fs::read(format!("tests/formats/1/{name}")).expect("it is there");
+    assert_eq!(Codec::parse(&fixture("commands")), Ok(commands));
+    for bytes in [snapshot, fixture("snapshot")] {
+        assert_eq!(
+            Registry::restore(&mut &bytes[..]).expect("it reads").records(),
+            registry.records()
+        );
+    }
+}
+
+#[test]
+fn a_damaged_record_is_refused_or_decodes_consistently() {
+    let (good, mut random) = (play().records()["chat"].encoded(), Random::new(1));
+    assert!((0..good.len()).all(|length| Record::parse(&good[..length]).is_err()));
+    for _ in 0..5_000 {
+        let mut bytes = good.clone();
+        bytes[random.below(good.len() as u64) as usize] = random.next_u64() as u8;
+        if let Ok(record) = Record::parse(&bytes) {
+            assert_eq!(Record::parse(&record.encoded()), Ok(record));
+        }
+    }
+}
+
+#[test]
+fn names_are_safe_in_paths_and_fit_a_greeting() {
+    for name in ["", "..", "a/b", "a.b", "-a", "a\"", "é", &"a".repeat(65)] {
+        assert!(check_name(name).is_err(), "{name}");
+    }
+    for name in ["chat-2_b", &"a".repeat(64)] {
+        let greeting = Greeting::Replica(name.into());
+        assert_eq!(
+            (check_name(name), Greeting::from_padded(&greeting.to_padded())),
+            (Ok(()), Ok(greeting))
+        );
+    }
+}
