@@ -31,9 +31,9 @@ from browser import Browser
 FAULTS = ("kill -9", "SIGSTOP", "cut off")
 PORTS = {"chat": 7000, "kv": 7100}
 BROWSER_CLIENT = """
-window.heard = []; window.said = 0; window.socket = new WebSocket(`ws://${location.host}/`);
-socket.onmessage = (message) => heard.push(message.data);
-socket.onopen = () => { socket.send("browser"); window.timer = setInterval(() => socket.send(String(++said)), 50); }; true
+window.heard = []; window.said = 0; window.probe = new WebSocket(`ws://${location.host}/`);
+probe.onmessage = (message) => heard.push(message.data);
+probe.onopen = () => { probe.send("browser"); window.timer = setInterval(() => probe.send(String(++said)), 50); }; true
 """
 
 
@@ -110,7 +110,7 @@ class Load:
         for thread in self.threads:
             thread.join()
         assert not self.errors, self.errors
-        said = self.page.run("clearInterval(timer); socket.send(String(++said)); said")
+        said = self.page.run("clearInterval(timer); probe.send(String(++said)); said")
         self.page.wait("the last message", f"heard.at(-1).endsWith('] browser: {said}')", 60)
         for name in self.talkers:
             self.listen(name, f"] browser: {said}")

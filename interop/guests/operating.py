@@ -19,7 +19,7 @@ BAD_GUESTS = {
     "trap": (START % "unreachable", "crashed"),
     "loop": (START % "(loop (br 0))", "endless loop"),
     "greedy": (START % "(drop (memory.grow (i32.const 10000)))", "memory"),
-    "prose": ("Dear reader", "WebAssembly"),
+    "prose": ("Dear reader", "cannot run as a guest"),
 }
 
 
@@ -91,7 +91,7 @@ def observing(cluster: GuestCluster) -> None:
     assert "protected" in cluster.quorate("status", "--admin", cluster.everywhere(8080))
     assert b'quorate_guest_replicas{guest="kv"} 2' in DIRECT.open(f"http://{admin}/metrics").read()
     cluster.chain()
-    cluster.quorate("backup", "--admin", admin, str(cluster.scratch / "backup"))
+    cluster.quorate("backup", "--admin", admin, "--to", str(cluster.scratch / "backup"))
     with Browser() as browser, browser.page() as page:
         page.go(f"http://{cluster.address(report['backup'])}:8080/#guests")
         page.wait("both replicas", "document.querySelectorAll('#guests-all .good').length === 2", 60)

@@ -212,6 +212,7 @@ impl Replica {
         state.silence = Silence::default();
         match (&mut self.role, state.peer, body) {
             (_, _, Body::Attach(edge)) => self.attach(link, edge),
+            (_, _, Body::Accept(_)) if self.ending.is_some() => cx.close(link),
             (Role::Primary(primary), _, Body::Up(epoch, items)) => {
                 primary.queue(cx, link, epoch, items)
             }
