@@ -107,7 +107,8 @@ impl Client {
         network: &mut Network,
         is_active: bool,
     ) -> bool {
-        if network.one_in(4_000) {
+        // Most clients never give up, since that would hide a stalled connection.
+        if is_active && socket.0.is_multiple_of(4) && network.one_in(1_000) {
             edge.forget(socket);
             return false;
         }
