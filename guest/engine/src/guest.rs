@@ -73,6 +73,7 @@ impl Guest {
     }
 
     fn capture(&mut self) -> Bytes {
+        let buffer = self.store.data_mut().capture_buffer();
         let globals = self
             .globals()
             .iter()
@@ -82,7 +83,7 @@ impl Guest {
         let pages =
             self.memory().chunks(PAGE_BYTES).map(|page| (!is_zero(page)).then_some(page)).collect();
         let (layout, stack) = (self.layout.unwrap_or_default(), &stack.data(&self.store)[top..]);
-        Image { layout, globals, stack, pages }.encode(&self.store.data().kernel)
+        Image { layout, globals, stack, pages }.encode(&self.store.data().kernel, buffer)
     }
 
     fn restore(&mut self, image: &Image<'_>) -> Result<(), Failure> {

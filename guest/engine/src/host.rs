@@ -134,6 +134,10 @@ impl Host {
         Ok(())
     }
 
+    pub(crate) fn capture_buffer(&mut self) -> Vec<u8> {
+        self.hypervisor.capture_buffer()
+    }
+
     /// Passes a captured state to the part that asked for it.
     pub(crate) fn deliver(&mut self, state: Bytes) {
         match (std::mem::replace(&mut self.phase, Phase::Rewinding), &mut self.recorder) {

@@ -20,8 +20,9 @@ pub(crate) struct Image<'a> {
 }
 
 impl<'a> Image<'a> {
-    pub(crate) fn encode(&self, kernel: &Kernel) -> Bytes {
-        let mut out = vec![VERSION];
+    pub(crate) fn encode(&self, kernel: &Kernel, mut out: Vec<u8>) -> Bytes {
+        out.clear();
+        out.push(VERSION);
         reserve(
             &mut out,
             kernel.file_bytes() as usize + self.pages.len() * PAGE_BYTES + HUGE_PAGE_BYTES,

@@ -137,10 +137,7 @@ impl Hypervisor for Host {
         station.progress += u64::from(pause.idle_until_ns > 0);
         station.is_guest_asleep = false;
         loop {
-            station.replica.set_time(time);
-            let poll = station.replica.pause(&mut pause, turn);
-            station.act();
-            match (poll, station.replica.is_primary()) {
+            match (station.pause(time, &mut pause, turn), station.replica.is_primary()) {
                 (Poll::Capture, _) => return Next::Capture,
                 (Poll::Run, is_primary) => {
                     if is_primary && time.since(station.polled_at) >= BUSY_POLL {
@@ -164,6 +161,10 @@ impl Hypervisor for Host {
                 }
             }
         }
+    }
+
+    fn capture_buffer(&mut self) -> Vec<u8> {
+        self.lock().reserve.take()
     }
 
     fn captured(&mut self, state: Result<Bytes, String>) {

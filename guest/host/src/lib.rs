@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `host` | a replica's two threads: the guest's, and one that serves the links while the guest is busy |
 //! | `station` | the state that they share |
+//! | `reserve` | memory for a capture |
 //! | `edge/` | an edge's event loop |
 //! | `control` | the socket to the node |
 //! | `links`, `stream`, `system` | framed links, buffered sockets, epoll and clocks |
@@ -12,6 +13,7 @@ mod control;
 mod edge;
 mod host;
 mod links;
+mod reserve;
 mod station;
 mod stream;
 mod system;

@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::Time;
 use quorate_guests::{Figures, Report};
-use quorate_machine::Origin;
-use quorate_replication::{Effect, Replica, TICK};
+use quorate_machine::{Origin, Pause, Turn};
+use quorate_replication::{Effect, Poll, Replica, TICK};
 use rustix::time::ClockId;
 
 use crate::control::{self, Update};
 use crate::links::Links;
+use crate::reserve::Reserve;
 use crate::system::{Event, Poller, Token, now, read_clock};
 
 /// How a replica's guest starts.
@@ -25,6 +26,7 @@ pub enum Launch {
 pub(crate) struct Station {
     pub(crate) replica: Replica,
     pub(crate) launch: Option<Launch>,
+    pub(crate) reserve: Reserve,
     pub(crate) polled_at: Time,
     pub(crate) tick_at: Time,
     /// Counts the guest's waits and events, for the watchdog.
@@ -42,6 +44,7 @@ impl Station {
         Self {
             replica,
             launch: None,
+            reserve: Reserve::default(),
             polled_at: Time::ZERO,
             tick_at: Time::ZERO,
             progress: 0,
@@ -55,6 +58,19 @@ impl Station {
 
     pub(crate) fn update(&mut self, (record, nodes): Update) {
         self.replica.update(record, nodes, read_clock(ClockId::Realtime).as_nanos());
+    }
+
+    /// Decides how a paused guest continues. It runs on while the memory for its capture is being prepared.
+    pub(crate) fn pause(&mut self, time: Time, pause: &mut Pause<'_>, turn: &mut Turn) -> Poll {
+        self.replica.set_time(time);
+        let mut poll = self.replica.pause(pause, turn);
+        if poll == Poll::Capture && !self.reserve.prepare() {
+            pause.can_capture = false;
+            poll = self.replica.pause(pause, turn);
+            pause.can_capture = true;
+        }
+        self.act();
+        poll
     }
 
     /// Waits for events and handles them.

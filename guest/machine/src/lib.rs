@@ -99,6 +99,11 @@ pub trait Hypervisor {
     /// Takes the outputs, waits for the next turn, and writes it to `turn`.
     fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next;
 
+    /// Memory for the next capture. Its content is overwritten.
+    fn capture_buffer(&mut self) -> Vec<u8> {
+        Vec::new()
+    }
+
     /// Receives the guest's state, or the reason why it could not be captured.
     fn captured(&mut self, state: Result<Bytes, String>);
 }
