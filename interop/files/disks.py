@@ -63,7 +63,7 @@ def mount(path: Path, options: str) -> None:
 
 
 def disks_of(nodes: FileNodes, node: int) -> list[dict[str, int]]:
-    return next(server["disks"] for server in nodes.client().ask("GETHEALTH")["servers"] if server["node"] == node)
+    return next(list(server["disks"]) for server in nodes.client().ask("GETHEALTH")["servers"] if server["node"] == node)
 
 
 def full_disks(binary: str) -> None:

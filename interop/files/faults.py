@@ -10,7 +10,9 @@ import random
 import signal
 import sys
 import time
+import urllib.request
 from functools import partial
+from pathlib import Path
 
 from file_cluster import MIB, FileNodes, Record, wait_until
 from workload import Workload, content
@@ -111,7 +113,22 @@ def replaced_chunkserver(nodes: FileNodes, _: argparse.Namespace) -> str:
     return str(load)
 
 
-CASES = {case.__name__: case for case in (kills, blackouts, frozen_replica, lost_chunkserver, replaced_chunkserver)}
+def overtaken_reader(nodes: FileNodes, _: argparse.Namespace) -> None:
+    """compaction moves the bytes that a slow client reads"""
+    client, parts = nodes.client(), {f"/part{number}": content(number, 200_000) for number in range(150)}
+    for path, part in parts.items():
+        client.put(path, part)
+        client.put(f"/unwanted{path}", bytes(250_000))
+    client.put("/file", b"")
+    client.call("POST", "/file", "CONCAT", sources=",".join(parts))
+    old = min((path for node in nodes.chunkservers for path in nodes.chunk_files(node)), key=lambda path: path.name).name
+    with urllib.request.urlopen(f"http://{nodes.webhdfs(1)}/webhdfs/v1/file?op=OPEN") as paused:
+        client.call("DELETE", "/unwanted", "DELETE", recursive="true", skiptrash="true")
+        wait_until("the deletion of the old chunk", lambda: not any(Path(nodes.dir).glob(f"*/files/chunks/{old}")), 180, 0.5)
+        assert paused.read() == b"".join(parts.values())
+
+
+CASES = {case.__name__: case for case in (kills, blackouts, frozen_replica, lost_chunkserver, replaced_chunkserver, overtaken_reader)}
 
 
 def run(name: str, args: argparse.Namespace) -> object:

@@ -83,14 +83,14 @@ class FileNodes(Nodes):
         ids = list(range(1, masters + chunkservers + 1))
         self.masters, self.chunkservers, self.files = ids[:masters], ids[masters:] or ids, files
         small_logs = "segment_bytes = 4194304\nlog_reserve_bytes = 1048576"
-        super().__init__(binary, ids, keys=small_logs, per_member=lambda i: "observer = true\n" * (i > masters))
+        Nodes.__init__(self, binary, ids, keys=small_logs, per_member=lambda i: "observer = true\n" * (i > masters))
 
     def __enter__(self) -> Self:
-        super().__enter__()
+        Nodes.__enter__(self)
         return self
 
     def write_config(self, i: int, members: list[int], join: bool = False) -> None:
-        super().write_config(i, members, join)
+        Nodes.write_config(self, i, members, join)
         with open(self.config(i), "a") as config:
             config.write(f'\n[files]\nlisten = "{self.webhdfs(i)}"\nchunkserver = {json.dumps(i in self.chunkservers)}\n')
             config.write(self.files.replace("{i}", str(i)) + "\n")

@@ -111,6 +111,17 @@ def credentials(binary: str) -> None:
         assert client.ask("GETHOMEDIRECTORY") == "/user/client"
 
 
+def member_tls(binary: str) -> None:
+    """chunks travel between members through TLS"""
+    tls = '[member_tls]\ncertificate = "n{i}-member.pem"\nkey = "n{i}-member.key"\nca = "members-ca.pem"'
+    with FileNodes(binary, 1, 2, tls) as nodes:
+        nodes.quorate("certs", "--dir", nodes.dir, "--hosts", "127.0.0.1,127.0.0.1,127.0.0.1")
+        nodes.start_all()
+        data = content("tls", 20 * MIB + 1)
+        nodes.client(1).put("/file", data)
+        assert nodes.client(1).get("/file") == data and not nodes.chunk_files(1)
+
+
 def disasters(binary: str) -> None:
     """backup, restore and recover lose no chunk silently"""
     with FileNodes(binary, files='directories = ["disk{i}"]') as nodes:
@@ -147,4 +158,4 @@ def disasters(binary: str) -> None:
         assert "chunks of another cluster" in nodes.quorate("serve", "--config", str(config), expect=(78,))
 
 
-run_cases(__doc__, odd_requests, connections, credentials, disasters)
+run_cases(__doc__, odd_requests, connections, credentials, member_tls, disasters)
