@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_scenarios::{
-    RunOptions, Situation, chain, files, jobs, kv, labs, lessons, raft, roster, together, views, zk,
+    RunOptions, Situation, chain, jobs, kv, labs, lessons, raft, roster, together, views, zk,
 };
 
 use crate::failure::{Done, Failure, tell};
@@ -121,7 +121,9 @@ impl Sim {
             Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
             Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),
             Self::Kv(recorded) => recorded.run(kv::NAME, &kv::run),
-            Self::Files(storm) => storm.run(files::NAME, None, &files::run),
+            Self::Files(storm) => {
+                storm.run(quorate_scenarios::files::NAME, None, &quorate_scenarios::files::run)
+            }
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
             Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
