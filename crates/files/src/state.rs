@@ -163,7 +163,7 @@ impl StateMachine for State {
 
     fn apply(&mut self, at: LogIndex, entry: &[u8], _: &mut Vec<Infallible>) -> Option<Applied> {
         if entry == RECOVERY {
-            let _ = self.namespace.execute(&Command::SkipIds, &mut Vec::new());
+            let _ = self.namespace.execute(&Command::SkipIds);
             return None;
         }
         let (format, batch) = <(u32, Batch)>::get(&mut WireReader::from_slice(entry)).ok()?;

@@ -26,7 +26,7 @@ fn path(file: u64) -> String {
 }
 
 fn run(namespace: &mut Namespace, command: &Command) {
-    namespace.execute(command, &mut Vec::new()).expect("the command is valid");
+    namespace.execute(command).expect("the command is valid");
 }
 
 fn change(namespace: &mut Namespace, file: u64, change: Change) {
@@ -40,7 +40,7 @@ fn upload(namespace: &mut Namespace, number: u64, length: u32) -> Vec<Extent> {
     if offset == 0 {
         run(namespace, &Command::Allocate { replication: 3 });
     }
-    vec![Extent { chunk: ChunkId(namespace.chunk_count()), offset, length }]
+    vec![Extent { chunk: ChunkId(namespace.next_chunk_id().0 - 1), offset, length }]
 }
 
 fn microseconds_each(numbers: Range<u64>, work: impl FnMut(u64)) -> f64 {

@@ -1,7 +1,6 @@
 //! The chunk table, and its index of the extents that use each chunk.
 
 use crate::codec::Field;
-use crate::command::Event;
 use crate::error::{Result, ensure};
 use crate::extent::{Chunk, ChunkId, Extent};
 use crate::schema;
@@ -19,11 +18,6 @@ impl Namespace {
     /// The chunks with this id or a greater one, in order.
     pub fn chunks_from(&self, id: ChunkId) -> impl Iterator<Item = (ChunkId, Chunk)> {
         self.store.scan(schema::chunks(), &id.encoded()).map(|row| (row.key(), row.value()))
-    }
-
-    /// The number of chunks.
-    pub fn chunk_count(&self) -> u64 {
-        self.store.count(&schema::chunks())
     }
 
     /// The id of the next allocation. An unknown chunk with a smaller id has been freed for good.
@@ -91,15 +85,10 @@ impl Namespace {
     pub(crate) fn update_chunk(&mut self, id: ChunkId, update: impl FnOnce(&mut Chunk)) {
         let key = schema::chunks().number(id.0);
         let Some(mut chunk) = self.store.get(&key) else { return };
-        let replication = chunk.replication;
         update(&mut chunk);
         if chunk.sealed && chunk.live_bytes == 0 {
-            self.store.remove(&key);
-            return self.events.push(Event::Freed(id));
+            return self.store.remove(&key);
         }
         self.store.put(&key, &chunk);
-        if chunk.replication != replication {
-            self.events.push(Event::Replication(id));
-        }
     }
 }

@@ -221,12 +221,3 @@ pub type Outcome = Result<Done, Error>;
 
 /// The usual outcome.
 pub(crate) const DONE: Outcome = Ok(Done::Bool(true));
-
-/// A change of the chunk table that the chunkservers must follow.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Event {
-    /// The chunk has left the table, so its replicas can be deleted.
-    Freed(ChunkId),
-    /// The chunk's wanted number of replicas has changed.
-    Replication(ChunkId),
-}

@@ -34,7 +34,7 @@ mod versions;
 
 pub use acl::{AclChange, AclEntry, AclTag, parse_rwx};
 pub use command::{
-    CallId, Caller, Change, Command, CreateOptions, Done, Edit, Event, Mode, Outcome, RenameMode,
+    CallId, Caller, Change, Command, CreateOptions, Done, Edit, Mode, Outcome, RenameMode,
 };
 pub use error::{Error, ErrorKind};
 pub use extent::{Chunk, ChunkId, Extent};

@@ -3,6 +3,7 @@
 //! A snapshot is a header frame (version, counters, checksum), a frame for each page, and an empty frame. Restoring
 //! reads nothing beyond that, so the snapshot can be part of a larger one.
 
+use std::convert::Infallible;
 use std::io::Read;
 
 use quorate_contracts::{
@@ -10,7 +11,7 @@ use quorate_contracts::{
 };
 
 use crate::codec::Field;
-use crate::command::{Command, DONE, Done, Edit, Event, Outcome};
+use crate::command::{Command, DONE, Done, Edit, Outcome};
 use crate::error::{Error, error};
 use crate::extent::{Chunk, ChunkId, Extent};
 use crate::query::{Answer, Query};
@@ -28,7 +29,7 @@ const STEPS_PER_COLLECT: usize = 2_048;
 
 impl Namespace {
     /// Applies a command.
-    pub fn execute(&mut self, command: &Command, events: &mut Vec<Event>) -> Outcome {
+    pub fn execute(&mut self, command: &Command) -> Outcome {
         let outcome = match command {
             Command::Edit(edit) => self.edit_once(edit),
             Command::Allocate { replication } => Ok(Done::Chunk(self.allocate(*replication))),
@@ -48,7 +49,6 @@ impl Namespace {
             }
         };
         self.collect(STEPS_PER_COMMAND, None);
-        events.append(&mut self.events);
         outcome
     }
 
@@ -78,11 +78,11 @@ fn damaged(Malformed(what): Malformed) -> BadSnapshot {
 
 impl StateMachine for Namespace {
     type Outcome = Outcome;
-    type Event = Event;
+    type Event = Infallible;
 
-    fn apply(&mut self, _: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
+    fn apply(&mut self, _: LogIndex, command: &[u8], _: &mut Vec<Infallible>) -> Outcome {
         let command = Command::decode(&mut WireReader::from_slice(command));
-        self.execute(&command.map_err(|why| error!(Other, "The command is {why}"))?, events)
+        self.execute(&command.map_err(|why| error!(Other, "The command is {why}"))?)
     }
 
     fn digest(&self) -> u64 {

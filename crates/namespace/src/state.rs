@@ -1,6 +1,5 @@
 //! The state, which the other modules extend with methods.
 
-use crate::command::Event;
 use crate::inode::{Inode, Kind, Usage};
 use crate::schema::{self, ABOVE_ROOT, Counters, Garbage};
 use crate::store::{Image, Store};
@@ -13,8 +12,6 @@ const ROOT_ID: u64 = 16_385;
 pub struct Namespace {
     pub(crate) store: Store,
     pub(crate) counters: Counters,
-    /// The events of the running command.
-    pub(crate) events: Vec<Event>,
     /// The header and the pages that a snapshot has yet to write.
     pub(crate) saving: (Vec<u8>, Image),
     /// The checksum of the snapshot that is being restored.
@@ -37,7 +34,7 @@ impl Default for Namespace {
         let mut store = Store::default();
         store.put(&schema::entries(ABOVE_ROOT).name(""), &root);
         let counters = Counters { id: ROOT_ID, ..Counters::default() };
-        Self { store, counters, events: Vec::new(), saving: Default::default(), restoring: None }
+        Self { store, counters, saving: Default::default(), restoring: None }
     }
 }
 

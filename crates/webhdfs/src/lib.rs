@@ -23,6 +23,3 @@ pub use response::Response;
 
 /// The user of a request that names none.
 pub const ANONYMOUS: &str = "dr.who";
-
-/// The limit for one record: a quarter of a chunk, as in GFS.
-pub const RECORD_BYTES_MAX: usize = 16 << 20;

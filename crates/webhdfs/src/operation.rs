@@ -48,7 +48,7 @@ pub enum Operation {
     Edit(Edit, EditReply),
     /// Store the body, set the edit's extents, and continue as for `Edit`. [`Query::admit`] finds errors early.
     Upload(Edit, EditReply),
-    /// Like `Upload`, for one record of 1 to [`RECORD_BYTES_MAX`](crate::RECORD_BYTES_MAX) bytes.
+    /// Like `Upload`, for one record, whose size is limited.
     Record(Edit, EditReply),
     /// Run the query, pass its result to [`opened`](crate::opened), and send the bytes of the slice.
     Open(Query),

@@ -167,7 +167,7 @@ fn a_snapshot_written_during_changes_and_the_rest_of_the_log_give_the_same_state
         let (mut copy, mut reader) = (Namespace::default(), &bytes[..]);
         while copy.restore_slice(&mut reader, 1).unwrap() == Progress::More {}
         assert_eq!(copy.digest(), digest);
-        run.files.log.iter().for_each(|command| _ = copy.execute(command, &mut Vec::new()));
+        run.files.log.iter().for_each(|command| _ = copy.execute(command));
         assert_eq!(copy.digest(), run.files.namespace.digest());
         assert_ne!(copy.digest(), digest);
         run.files.namespace = copy;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{LogIndex, Progress, StateMachine, Wire};
 use quorate_namespace::{
-    Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Event, Extent, Inode,
+    Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Inode,
     Namespace, Outcome, Query,
 };
 
@@ -39,13 +39,8 @@ pub(crate) fn saved(namespace: &mut Namespace) -> Vec<u8> {
 
 impl Files {
     pub(crate) fn run(&mut self, command: Command) -> Outcome {
-        let mut events = Vec::new();
-        let outcome = self.namespace.apply(LogIndex(1), &command.to_bytes(), &mut events);
-        for event in events {
-            if let Event::Freed(chunk) = event {
-                self.chunks.remove(&chunk).expect("a chunk is freed once");
-            }
-        }
+        let outcome = self.namespace.apply(LogIndex(1), &command.to_bytes(), &mut Vec::new());
+        self.chunks.retain(|&chunk, _| self.namespace.chunk(chunk).is_some());
         self.log.push(command);
         outcome
     }

@@ -68,7 +68,7 @@ impl Server {
     }
 
     fn execute(&mut self, command: Command) -> Outcome {
-        self.namespace.execute(&command, &mut Vec::new())
+        self.namespace.execute(&command)
     }
 
     /// Applies the edit even if the early check settles it, and requires that both agree.
