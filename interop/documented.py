@@ -185,6 +185,7 @@ def cluster_id(typist):
 # Input files that commands mention, and the functions that create them.
 THINGS = {
     "127.0.0.1:8000": web_site,
+    "examples/search": lambda typist, _: os.symlink(ROOT + "/examples", typist.dir + "/examples"),
     "./job.sh": lambda typist, name: typist.write(name, "#!/bin/sh\ntrue\n", 0o755),
     "target/guests": lambda typist, name: typist.run("mkdir -p %s && cp %s/*.wasm %s" % (name, BIN, name)),
     "history.edn": lambda typist, name: typist.write(name, JEPSEN),

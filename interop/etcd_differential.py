@@ -222,6 +222,13 @@ def tell(seed, led_to_it, theirs, ours):
     return False
 
 
+def answers(side):
+    try:
+        return side.ask("/v3/kv/range", {"key": b64("a")})[0] == 200
+    except ConnectionRefusedError:
+        return False
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--quorate", metavar="BINARY", required=True)
@@ -237,7 +244,7 @@ def main():
     with Etcd(args.etcd, 1) as theirs, Quorate(args.quorate, 1) as ours:
         sides = [Side(cluster.endpoints[0]) for cluster in (theirs, ours)]
         for side in sides:
-            wait_until("a server that answers", lambda: side.ask("/v3/kv/range", {"key": b64("a")})[0] == 200, 60, 0.5)
+            wait_until("a server that answers", lambda: answers(side), 60, 0.5)
         for seed in range(args.seed, args.seed + args.seeds):
             if not run_seed(seed, args.ops, sides, args.context):
                 break

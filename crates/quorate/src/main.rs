@@ -47,7 +47,7 @@ use clap::{Parser, Subcommand};
 
 use failure::{Done, Failure, Kind};
 
-/// A replicated coordination service and key/value store for the clients of ZooKeeper, etcd and Redis.
+/// Replicated coordination, keys, files and jobs for the clients of ZooKeeper, etcd, Redis and Hadoop.
 #[derive(Parser)]
 #[command(name = "quorate", version, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
 struct Arguments {
