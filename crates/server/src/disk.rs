@@ -229,6 +229,7 @@ impl Worker {
             }
             Operation::Rename { from, to } => {
                 self.open.remove(&from);
+                self.open.remove(&to);
                 fs::rename(self.directory.join(&from), self.directory.join(&to))?;
                 File::open(&self.directory)?.sync_all()?;
             }
@@ -317,4 +318,25 @@ fn write_zeros(mut file: &File, bytes: u64) -> io::Result<()> {
 
 fn ignore_missing(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A chain replica that joins again can receive a snapshot under the name of the one that it has.
+    #[test]
+    fn a_replaced_file_is_opened_again() {
+        let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let (open, gauge, delay, aside) = Default::default();
+        let mut worker = Worker { directory: directory.clone(), open, gauge, delay, aside };
+        for content in ["old", "new"] {
+            fs::write(directory.join("a"), content).unwrap();
+            worker.carry_out(Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();
+            let read = worker.carry_out(Operation::Read { name: "b".into(), offset: 0, length: 3 });
+            assert_eq!(read.unwrap(), content);
+        }
+        fs::remove_dir_all(directory).unwrap();
+    }
 }
