@@ -149,7 +149,7 @@ def observe(cluster, admin, loads):
     data, _ = admin.reconfig(joining=cluster.line(6, "observer"), leaving=None, new_members=None)
     assert cluster.line(6, "observer") in data.decode().splitlines()
     wait_until("the observer serving", lambda: srvr_mode(cluster.host(6)) == "observer")
-    wait_until("the observer knowing its role", lambda: b"peerType=observer" in four_letter_word(cluster.host(6), b"conf"))
+    assert b"peerType=1" in four_letter_word(cluster.host(6), b"conf")
     leader = cluster.leader_among([1, 2, 3, 4, 5])
     assert b"zk_synced_observers\t1" in four_letter_word(cluster.host(leader), b"mntr")
     client = connect(cluster.host(6))
