@@ -55,7 +55,7 @@ def failing_mapper(user: User) -> None:
     job = user.ask("list")[-1]["id"]
     assert all("Traceback" in user.run(f"quorate mr logs {of}") for of in (job, f"{job}-map-0.0"))
     user.fails(f"quorate mr status {job}", 1, "ValueError")
-    both_ways(user, f"{command} --skip-bad-records 1", "sum\t4\n")
+    both_ways(user, f"{command} --skip-bad-records 3", "sum\t4\n")
 
 
 def mistakes(user: User) -> None:
@@ -95,7 +95,7 @@ def main() -> int:
     rust = [("rust_program", partial(rust_program, options.program.resolve()))] if options.program else []
     cases = (local_files, shell_commands, framed_records, side_output, failing_mapper, mistakes, kill_and_interrupt, nothing_is_left)
     with session(options.quorate) as user:
-        for name, text in {"text": "to be or\r\nnot to be\n", "numbers": "1\ntwo\n3\n", "add.py": NUMBERS}.items():
+        for name, text in {"text": "to be or\r\nnot to be\n", "numbers": "1\ntwo\n3\nfour\nfive\n", "add.py": NUMBERS}.items():
             user.write(name, text)
         return run_cases(user, [*rust, *((case.__name__, case) for case in cases)], options.only)
 
