@@ -29,6 +29,10 @@ def fs(*words: str, stdin: bytes = b"", code: int = 0) -> bytes:
     return done.stderr if code else done.stdout
 
 
+def succeeds(*words: str) -> bool:
+    return subprocess.run(["./quorate", "fs", *words], capture_output=True, timeout=120, check=False).returncode == 0
+
+
 def ask(*words: str) -> Any:
     return json.loads(fs(*words, "--json"))
 
@@ -241,9 +245,10 @@ def hadoop_fs_prints_what_hadoop_prints(_: QuorateCluster) -> str:
 def a_drained_node_can_be_lost(cluster: QuorateCluster) -> None:
     fs("put", "big", "/drained")
     node = ask("stat", "/drained")[0]["blocks"][0]["nodes"][0]
+    wait_until("the new chunkserver's registration", lambda: succeeds("drain", str(node), "--no-wait"))
     assert ask("drain", str(node))["state"] == "drained"
     cluster.kill(node)
-    wait_until("a healthy cluster", lambda: subprocess.run(["./quorate", "fs", "health"], capture_output=True, check=False).returncode == 0)
+    wait_until("a healthy cluster", lambda: succeeds("health"))
     assert b"fully replicated" in fs("fsck", "--read")
     cluster.start(node)
     fs("drain", str(node), "--cancel")
