@@ -105,6 +105,12 @@ impl Hosts {
             .count()
     }
 
+    /// Makes all processes finish now.
+    pub(super) fn hurry(&mut self, now: Time) {
+        let processes = self.nodes.values_mut().flat_map(|host| host.processes.values_mut());
+        processes.for_each(|process| process.ends = now);
+    }
+
     pub(super) fn deadline(&self) -> Option<Time> {
         let processes = self.nodes.values().flat_map(|host| host.processes.values());
         let fetches = self.nodes.values().flat_map(|host| &host.fetches);

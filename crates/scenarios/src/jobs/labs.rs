@@ -38,6 +38,7 @@ pub const CATALOGUE: &[Lab] = &[
     Lab("slow-worker", NINE, slow_worker),
     Lab("killed-leader", &[0, 2, 2], killed_leader),
     Lab("paused-worker", THREE, paused_worker),
+    Lab("photo-finish", THREE, photo_finish),
     Lab("lost-map-output", THREE, lost_map_output),
     Lab("failing-node", THREE, failing_node),
     Lab("blocked-shuffle", THREE, blocked_shuffle),
@@ -237,6 +238,18 @@ fn paused_worker(rig: &mut Rig) -> Outcome {
     rig.world.pause(NodeId(2), Duration::from_secs(30));
     let ms = rig.finish()?.elapsed_ms;
     rig.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
+}
+
+/// A slow map and its backup finish in the same instant.
+fn photo_finish(rig: &mut Rig) -> Outcome {
+    rig.hosts.slow = Some(2);
+    rig.begin(Program::new(3, 1, (1_000, 1_000)));
+    rig.wait("a straggler gets a backup", |rig| rig.attempts(1).iter().any(|it| it.is_backup))?;
+    rig.run_for(200)?;
+    rig.hosts.hurry(rig.world.now());
+    let job = rig.finish()?;
+    let losers = rig.count(&job, |it| it.id.kind == Kind::Map && it.state == AttemptState::Stopped);
+    rig.expect("one winner per task", losers == 1, format!("{losers} attempts lost the race"))
 }
 
 /// A live worker loses its files while reduces hold all slots.
