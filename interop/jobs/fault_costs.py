@@ -1,7 +1,7 @@
 """What faults cost a sort on real processes. Needs a release build and a quiet machine.
 
-    fault_costs.py --quorate BINARY workers [--runs 3] [--pictures docs/pictures]
-    fault_costs.py --quorate BINARY leader
+    fault_costs.py --quorate BINARY killed_worker [--runs 3] [--pictures docs/pictures]
+    fault_costs.py --quorate BINARY slow_worker|killed_leader
 
 Workers that share a few cores would speed up when one dies. So each task copies its lines at a fixed pace, as
 if it had a machine to itself. The exit code is 1 if a figure misses its target.
@@ -68,7 +68,7 @@ def take_picture(nodes: JobNodes, folder: str) -> None:
         pictures.take(page, folder, "jobs")
 
 
-def workers(args: argparse.Namespace) -> list[bool]:
+def killed_worker(args: argparse.Namespace) -> list[bool]:
     with JobNodes(args.quorate, [1] * 9, "task_nice = 0") as nodes:
         sort, runs = PacedSort(nodes, 72, 108), range(args.runs)
         base = median(sort.seconds() for _ in runs)
@@ -80,15 +80,22 @@ def workers(args: argparse.Namespace) -> list[bool]:
         killed = median(sort.seconds(fault=kill) for _ in runs)
         if args.pictures:
             take_picture(nodes, args.pictures)
+    return [compare("one of nine workers killed and restarted", killed, base, lambda ratio: ratio <= 1.1)]
+
+
+def slow_worker(args: argparse.Namespace) -> list[bool]:
+    """With this many tasks, the slow worker starts one shortly before each phase would end. That is the case which backups are for."""
+    with JobNodes(args.quorate, [1] * 9, "task_nice = 0") as nodes:
+        sort, runs = PacedSort(nodes, 96, 96), range(args.runs)
+        base = median(sort.seconds() for _ in runs)
         slow, unaided = (median(sort.seconds(*more, slow=VICTIM) for _ in runs) for more in ([], ["--no-backups"]))
     return [
-        compare("one of nine workers killed and restarted", killed, base, lambda ratio: ratio <= 1.1),
         compare("one worker ten times slower", slow, base, lambda ratio: ratio <= 1.25),
         compare("the same without backup tasks", unaided, slow, lambda ratio: ratio >= 1.3),
     ]
 
 
-def leader(args: argparse.Namespace) -> list[bool]:
+def killed_leader(args: argparse.Namespace) -> list[bool]:
     with JobNodes(args.quorate, [0, 2, 2], "task_nice = 0") as nodes:
         sort, runs = PacedSort(nodes, 12, 8), range(args.runs)
         base = median(sort.seconds() for _ in runs)
@@ -106,7 +113,7 @@ def leader(args: argparse.Namespace) -> list[bool]:
 
 
 def main() -> int:
-    experiments = {it.__name__: it for it in (workers, leader)}
+    experiments = {it.__name__: it for it in (killed_worker, slow_worker, killed_leader)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("experiment", choices=experiments)
     parser.add_argument("--quorate", required=True)

@@ -61,6 +61,7 @@ def paused_worker(nodes: JobNodes) -> None:
         nodes.reach(job, "reduce", node=2, state="lost")
         gate(nodes).unlink()
         nodes.signal(2, signal.SIGCONT)
+    assert not nodes.attempts(job, "map", is_local=False), "every node stores the input (MR-6)"
 
 
 def killed_leader(nodes: JobNodes) -> None:
