@@ -12,12 +12,12 @@ use bytes::Bytes;
 use quorate_contracts::{Incarnation, NodeId, Time};
 use quorate_guests::Spec;
 use quorate_machine::{Hypervisor, Next, Output, Pause, Turn};
-use quorate_replication::{Poll, Replica};
+use quorate_replication::{Poll, Replica, TICK};
 use rustix::time::ClockId;
 
 use crate::control;
 use crate::station::{Launch, Station};
-use crate::system::{Poller, now, random, read_clock};
+use crate::system::{Poller, Ticker, now, random, read_clock};
 
 /// How often a primary that never waits looks for input.
 const BUSY_POLL: Duration = Duration::from_micros(200);
@@ -41,7 +41,11 @@ impl Host {
         let poller = Poller::new()?;
         let update = control::connect(&poller)?;
         let (spec, life) = (update.0.spec.clone(), Incarnation(u64::from_be_bytes(random()?)));
-        let mut station = Station::new(Replica::new(NodeId(node), life, random()?), poller.clone());
+        let mut station = Station::new(
+            Replica::new(NodeId(node), life, random()?),
+            poller.clone(),
+            Ticker::start(&poller)?,
+        );
         station.update(update);
         let host = Self { station: Arc::new(Mutex::new(station)), changed: Arc::default() };
         let (second, cpu_seconds) = (host.clone(), spec.cpu_seconds);
@@ -104,9 +108,8 @@ impl Host {
             if station.replica.is_primary() {
                 return;
             }
-            let timeout = station.tick_at.since(station.polled_at);
             drop(station);
-            poller.wait(timeout, &mut events);
+            poller.wait(None, &mut events);
         }
     }
 
@@ -126,7 +129,7 @@ impl Host {
                     "it computed for {cpu_seconds} s without waiting for input, and may be in an endless loop. Raise --cpu if it needs longer"
                 ));
             }
-            station.poll(Duration::ZERO);
+            station.poll(Some(Duration::ZERO));
         }
     }
 }
@@ -141,14 +144,13 @@ impl Hypervisor for Host {
                 (Poll::Capture, _) => return Next::Capture,
                 (Poll::Run, is_primary) => {
                     if is_primary && time.since(station.polled_at) >= BUSY_POLL {
-                        station.poll(Duration::ZERO);
+                        station.poll(Some(Duration::ZERO));
                     }
                     station.progress += turn.events.len() as u64;
                     return Next::Run;
                 }
                 (Poll::Wait(until), true) => {
-                    let until = until.map_or(station.tick_at, |until| until.min(station.tick_at));
-                    station.poll(until.since(time));
+                    station.poll(until.map(|until| until.since(time)).filter(|wait| *wait <= TICK));
                     time = station.polled_at;
                 }
                 (Poll::Wait(_), false) if station.is_guest_asleep => {

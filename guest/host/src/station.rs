@@ -6,13 +6,13 @@ use bytes::Bytes;
 use quorate_contracts::Time;
 use quorate_guests::{Figures, Report};
 use quorate_machine::{Origin, Pause, Turn};
-use quorate_replication::{Effect, Poll, Replica, TICK};
+use quorate_replication::{Effect, Poll, Replica};
 use rustix::time::ClockId;
 
 use crate::control::{self, Update};
 use crate::links::Links;
 use crate::reserve::Reserve;
-use crate::system::{Event, Poller, Token, now, read_clock};
+use crate::system::{Event, Poller, Ticker, Token, now, read_clock};
 
 /// How a replica's guest starts.
 #[derive(Debug)]
@@ -28,25 +28,25 @@ pub(crate) struct Station {
     pub(crate) launch: Option<Launch>,
     pub(crate) reserve: Reserve,
     pub(crate) polled_at: Time,
-    pub(crate) tick_at: Time,
     /// Counts the guest's waits and events, for the watchdog.
     pub(crate) progress: u64,
     /// The guest's thread waits to be notified.
     pub(crate) is_guest_asleep: bool,
     poller: Poller,
+    ticker: Ticker,
     links: Links,
     events: Vec<Event>,
     reported: Figures,
 }
 
 impl Station {
-    pub(crate) fn new(replica: Replica, poller: Poller) -> Self {
+    pub(crate) fn new(replica: Replica, poller: Poller, ticker: Ticker) -> Self {
         Self {
             replica,
             launch: None,
             reserve: Reserve::default(),
             polled_at: Time::ZERO,
-            tick_at: Time::ZERO,
+            ticker,
             progress: 0,
             is_guest_asleep: true,
             links: Links::new(poller.clone()),
@@ -74,7 +74,7 @@ impl Station {
     }
 
     /// Waits for events and handles them.
-    pub(crate) fn poll(&mut self, timeout: Duration) {
+    pub(crate) fn poll(&mut self, timeout: Option<Duration>) {
         let mut events = std::mem::take(&mut self.events);
         self.poller.wait(timeout, &mut events);
         self.handle(&events);
@@ -87,13 +87,14 @@ impl Station {
         for event in events {
             if let (Token::Link(link), flags) = *event {
                 self.links.ready(link, flags);
-            } else if let Some(update) = control::poll(&mut self.links) {
+            } else if let Token::Control = event.0
+                && let Some(update) = control::poll(&mut self.links)
+            {
                 self.update(update);
             }
         }
         self.act();
-        if self.polled_at >= self.tick_at {
-            self.tick_at = self.polled_at + TICK;
+        if self.ticker.take(events) {
             self.tick();
         }
     }

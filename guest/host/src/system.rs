@@ -8,9 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::Time;
-use quorate_replication::{LinkId, Socket};
+use quorate_replication::{LinkId, Socket, TICK};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
-use rustix::time::{ClockId, Timespec, clock_gettime};
+use rustix::time::{
+    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
+    timerfd_create, timerfd_settime,
+};
 
 const EVENTS_MAX: usize = 256;
 
@@ -22,6 +25,7 @@ pub(crate) enum Token {
     Control,
     Listener,
     Dialler,
+    Ticker,
     Link(LinkId),
     Socket(Socket),
 }
@@ -32,6 +36,7 @@ impl Token {
             Self::Control => 0,
             Self::Listener => 1,
             Self::Dialler => 2,
+            Self::Ticker => 5,
             Self::Link(link) => link.0 << 3 | 3,
             Self::Socket(socket) => socket.0 << 3 | 4,
         })
@@ -43,6 +48,7 @@ impl Token {
             0 => Self::Control,
             1 => Self::Listener,
             2 => Self::Dialler,
+            5 => Self::Ticker,
             3 => Self::Link(LinkId(word >> 3)),
             _ => Self::Socket(Socket(word >> 3)),
         }
@@ -80,14 +86,36 @@ impl Poller {
     }
 
     /// An interrupted wait yields no events.
-    pub(crate) fn wait(&self, timeout: Duration, events: &mut Vec<Event>) {
+    pub(crate) fn wait(&self, timeout: Option<Duration>, events: &mut Vec<Event>) {
         events.clear();
+        let timeout = timeout.and_then(|it| Timespec::try_from(it).ok());
         let mut buffer = [MaybeUninit::<epoll::Event>::uninit(); EVENTS_MAX];
-        if let Ok((ready, _)) =
-            epoll::wait(&self.0, &mut buffer, Timespec::try_from(timeout).ok().as_ref())
-        {
+        if let Ok((ready, _)) = epoll::wait(&self.0, &mut buffer, timeout.as_ref()) {
             events.extend(ready.iter().map(|event| (Token::unpack(event.data), event.flags)));
         }
+    }
+}
+
+/// A periodic timer. A timeout on each wait would start and cancel a kernel timer for every request.
+pub(crate) struct Ticker(OwnedFd);
+
+impl Ticker {
+    pub(crate) fn start(poller: &Poller) -> io::Result<Self> {
+        let timer = timerfd_create(
+            TimerfdClockId::Monotonic,
+            TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
+        )?;
+        let (it_value, it_interval) =
+            (Timespec { tv_sec: 0, tv_nsec: 1 }, TICK.try_into().map_err(io::Error::other)?);
+        timerfd_settime(&timer, TimerfdTimerFlags::empty(), &Itimerspec { it_interval, it_value })?;
+        poller.add(&timer, Token::Ticker)?;
+        Ok(Self(timer))
+    }
+
+    /// Returns whether a tick is due. Missed ticks count as one.
+    pub(crate) fn take(&self, events: &[Event]) -> bool {
+        events.iter().any(|event| matches!(event.0, Token::Ticker))
+            && rustix::io::read(&self.0, &mut [0; 8]).is_ok()
     }
 }
 

@@ -7,14 +7,14 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 
-use quorate_contracts::{NodeId, Time};
+use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, Peer, Report};
-use quorate_replication::{Edge, EdgeEffect, EdgeId, TICK};
+use quorate_replication::{Edge, EdgeEffect, EdgeId};
 use rustix::event::epoll::EventFlags;
 
 use crate::control;
 use crate::links::Links;
-use crate::system::{Event, Poller, Token, now, random};
+use crate::system::{Event, Poller, Ticker, Token, random};
 use dialler::{Dialler, Target};
 use sockets::Sockets;
 
@@ -74,7 +74,7 @@ struct Driver {
     dialler: Dialler,
     poller: Poller,
     events: Vec<Event>,
-    tick_at: Time,
+    ticker: Ticker,
 }
 
 impl Driver {
@@ -88,27 +88,17 @@ impl Driver {
         edge.set_nodes(nodes);
         let (links, sockets) =
             (Links::new(poller.clone()), Sockets::listen(listen, poller.clone())?);
-        let dialler = Dialler::new(&poller)?;
-        Ok(Self {
-            edge,
-            place,
-            links,
-            sockets,
-            dialler,
-            poller,
-            events: Vec::new(),
-            tick_at: Time::ZERO,
-        })
+        let (dialler, ticker) = (Dialler::new(&poller)?, Ticker::start(&poller)?);
+        Ok(Self { edge, place, links, sockets, dialler, poller, events: Vec::new(), ticker })
     }
 
     fn round(&mut self) {
-        self.poller.wait(self.tick_at.since(now()), &mut self.events);
+        self.poller.wait(None, &mut self.events);
         for index in 0..self.events.len() {
             self.handle(self.events[index]);
         }
         self.act();
-        if now() >= self.tick_at {
-            self.tick_at = now() + TICK;
+        if self.ticker.take(&self.events) {
             self.sockets.set_accepting(EventFlags::IN);
             self.edge.tick();
             self.act();
@@ -120,6 +110,7 @@ impl Driver {
             Token::Link(link) => self.links.ready(link, flags),
             Token::Socket(socket) => self.sockets.ready(&mut self.edge, socket),
             Token::Listener => self.sockets.accept(&mut self.edge),
+            Token::Ticker => {}
             Token::Control => {
                 if let Some((_, nodes)) = control::poll(&mut self.links) {
                     self.edge.set_nodes(nodes);
