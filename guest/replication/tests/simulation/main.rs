@@ -65,6 +65,7 @@ fn every_kill_point() {
         let mut world = World::new(run);
         world.kills_cut_power = seed.is_multiple_of(2);
         let [primary, _] = world.protected();
+        world.run(700);
         world.process(primary).fuse = point;
         world.run_until("Progress: no failover", |world| world.record().failovers == 1);
         world.run(100);
