@@ -49,7 +49,9 @@ class SmallDisks:
         subprocess.run(mount, check=True)
 
     def fill(self, i):
-        """Somebody else takes all that is free."""
+        """Somebody else takes all that is free. Not even a line of the node's log fits."""
+        with open(os.path.join(self.path(i), "node.log"), "ab") as log:
+            log.write(b"\n" * (-log.tell() % 4096))
         with open(os.path.join(self.path(i), "somebody-elses"), "ab", buffering=0) as f:
             for size in (1 << 20, 4096, 512):
                 try:
