@@ -4,6 +4,9 @@ use quorate_contracts::Malformed;
 use thiserror::Error;
 use wasmtime::{Trap, WasmBacktrace};
 
+/// The functions through which C and Rust report a failure.
+const RUNTIME: [&str; 4] = ["abort", "core::", "std::", "__rust"];
+
 /// A guest ended without a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Exit {
@@ -76,9 +79,8 @@ fn functions(backtrace: &WasmBacktrace) -> String {
         None => format!("function {}", frame.func_index()),
     });
     let mut names: Vec<String> = names.collect();
-    let is_runtime = |name: &String| name == "abort" || name.starts_with("core::panicking::panic");
-    let reporting = names.iter().rposition(is_runtime).map_or(0, |last| last + 1);
-    names.drain(..reporting.min(names.len().saturating_sub(1)));
+    let is_own = |name: &String| !RUNTIME.iter().any(|prefix| name.starts_with(prefix));
+    names.drain(..names.iter().position(is_own).unwrap_or(0));
     names.dedup();
     names.truncate(4);
     format!(", in {}", names.join(" < "))

@@ -8,8 +8,8 @@ use crate::harness::{compile, module, run};
 
 const RUST_PANIC: &str = r#"
     (func $abort unreachable)
-    (func $_ZN4core9panicking9panic_fmtE (call $abort))
-    (func $_ZN4chat4main17h0123456789abcdefE (export "_start") (call $_ZN4core9panicking9panic_fmtE))"#;
+    (func $_ZN3std9panicking11begin_panicE (call $abort))
+    (func $_ZN4chat4main17h0123456789abcdefE (export "_start") (call $_ZN3std9panicking11begin_panicE))"#;
 
 fn main_of(code: &str) -> String {
     module(&format!(r#"(func $main (export "_start") {code})"#))
