@@ -22,10 +22,9 @@ fn pages() -> Vec<(PathBuf, String)> {
 }
 
 /// A line's arguments, without comments, pipes and explanations.
-fn words(line: &str) -> Vec<&str> {
-    let ends = [" #", "   ", " | ", " > ", " && "];
-    let end = ends.iter().filter_map(|end| line.find(end)).min().unwrap_or(line.len());
-    line[..end].split_whitespace().collect()
+fn words(line: &str) -> Vec<String> {
+    let words = shlex::Shlex::new(line.split("   ").next().unwrap_or_default());
+    words.take_while(|word| !["|", ">", "&&"].contains(&word.as_str())).collect()
 }
 
 #[test]

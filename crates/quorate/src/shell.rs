@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     fn paths(command: &Command, name: &str) -> Vec<String> {
-        let verbs = command.get_subcommands();
+        let verbs = command.get_subcommands().filter(|verb| !verb.is_hide_set());
         let below = verbs.flat_map(|verb| paths(verb, &format!("{name}-{}", verb.get_name())));
         std::iter::once(name.to_string()).chain(below).collect()
     }

@@ -13,7 +13,7 @@ use serde_json::Value;
 /// Machines are shared and noisy.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The default ports of node 1; node i adds i - 1.
-const FIRST_PORTS: [u16; 4] = [2181, 2379, 8080, 7400];
+const FIRST_PORTS: [u16; 7] = [2181, 2379, 6379, 7400, 7600, 8080, 9870];
 
 /// The exit code and output of a command.
 #[derive(Debug)]

@@ -228,7 +228,9 @@ mod tests {
     }
 
     /// Words of PromQL in the rules and the dashboard that name no metric of ours; `up` is Prometheus's own.
-    const PROMQL: [&str; 12] = [
+    const PROMQL: &[&str] = &[
+        "job",
+        "min",
         "up",
         "by",
         "job",
@@ -293,6 +295,7 @@ mod tests {
         };
         let mut metrics = Metrics::default();
         status.services.etcd.add_metrics(&mut metrics);
+        crate::services::files::Status::add_example_metrics(&mut metrics);
         let exported = metrics.text + &text(&status);
         let asked: Vec<String> = asked.iter().flat_map(|expression| names(expression)).collect();
         assert!(asked.len() > 15, "{asked:?}");

@@ -85,6 +85,11 @@ impl Status {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn add_example_metrics(metrics: &mut Metrics) {
+        Self { state: State::Failed, ..Self::default() }.add_metrics(&Activity::default(), metrics);
+    }
+
     pub(super) fn add_metrics(&self, activity: &Activity, metrics: &mut Metrics) {
         if self.state == State::Off {
             return;
