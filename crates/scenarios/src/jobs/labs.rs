@@ -194,8 +194,9 @@ fn killed_worker(rig: &mut Rig) -> Outcome {
     rig.expect_cost("a killed worker costs little", &job, base_ms, |cost| cost <= 10.0)
 }
 
+/// The slow worker starts a task shortly before each phase would end. That is the case which backups are for.
 fn slow_worker(rig: &mut Rig) -> Outcome {
-    let mut program = sort();
+    let mut program = Program::new(96, 96, (1_000, 1_000));
     let base_ms = rig.job(program.clone())?.elapsed_ms;
     rig.hosts.slow = Some(5);
     let with = rig.job(program.clone())?;
