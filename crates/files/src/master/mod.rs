@@ -65,6 +65,10 @@ impl Master {
         match request {
             Request::Change(ticket, command) => self.propose(now, &command, Waiter::Client(ticket)),
             Request::Drain(ticket, node, draining) => {
+                // The leader may not have registered a new server yet.
+                if self.overseer.servers.all().any(|it| it.node == node && it.is_chunkserver()) {
+                    self.proposals.submit(now, Item::Register { node }, Waiter::Nobody);
+                }
                 self.proposals.submit(now, Item::Drain { node, draining }, Waiter::Drain(ticket));
             }
             Request::Query(ticket, query) => {

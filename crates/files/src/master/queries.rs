@@ -73,3 +73,23 @@ impl Queries {
         covered.map(|waiting| Reply::Answered(waiting.ticket, names.query(&waiting.query)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_namespace::{Ask, Caller};
+
+    use super::*;
+
+    /// GFS-2
+    #[test]
+    fn a_barrier_covers_only_the_queries_that_came_before_it() {
+        let (mut queries, names) = (Queries::new(RequestId(100)), Namespace::default());
+        let query = Query { caller: Caller::default(), path: "/".into(), ask: Ask::Status };
+        let [first, second] = [1, 2].map(|ticket| {
+            queries.submit(ticket, query.clone(), Time::ZERO);
+            queries.barrier(Time::ZERO, Time::ZERO).unwrap()
+        });
+        let answered = [RequestId(7), first, second].map(|id| queries.ready(id, &names).count());
+        assert_eq!(answered, [0, 1, 1]);
+    }
+}

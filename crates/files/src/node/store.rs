@@ -251,6 +251,10 @@ impl Disk {
         if let (Work::Remove { chunk, name }, Err(_)) = (&job.work, result) {
             self.strays.push((*chunk, name.clone()));
         }
+        // The copy may have been renamed before the error.
+        if let (Work::Stage { chunk, last: true, .. }, Err(_)) = (&job.work, result) {
+            self.strays.push((*chunk, file_name(*chunk)));
+        }
         self.probing &= !matches!(job.work, Work::Scan | Work::Probe { .. });
         match result.as_ref().map_err(io::Error::kind) {
             Ok(Done::Measured { capacity, free, .. }) => {

@@ -125,7 +125,8 @@ impl Case {
 /// GFS-2, GFS-6, GFS-9, GFS-11: a sample of seeds. The command line runs thousands.
 #[test]
 fn files_stay_consistent_and_durable_through_storms() {
-    for seed in 1..=6 {
+    // In seed 27 a master places a chunk while it restarts. In 58 and 1183 a failing disk leaves a copy behind.
+    for seed in [1, 2, 3, 27, 58, 1183] {
         super::run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }
 }
