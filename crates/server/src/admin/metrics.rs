@@ -229,7 +229,6 @@ mod tests {
 
     /// Words of PromQL in the rules and the dashboard that name no metric of ours; `up` is Prometheus's own.
     const PROMQL: &[&str] = &[
-        "job",
         "min",
         "up",
         "by",
