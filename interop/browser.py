@@ -142,7 +142,7 @@ class Page:
         """Waits until an expression is true; returns it."""
         end = time.monotonic() + seconds
         while time.monotonic() < end:
-            if value := self.run("((value) => (value instanceof Node ? true : value))(%s)" % script):
+            if value := self.run("((value) => (value instanceof Node ? true : value))(document.readyState !== 'loading' && (%s))" % script):
                 return value
             time.sleep(0.05)
         raise AssertionError("%s did not happen within %.0f s; the page says: %s" % (what, seconds, self.run("document.body.innerText.slice(0, 600)")))

@@ -126,7 +126,7 @@ enum Verb {
     Certs(certs::Certs),
     /// Generate an access token for the admin port
     Token(admin::token::Token),
-    /// Save the znodes and keys of a running cluster to a file
+    /// Save the ZooKeeper, etcd and Redis data of a running cluster (not files, jobs or guests)
     Backup(backup::Backup),
     /// Create a cluster from a backup
     Restore(backup::Restore),
