@@ -136,6 +136,9 @@ def failover(options: Options) -> Results:
 
 def coordination(options: Options) -> Results:
     mib = min(options.file_mib, 4 * CHUNK_MIB)
+    # Freeing the previous round's files delays every sync.
+    os.sync()
+    time.sleep(options.seconds)
     with quorate(options) as servers, local_file(options, mib * MIB) as source:
 
         def elections() -> int:

@@ -25,7 +25,8 @@ def speed(rounds: Rounds) -> str:
     return f"""## Speed
 
 Quorate syncs file data before it replies; HDFS and SeaweedFS do not. The plain copies are three local files, synced after each 64 MiB.
-Each load follows a warm-up, and goes to the leading master, the NameNode or the filer. Figures are medians of {len(rounds)} alternating runs.
+Each load follows a warm-up, which for HDFS lasts twice as long as the measurement and may be too short for its JIT compiler.
+The load goes to the leading master, the NameNode or the filer. Figures are medians of {len(rounds)} alternating runs.
 
 | work | against | Quorate | other | ratio (range) |
 | --- | --- | --: | --: | --: |
