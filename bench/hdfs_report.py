@@ -46,7 +46,7 @@ def coordination(rounds: Rounds) -> str:
 
 ZooKeeper `setData` runs at 1,000/s while files are uploaded at full speed ({median(rounds, "bulk"):.0f} MB/s) to the same disk. \
 Elections: {sum(seen["elections"] for seen in rounds):.0f}.
-The baseline is a loop of 4 KiB `fdatasync` calls beside three plain copies at the same rate.
+The baseline is a loop of 4 KiB `fdatasync` calls beside three plain copies at the same rate. Its p99 is unstable, because a slow call counts only once.
 
 | p99 in ms, against | `setData` | other | ratio (range) |
 | --- | --: | --: | --: |

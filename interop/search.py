@@ -10,6 +10,7 @@ import base64
 import collections
 import html
 import itertools
+import json
 import os
 import re
 import subprocess
@@ -54,7 +55,14 @@ class Search:
 
     def restart(self, node):
         self.cluster.start(node)
-        wait_until("a healthy cluster", lambda: not subprocess.call(["quorate", "status", "--dir", self.cluster.data], stdout=subprocess.DEVNULL), 60)
+        wait_until("the node's replicas to be restored", self.is_redundant, 60)
+
+    def is_redundant(self):
+        nodes = self.cluster.status().values()
+        has_chain = any(node.get("views") for node in nodes)
+        guests = json.loads(output("quorate", "guest", "list", "--json", "--dir", self.cluster.data))
+        chain_is_whole = all(node.get("redis", {}).get("state") == "serving" for node in nodes)
+        return len(nodes) == 3 and (chain_is_whole or not has_chain) and all(guest["state"] == "protected" for guest in guests)
 
     def the_script_runs_while_nodes_die(self):
         script = subprocess.Popen([ROOT / "examples/search/run", *self.site, "--rate=20"], stderr=subprocess.STDOUT)
@@ -96,7 +104,6 @@ class Search:
         hits = self.expected["lock"].keys() & self.expected["thread"].keys()
         counts = []
         for node in self.cluster.ids:
-            wait_until("a backup", lambda: "protected" in output("quorate", "guest", "list", "--dir", self.cluster.data).split())
             self.cluster.kill(node)
             page = urllib.request.urlopen(f"http://127.0.0.1:{SEARCH_PORT + node % 3}/?q=Lock+thread", timeout=30).read().decode()
             assert hits and set(map(html.unescape, re.findall("<cite>(.*?)</cite>", page))) == hits, page
