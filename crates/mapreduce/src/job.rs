@@ -228,7 +228,7 @@ impl SideFile {
 pub struct OutputSettings {
     /// The folder. It must not exist.
     pub path: String,
-    /// If set, follows every key. By default a TAB precedes every value that is not empty.
+    /// The separator written after every key. By default a TAB precedes every value that is not empty.
     pub separator: Option<String>,
     /// Compresses each file.
     pub compression: Option<Compression>,

@@ -55,7 +55,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
 
-    /// Data directories of the new nodes: node 1's, node 2's and so on
+    /// Data directories of the new nodes, in the order of their IDs
     #[arg(long, value_name = "DATA_DIR", num_args = 1.., required = true)]
     to: Vec<PathBuf>,
 

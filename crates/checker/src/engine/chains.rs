@@ -258,7 +258,7 @@ impl Chain {
 
 /// Orders all operations, starting with the first chain. Returns `None` if no order of the chains respects real time.
 ///
-/// A chain can come first if its last call is not after the first return of any other. If any can, then so can the one
+/// A chain can come first unless another's operation returns before its last call. If any can, then so can the one
 /// with the earliest last call, or the one with the earliest first return.
 fn in_order(chains: Vec<Chain>) -> Contradiction<Vec<Place>> {
     let by = |key: fn(&Chain) -> Moment| {

@@ -1,6 +1,6 @@
 //! Range reads at one revision, with filters, sorting and limits.
 //!
-//! A plain limit stops the scan early, and the count comes from the index. Filtering or sorting by anything but the key
+//! A plain limit stops the scan early, and the count comes from the index. Any filter, or a sort other than by key,
 //! requires a full scan, because the API applies the limit last. The count ignores filters and the limit.
 
 use std::cmp::Ordering;

@@ -49,7 +49,7 @@ impl Scrub {
         store.replicas.range(self.chunk..).find_map(|(&chunk, replica)| {
             let offset = if chunk == self.chunk { self.offset } else { 0 };
             let length = replica.intact.saturating_sub(offset).min(PIECE_BYTES_MAX);
-            // A short read has reached the end once. Following further appends would hold up the pass.
+            // A short read has reached the end once. Skip later appends, so that the scrub finishes.
             let is_wanted = length > 0 && offset.is_multiple_of(PIECE_BYTES_MAX);
             is_wanted.then_some((Extent { chunk, offset, length }, *replica))
         })

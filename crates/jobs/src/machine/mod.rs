@@ -1,4 +1,4 @@
-//! The replicated state: running jobs, and a bounded history of ended ones (MR-5).
+//! The replicated state: running jobs, and a bounded history of finished jobs (MR-5).
 
 mod job;
 mod phase;

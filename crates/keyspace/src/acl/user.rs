@@ -44,7 +44,7 @@ impl User {
         self.is_open() || self.enabled && self.passwords.iter().any(matches)
     }
 
-    /// Reports the denial of the selector that allows the most.
+    /// If every selector denies the command, returns the error of the one that came closest to allowing it.
     pub(super) fn denial<'a>(&self, command: &Command, args: Args<'a>) -> Option<Denial<'a>> {
         let mut furthest = self.root.denial(command, args)?;
         for selector in &self.selectors {

@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn planted_bugs_are_found() {
         let planted: [(Planted, &[&str]); 2] = [
-            // A repeated transfer fails the second time, so the client wrongly learns that it had no effect.
+            // A transfer succeeds but its retry fails, so the client wrongly concludes that it had no effect.
             (Planted::Unnumbered, &["exactly once", "strict-serializable"]),
             (Planted::Stale, &["linearizable"]),
         ];

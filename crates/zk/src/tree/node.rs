@@ -79,7 +79,7 @@ fn text(path: &[u8], data: Option<&[u8]>) -> Box<[u8]> {
 #[derive(Clone, Debug)]
 struct Family {
     pzxid: Zxid,
-    /// Children ever created: the next sequential suffix.
+    /// The number of children ever created, which is the suffix of the next sequential znode.
     created: u64,
     children: u32,
     /// The number of descendants.

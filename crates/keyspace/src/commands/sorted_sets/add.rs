@@ -64,7 +64,7 @@ impl Add {
         (add, args)
     }
 
-    /// Whether the options are at most `[NX|XX] [CH]`.
+    /// Whether the options are valid for `GEOADD`, which accepts only `[NX|XX] [CH]`.
     pub(crate) fn suits_geoadd(&self) -> bool {
         !(self.only_greater
             || self.only_less
