@@ -9,15 +9,16 @@ import http.client
 import http.server
 import json
 import os
+import re
 import signal
 import ssl
 import subprocess
 import sys
 import threading
-import time
 
 import namespaces
 from cluster import QuorateCluster, Record, wait_until
+from kazoo_basics import close, connect
 
 
 class Site(http.server.ThreadingHTTPServer):
@@ -136,10 +137,14 @@ def limits_hold_over_all_processes(cluster):
     site = Site(tree(200))
     assert Crawl(cluster, site, "--depth=3").result(2) == sorted(tree(8))
     assert len(Crawl(cluster, site, "--pages=45").result(2)) == 45
-    began = time.monotonic()
-    assert len(Crawl(cluster, site, "--pages=21", rate=10).result(2)) == 21
-    # A slow machine cannot break a lower bound.
-    assert time.monotonic() - began >= 2
+    site.requests.clear()
+    limited = Crawl(cluster, site, "--pages=21", rate=10)
+    assert len(limited.result(2)) == 21
+    # Every request of both processes reserves its time in the host's znode.
+    hosts, client = re.search(r"/crawls/file-\d+", limited.said)[0] + "/hosts", connect(cluster.hosts[0])
+    reservations = [client.exists(f"{hosts}/{host}").version + 1 for host in client.get_children(hosts)]
+    close(client)
+    assert reservations == [site.requests.total()]
 
 
 def certificates_are_checked(cluster):
