@@ -195,7 +195,7 @@ fn escape(text: &str) -> String {
         .collect()
 }
 
-/// A connection to Redis whose reads time out.
+/// A Redis connection with a read timeout.
 struct Upstream(TcpStream);
 
 impl Upstream {

@@ -21,7 +21,7 @@ pub const CONTROL_BYTES_MAX: usize = 96 << 10;
 pub enum Order {
     /// The guest's record and the cluster's members. This is the first order, and it is repeated after each change.
     Update(Box<Record>, Vec<NodeId>),
-    /// A connection, whose descriptor comes with the packet.
+    /// A new connection. The packet carries its file descriptor.
     Link(Peer),
 }
 

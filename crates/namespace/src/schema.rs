@@ -64,7 +64,7 @@ pub(crate) fn trash() -> Key<Trashed> {
     Key::table(9)
 }
 
-/// Rest of the path as a name, inverted id: the user who deleted an entry at or below `path`.
+/// Trash entries at or below `path`. Key suffix: the rest of the path and the inverted id. Value: the deleting user.
 pub(crate) fn trash_below(path: &str) -> Key<String> {
     Key::table(10).bytes(path.trim_end_matches('/')).bytes("/")
 }

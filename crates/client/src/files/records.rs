@@ -127,7 +127,7 @@ pub struct RecordReader<R> {
     source: BufReader<R>,
     position: u64,
     end: u64,
-    /// Whether the last byte read was an `ESCAPE` whose meaning is still open.
+    /// Whether the reader is in the middle of an escape sequence.
     is_after_escape: bool,
 }
 

@@ -32,7 +32,7 @@ impl Phase {
         &self.tasks[number as usize]
     }
 
-    /// The pending tasks whose split a node stores.
+    /// The pending tasks with local input on this node.
     pub(crate) fn pending_on(&self, node: u64) -> impl Iterator<Item = u32> {
         self.local.range((node, 0)..=(node, u32::MAX)).map(|(_, task)| *task)
     }

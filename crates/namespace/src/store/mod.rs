@@ -97,7 +97,7 @@ impl Store {
         self.get(key).inspect(|_| self.remove(key))
     }
 
-    /// The rows whose keys start with `prefix`, from the suffix `start` on.
+    /// Scans a key prefix, starting at `prefix` + `start`.
     pub(crate) fn scan<'a, V>(
         &'a self,
         prefix: Key<V>,

@@ -50,7 +50,7 @@ pub struct Config {
     pub tokens: Option<PathBuf>,
     /// Whether clients on other hosts may connect without a token or a certificate.
     pub allow_anonymous: bool,
-    /// Users who pass all permission checks. Without authentication, an empty list means everyone.
+    /// These users bypass permission checks. If the list is empty and authentication is off, all users do.
     pub superusers: Vec<String>,
     /// The users in each group.
     pub groups: BTreeMap<String, Vec<String>>,

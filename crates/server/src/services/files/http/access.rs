@@ -1,5 +1,5 @@
-//! Finds out who makes a request. A token or a certificate proves a name. Without authentication, `user.name` is
-//! believed, as in HDFS, and only this machine may connect.
+//! Authenticates requests by token or client certificate. If authentication is off, the server trusts `user.name`, as
+//! HDFS does, and accepts only local clients.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
