@@ -60,7 +60,8 @@ pub enum Answer {
     Done(Box<Response>),
     /// The request was not executed and never will be.
     Refused(Refusal),
-    /// The request may have been executed or may still be, but at most once.
+    /// The outcome is unknown. The request may have been executed or may be executed later, but at
+    /// most once.
     Unknown,
 }
 

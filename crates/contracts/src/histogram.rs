@@ -1,7 +1,7 @@
 //! A latency histogram, used to compute percentiles.
 //!
-//! There are four buckets per power of two, so values are accurate to within a quarter. Counts are cumulative: to get
-//! the last minute's percentiles, subtract the counts from a minute ago.
+//! There are four buckets per power of two, so values are accurate to within 25%. Counts are
+//! cumulative: to get the last minute's percentiles, subtract the counts from a minute ago.
 //!
 //! The caller measures the durations; this module has no clock.
 
@@ -41,8 +41,8 @@ impl Histogram {
         self.sum_us
     }
 
-    /// An upper bound on the quantile `share` (0 to 1) in microseconds, accurate to within a quarter. Returns 0 if
-    /// there are no samples.
+    /// An upper bound on the quantile `share` (0 to 1) in microseconds, accurate to within 25%.
+    /// Returns 0 if there are no samples.
     pub fn quantile_us(&self, share: f64) -> u64 {
         let wanted = ((self.count() as f64 * share).ceil() as u64).max(1);
         let mut seen = 0;

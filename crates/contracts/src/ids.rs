@@ -28,7 +28,8 @@ id!(
     NodeId, "n"
 );
 id!(
-    /// One Raft group. All groups of a node share its disk log and its connections.
+    /// Identifies a Raft group. All groups on a node share the node's write-ahead log and
+    /// connections.
     GroupId, "g"
 );
 id!(

@@ -40,7 +40,7 @@ impl Term {
 }
 
 impl LogIndex {
-    /// Before the first entry.
+    /// The index that precedes the first entry.
     pub const ZERO: Self = Self(0);
 
     /// The position after this one.
@@ -49,12 +49,12 @@ impl LogIndex {
         Self(self.0 + 1)
     }
 
-    /// The position before this one, or `None` before the log.
+    /// The previous index, or `None` if this index is 0.
     pub fn prev(self) -> Option<Self> {
         self.0.checked_sub(1).map(Self)
     }
 
-    /// How many positions lie in `(earlier, self]`; 0 if `earlier` is not earlier.
+    /// The number of indexes in `(earlier, self]`, or 0 if that range is empty.
     pub fn distance_from(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -69,10 +69,10 @@ impl WriteMark {
 }
 
 impl EntryId {
-    /// Before the first entry.
+    /// The id that precedes the first entry.
     pub const ZERO: Self = Self { term: Term(0), index: LogIndex(0) };
 
-    /// The entry at `index` made in `term`.
+    /// Creates the id of the entry with the given index and term.
     pub const fn new(index: LogIndex, term: Term) -> Self {
         Self { term, index }
     }
@@ -91,7 +91,7 @@ pub enum EntryKind {
 }
 
 impl EntryKind {
-    /// The kind with this number.
+    /// Converts a discriminant to an entry kind.
     pub fn from_u8(number: u8) -> Option<Self> {
         match number {
             0 => Some(Self::Noop),
@@ -110,9 +110,9 @@ pub struct Entry {
     pub id: EntryId,
     /// The entry's type.
     pub kind: EntryKind,
-    /// CRC-32C of `data`, computed once in [`Entry::new`] and carried along.
+    /// CRC-32C of `data`, computed once in [`Entry::new`] and then kept with the entry.
     pub checksum: u32,
-    /// The command, or the members; empty for a no-op.
+    /// The encoded command or membership. Empty for a no-op.
     pub data: Bytes,
 }
 
@@ -187,9 +187,9 @@ pub enum Room {
 /// A snapshot's metadata.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotMeta {
-    /// The last entry it covers (`lastIncludedIndex`, `lastIncludedTerm`).
+    /// The last entry that the snapshot covers (`lastIncludedIndex`, `lastIncludedTerm`).
     pub last: EntryId,
-    /// The members as of that entry, encoded by `raft`.
+    /// The membership as of `last`, encoded by `raft`.
     pub membership: Bytes,
 }
 
@@ -259,7 +259,7 @@ impl fmt::Debug for EntryId {
     }
 }
 
-/// `17@3 command 112 B`
+/// Formats an entry as `17@3 command 112 B`.
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {

@@ -93,7 +93,7 @@ impl StateMachine for NoState {
 /// Whether an incremental task has finished.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
-    /// Call again.
+    /// More work remains, so the caller must call again.
     More,
     /// The task is complete.
     Done,

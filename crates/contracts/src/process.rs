@@ -49,7 +49,7 @@ pub enum Input<P: Process> {
     },
     /// A message arrived from another member.
     Received {
-        /// Its sender.
+        /// The sender.
         from: NodeId,
         /// The message.
         message: P::Message,
@@ -96,16 +96,16 @@ pub enum Input<P: Process> {
 pub enum Output<P: Process> {
     /// Write this record; answer with [`Input::Persisted`] once it is durable.
     Persist {
-        /// Greater than every mark before it.
+        /// The write's mark, which is greater than all earlier marks.
         mark: WriteMark,
-        /// One atomic write.
+        /// The record to write atomically.
         record: P::Record,
     },
     /// Send a message to a member. It may be dropped.
     Send {
         /// When the message may be sent.
         when: When,
-        /// Its receiver.
+        /// The recipient.
         to: NodeId,
         /// The message.
         message: P::Message,
@@ -119,9 +119,9 @@ pub enum Output<P: Process> {
     },
     /// Read entries that are no longer in memory; answer with [`Input::Read`].
     ReadLog {
-        /// The first index wanted.
+        /// The first index to read.
         from: LogIndex,
-        /// The last index wanted, inclusive.
+        /// The last index to read, inclusive.
         to: LogIndex,
         /// Stop after the entry that exceeds this total size. At least one entry is read.
         bytes_max: usize,
@@ -133,9 +133,9 @@ pub enum Output<P: Process> {
 /// When an output may leave the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum When {
-    /// At once.
+    /// The output may be sent immediately.
     Now,
-    /// Once everything up to the mark is durable.
+    /// The output may be sent once all writes up to this mark are durable.
     Durable(WriteMark),
 }
 
@@ -149,23 +149,24 @@ pub enum SnapshotOutput {
         /// The snapshot's metadata.
         meta: SnapshotMeta,
     },
-    /// Append a piece; answered with [`SnapshotInput::Written`]. One piece is in flight at a time.
+    /// Append a chunk. The response is [`SnapshotInput::Written`]. Only one chunk is in flight at a
+    /// time.
     Write {
-        /// The write offset, which must be the end of the previous piece.
+        /// The write offset, which must be the end of the previous chunk.
         offset: u64,
-        /// The piece.
+        /// The chunk's data.
         bytes: Bytes,
     },
     /// Make the file durable under its final name, after which the previous snapshot can be deleted. The response is
     /// [`SnapshotInput::Finished`] or, as for any write operation, [`SnapshotInput::Cancelled`].
     Finish,
-    /// Read a piece of the newest finished file; answered with [`SnapshotInput::Piece`].
+    /// Read a chunk of the newest finished file. The response is [`SnapshotInput::Piece`].
     Read {
         /// The offset to read from.
         offset: u64,
-        /// At most this many bytes.
+        /// The maximum number of bytes to read.
         bytes_max: usize,
-        /// The member that will receive the piece. Echoed in the response.
+        /// The member that will receive the chunk. Echoed in the response.
         to: NodeId,
     },
     /// Open the newest finished file; answered with [`SnapshotInput::Loaded`].
@@ -176,14 +177,14 @@ pub enum SnapshotOutput {
 pub enum SnapshotInput {
     /// The file holds everything before `end`.
     Written {
-        /// Where the next piece goes.
+        /// The offset of the next chunk.
         end: u64,
     },
     /// The file is durable and has become the latest snapshot.
     Finished {
         /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Size of its content in bytes.
+        /// The size of the snapshot's content in bytes.
         bytes: u64,
     },
     /// The file being written was abandoned for lack of disk space. Nothing else is affected.
@@ -191,24 +192,24 @@ pub enum SnapshotInput {
         /// A description of the failure.
         reason: String,
     },
-    /// A piece of the newest finished file.
+    /// A chunk of the newest finished file.
     Piece {
         /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Where the piece begins.
+        /// The chunk's offset.
         offset: u64,
-        /// The piece.
+        /// The chunk's data.
         bytes: Bytes,
-        /// Whether this is the last piece.
+        /// Whether this is the last chunk.
         last: bool,
-        /// The member that will receive the piece.
+        /// The member that will receive the chunk.
         to: NodeId,
     },
     /// A reader for the latest finished file. All bytes that it returns have been verified.
     Loaded {
         /// The snapshot's metadata.
         meta: SnapshotMeta,
-        /// Its content.
+        /// A reader for the snapshot's content.
         reader: Box<dyn Read>,
     },
 }

@@ -44,8 +44,9 @@ pub trait Service: Sized {
         proposal
     }
 
-    /// Calls `changed` for each object that a command changes, or with `None` if it may change any. A chain replica
-    /// answers reads of all other objects without asking the tail.
+    /// Calls `changed` for each object that a command changes, or with `None` if the command may
+    /// change any object. A chain replica answers reads of all other objects without asking the
+    /// tail.
     fn changes(_command: &[u8], mut changed: impl FnMut(Option<Object>)) {
         changed(None);
     }
@@ -95,7 +96,7 @@ pub enum ServiceInput<'a, S: Service> {
     },
     /// A client sent a request.
     Requested(S::Request),
-    /// An entry was applied here; `machine` is the state right after it.
+    /// An entry was applied on this server. `machine` holds the state immediately after that entry.
     Applied {
         /// The entry.
         at: EntryId,
@@ -135,7 +136,7 @@ pub enum ServiceInput<'a, S: Service> {
     Leader {
         /// The leader, if one is known.
         leader: Option<NodeId>,
-        /// Its term.
+        /// The leader's term.
         term: Term,
     },
     /// The group's applied membership, reported at startup and after each change.
@@ -149,7 +150,7 @@ pub enum ServiceInput<'a, S: Service> {
     },
     /// A message from another server's service.
     Received {
-        /// Its sender.
+        /// The sender.
         from: NodeId,
         /// The message.
         message: S::Message,
@@ -161,16 +162,16 @@ pub enum ServiceInput<'a, S: Service> {
 pub enum Refusal {
     /// No leader is known.
     NoLeader,
-    /// The leader has too much in flight; try again a little later.
+    /// The leader has too many entries in flight. Retry after a short delay.
     Busy,
     /// The command exceeds the maximum entry size.
     TooLarge,
     /// A leadership transfer is in progress. The next leader will be announced shortly.
     Transferring,
-    /// This server is the leader and its disk is full, so the proposal never left it. A forwarded proposal is rejected
-    /// with `Busy` instead.
+    /// This server is the leader and its disk is full, so the proposal was never sent to another
+    /// server. A forwarded proposal is rejected with `Busy` instead.
     NoRoom,
-    /// Too few replicas are serving to accept a write.
+    /// A write cannot be accepted because too few replicas are serving.
     TooFewReplicas,
 }
 
@@ -227,7 +228,7 @@ impl Proposal {
         (data.len() >= PROPOSAL_HEADER_BYTES).then_some(Self { data })
     }
 
-    /// The server that proposed it.
+    /// The server that proposed the command.
     pub fn origin(&self) -> NodeId {
         NodeId(self.word(0))
     }

@@ -52,7 +52,7 @@ impl AddAssign<Duration> for Time {
     }
 }
 
-/// Seconds with microseconds: `12.418003`.
+/// Formats the time in seconds with microsecond precision, such as `12.418003`.
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:06}", self.0 / 1_000_000_000, self.0 / 1_000 % 1_000_000)

@@ -96,7 +96,7 @@ pub struct WireWriter {
 }
 
 impl WireWriter {
-    /// An empty buffer with room for this many bytes.
+    /// Creates an empty buffer with the given capacity in bytes.
     pub fn with_capacity(bytes: usize) -> Self {
         Self { out: BytesMut::with_capacity(bytes) }
     }
@@ -149,7 +149,7 @@ impl WireWriter {
     pub fn len(&self) -> usize {
         self.out.len()
     }
-    /// Whether nothing was written yet.
+    /// Whether the buffer is still empty.
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
@@ -164,11 +164,12 @@ pub struct WireReader<'a> {
 }
 
 impl<'a> WireReader<'a> {
-    /// Reads a reference-counted buffer: [`shared`](Self::shared) gives parts of it without copying.
+    /// Creates a reader for a reference-counted buffer. [`shared`](Self::shared) returns slices of
+    /// that buffer without copying.
     pub fn new(whole: &'a Bytes) -> Self {
         Self { input: whole, whole: Some(whole) }
     }
-    /// Reads borrowed bytes.
+    /// Creates a reader for a borrowed slice.
     pub fn from_slice(input: &'a [u8]) -> Self {
         Self { input, whole: None }
     }
@@ -197,7 +198,7 @@ impl<'a> WireReader<'a> {
         let length = self.u32()? as usize;
         self.take(length)
     }
-    /// Reads a byte string. It shares the buffer if that is reference-counted, and is copied otherwise.
+    /// Reads a byte string. The bytes are copied only if the input buffer is not reference-counted.
     pub fn shared(&mut self) -> Result<Bytes, Malformed> {
         let bytes = self.bytes()?;
         Ok(self.whole.map_or_else(|| Bytes::copy_from_slice(bytes), |whole| whole.slice_ref(bytes)))
@@ -230,7 +231,7 @@ impl<'a> WireReader<'a> {
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.input)
     }
-    /// Whether everything was read.
+    /// Whether all input has been consumed.
     pub fn is_empty(&self) -> bool {
         self.input.is_empty()
     }

@@ -24,7 +24,8 @@ pub fn range(request: &pb::RangeRequest) -> Checked {
     if known { Ok(()) } else { Err(Refusal::InvalidSortOption) }
 }
 
-/// Checks that a put has a key and does not both supply and ignore a value or lease.
+/// Checks that a put has a key, and that it does not supply a value or lease that it also asks to
+/// ignore.
 pub fn put(request: &pb::PutRequest) -> Checked {
     if request.key.is_empty() {
         Err(Refusal::EmptyKey)

@@ -32,7 +32,7 @@ pub struct Command {
 pub struct Tag {
     /// The client.
     pub client: ClientId,
-    /// The call's number.
+    /// The call's sequence number.
     pub sequence: Sequence,
     /// The client has the answers to all its calls before this one, and will never repeat them.
     pub unacknowledged: Sequence,
@@ -81,7 +81,8 @@ pub enum Body {
     ExpireLease {
         /// The lease.
         lease: LeaseId,
-        /// The leader's term. The command is ignored if another leader has taken over expiry.
+        /// The leader's term. The command is ignored if another leader has since become responsible
+        /// for expiry.
         reign: Term,
     },
     /// Expire an idle client.
@@ -97,7 +98,7 @@ pub enum Body {
     CollectGarbage,
 }
 
-/// A change of users and roles.
+/// A change to users or roles.
 #[derive(Clone, PartialEq, Debug)]
 #[expect(missing_docs, reason = "each is the API's request of that name")]
 pub enum AuthChange {
@@ -142,7 +143,7 @@ pub enum Reply {
 /// A state change reported to the service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// There are new versions, up to the store's revision.
+    /// New versions have been written, up to the store's current revision.
     Written,
     /// Revisions below this one have been compacted.
     Compacted(Revision),
@@ -150,11 +151,11 @@ pub enum Event {
     LeaseGranted(LeaseId),
     /// A lease has ended.
     LeaseEnded(LeaseId),
-    /// A client was opened, or made a call.
+    /// A client opened its id or made a call.
     ClientUsed(ClientId),
     /// A client has expired.
     ClientEnded(ClientId),
-    /// This term's leader has taken over expiry.
+    /// This term's leader has become responsible for expiring leases and clients.
     Reign(Term),
     /// A token was issued to a user.
     TokenIssued {
@@ -228,7 +229,7 @@ impl Command {
         Self { tag: None, caller: None, body }
     }
 
-    /// Appends the command.
+    /// Appends the encoded command to `out`.
     pub fn encode(&self, out: &mut WireWriter) {
         out.u8(VERSION);
         out.bool(self.tag.is_some());
@@ -245,7 +246,7 @@ impl Command {
         self.body.encode(out);
     }
 
-    /// Reads a command.
+    /// Decodes a command.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut input = WireReader::from_slice(bytes);
         if input.u8()? != VERSION {

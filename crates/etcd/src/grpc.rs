@@ -48,7 +48,7 @@ impl Left {
         }
     }
 
-    /// Parses a metadata value. Unknown values map to the weakest variant.
+    /// Parses a metadata value. Unknown values map to the variant that guarantees the least.
     pub fn parse(text: &[u8]) -> Self {
         if text == Self::Outcome.text().as_bytes() { Self::Outcome } else { Self::Header }
     }
@@ -111,7 +111,7 @@ pub fn only_message(stream: &Bytes) -> Option<Bytes> {
     (compressed == 0 && whole).then(|| stream.slice(PREFIX_BYTES..))
 }
 
-/// Reads a message.
+/// Decodes a protobuf message.
 pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| {
         let text = format!("grpc: error unmarshalling request: {error}");

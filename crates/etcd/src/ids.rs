@@ -57,7 +57,7 @@ plain!(Revision "{}" LeaseId "{:x}" ClientId "{:032x}" Sequence "#{}");
 pub struct KeyRange<'a> {
     /// The first key.
     pub start: &'a [u8],
-    /// Where it ends.
+    /// The end of the range.
     pub end: RangeEnd<'a>,
 }
 
@@ -66,7 +66,7 @@ pub struct KeyRange<'a> {
 pub enum RangeEnd<'a> {
     /// The range contains only `start`.
     Single,
-    /// Before this key.
+    /// The range ends just before this key.
     Before(&'a [u8]),
     /// The range has no upper bound.
     Unbounded,

@@ -1,7 +1,7 @@
 //! All client-visible errors. Codes and messages match etcd's, because clients compare the text.
 //!
-//! `tests/store/errors.rs` has the golden test. The discriminants must never change, because snapshots store them in
-//! cached replies.
+//! The golden test is in `tests/store/errors.rs`. The discriminants must never change, because
+//! snapshots store them in cached replies.
 
 use std::fmt;
 
@@ -79,17 +79,17 @@ macro_rules! refusals {
             /// All variants.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Its gRPC status code.
+            /// The error's gRPC status code.
             pub fn code(self) -> Code {
                 match self { $(Self::$name => Code::$code,)* }
             }
 
-            /// Its error message.
+            /// The error message.
             pub fn text(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// The refusal with this number.
+            /// Converts a discriminant to a refusal.
             pub fn from_u8(number: u8) -> Option<Self> {
                 match number { $($number => Some(Self::$name),)* _ => None }
             }
@@ -98,7 +98,8 @@ macro_rules! refusals {
 }
 
 refusals! {
-    // etcd's error list has other codes for 17 and 24, but its servers send only the message, which yields `Unknown`.
+    // etcd's error list assigns different codes to errors 17 and 24. However, its servers send only
+    // the message, so clients see `Unknown`.
     1 EmptyKey InvalidArgument "etcdserver: key is not provided";
     2 KeyNotFound InvalidArgument "etcdserver: key not found";
     3 ValueProvided InvalidArgument "etcdserver: value is provided";

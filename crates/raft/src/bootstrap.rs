@@ -1,11 +1,11 @@
-//! Bootstraps a group that is added to an existing cluster. Configuration files list the cluster's founding members,
-//! which may be long gone, and the files may differ between nodes. The initial members of such a group therefore come
-//! from an entry of the system group (`roster`). Until a server sees that entry, it knows no members of the group and
-//! starts no election.
+//! Bootstraps a group that is added to an existing cluster. Configuration files list the cluster's
+//! founding members, which may be long gone, and the files may differ between nodes. The initial
+//! members of such a group therefore come from an entry of the system group (`roster`). Until a
+//! server sees that entry, it does not know the group's members and does not start an election.
 //!
-//! The entry is written once every member runs a build that supports the group. Each member announces its support with
-//! `Awake`, and receivers that have not bootstrapped either remember the sender for a while. A build that does not
-//! support the group ignores its messages.
+//! The entry is written once every member runs a build that supports the group. Each member
+//! announces its support with `Awake`. If the receiver is also waiting for the bootstrap, it
+//! remembers the sender for a while. A build that does not support the group ignores its messages.
 //!
 //! After a restart, a server sees the entry again. Until then it follows a leader and votes as usual, because neither
 //! depends on the membership.

@@ -91,8 +91,9 @@ impl Raft {
         self.election_at = Some(now + wait);
     }
 
-    /// Whether this server refuses to vote for `from` because it recently heard from a leader (thesis, 6.4.1). A leader
-    /// that campaigns has stepped down, so it is not refused.
+    /// Whether this server refuses to vote for `from` because it recently heard from a leader
+    /// (thesis, 6.4.1). If the candidate is that leader, it must have stepped down, so it is not
+    /// refused.
     pub(crate) fn protects_leader(&self, now: Time, from: NodeId) -> bool {
         let lately = now < self.leader_heard_at + self.config.timing.election_min;
         match self.leader {

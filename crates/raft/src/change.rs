@@ -6,15 +6,16 @@
 //!                        append                     committed: append        committed: done
 //! ```
 //!
-//! A server uses the newest membership in its log, committed or not. Changes run one at a time: the next can start once
-//! the previous one is committed and the leader has committed an entry of its own term. Only learners that have caught
-//! up can become voters, so a change never waits for an empty server. Changing only the learners affects no quorum and
-//! takes a single entry. A leader elected during a change completes it. A leader that removes itself keeps leading,
-//! without counting itself, until the final entry is committed. It then asks the most up-to-date voter to campaign and
-//! steps down.
+//! A server uses the newest membership in its log, committed or not. Changes run one at a time: the
+//! next can start once the previous one is committed and the leader has committed an entry of its
+//! own term. Only learners that have caught up can become voters, so a change never waits for an
+//! empty server. Changing only the learners affects no quorum and takes a single entry. A leader
+//! elected during a change completes it. A leader that removes itself keeps leading until the final
+//! entry is committed, but does not count towards the new quorum. It then asks the most up-to-date
+//! voter to campaign and steps down.
 //!
-//! The leader keeps replicating to removed servers for a limited time, so that they learn of their removal. If they
-//! miss it, pre-vote stops them from disrupting the group.
+//! The leader keeps replicating to removed servers for a limited time, so that they learn of their
+//! removal. If a server never learns of it, pre-vote stops that server from disrupting the group.
 //!
 //! The driver authorizes changes and knows the addresses of new servers.
 
@@ -44,7 +45,7 @@ pub struct Members {
 pub enum ChangeOutcome {
     /// The requested membership is committed.
     Done {
-        /// The index at which it took effect.
+        /// The index at which the membership took effect.
         at: LogIndex,
     },
     /// Refused: this server is not the leader.
@@ -61,7 +62,7 @@ pub enum ChangeOutcome {
     NotCaughtUp {
         /// The lagging server.
         node: NodeId,
-        /// Its match index.
+        /// The lagging server's match index.
         matched: LogIndex,
         /// The leader's last entry.
         last: EntryId,
@@ -83,7 +84,8 @@ impl Membership {
         !self.outgoing.is_empty()
     }
 
-    /// The first membership on the way to `wanted`. `heard` returns the incarnation of a new voter.
+    /// Returns the membership that starts the change to `wanted`. `heard` returns the incarnation
+    /// of a new voter.
     fn towards(&self, wanted: Members, heard: impl Fn(NodeId) -> Incarnation) -> Self {
         let Members { voters, learners } = wanted;
         let same = voters == self.voters;
@@ -116,8 +118,9 @@ impl Raft {
         }
     }
 
-    /// Whether this server may campaign. Voters may, and so may a server whose removal is not known to be committed. It
-    /// may hold the only copy of that entry, in which case no other server can win (thesis, 4.2.2).
+    /// Whether this server may campaign. Voters may, and so may a server whose removal is not known
+    /// to be committed. Such a server may hold the only copy of the entry that removes it, in which
+    /// case no other server can win (thesis, 4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         let (since, newest) = self.memberships.newest();
         let leaving = || self.is_voter_in(self.memberships.before(since));
@@ -169,7 +172,8 @@ impl Leader {
     fn has_caught_up(&self, config: &Config, last: LogIndex, now: Time, node: NodeId) -> bool {
         let (lag, patience) = (config.limits.promotion_lag, config.timing.election_min);
         self.progress.get(&node).is_some_and(|progress| {
-            // Require an acknowledgement: with a short log, even a server that never responded has little lag.
+            // Require an acknowledgement. If the log is short, even a server that has never
+            // responded would appear to have caught up.
             let behind = last.distance_from(progress.matched);
             let known = progress.matched != LogIndex::ZERO;
             // A hibernating server is up to date and silent. It counts as reachable until its connection is lost.
@@ -178,7 +182,7 @@ impl Leader {
         })
     }
 
-    /// The incarnation that responds under this id.
+    /// The incarnation of the server that has responded with this id.
     fn life_heard(&self, node: NodeId) -> Incarnation {
         let heard = self.progress.get(&node).and_then(|progress| progress.life);
         heard.unwrap_or(Incarnation::FOUNDER)

@@ -17,7 +17,8 @@ pub struct Timing {
     /// How long a candidate initially waits for votes before retrying. The wait doubles after each failure, up to the
     /// election timeout.
     pub campaign: Duration,
-    /// The spacing between the voters' campaigns after the leader's connection closes. It avoids split votes.
+    /// The delay between one voter's campaign and the next after the connection to the leader
+    /// closes. Staggering the campaigns avoids split votes.
     pub stagger: Duration,
     /// The timeout after which an unacknowledged snapshot chunk is resent.
     pub snapshot_retry: Duration,
@@ -27,8 +28,9 @@ pub struct Timing {
 }
 
 impl Default for Timing {
-    /// The paper's 150-300 ms suits a quiet LAN. A timeout of ten heartbeats avoids spurious elections on a busy
-    /// machine. It costs little, because a closed connection reveals a dead process within milliseconds.
+    /// The paper's 150-300 ms suits a quiet LAN. A timeout of ten heartbeats avoids spurious
+    /// elections on a busy machine. The longer timeout rarely delays failover, because a closed
+    /// connection reveals a dead process within milliseconds.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),
@@ -45,28 +47,31 @@ impl Default for Timing {
 /// Bounds on memory and messages (RAFT-13).
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum bytes of entries per message. A single entry may exceed it.
+    /// The maximum size of the entries in one message, in bytes. A single entry may exceed this
+    /// limit.
     pub append_bytes: usize,
     /// Maximum bytes sent to a lagging server per step, so that catch-up does not block other work.
     pub feed_bytes: usize,
-    /// Unacknowledged appends to one server.
+    /// The maximum number of unacknowledged appends per follower.
     pub window_messages: usize,
-    /// Unacknowledged bytes to one server.
+    /// The maximum number of unacknowledged bytes per follower.
     pub window_bytes: usize,
-    /// Maximum bytes of entries kept in memory.
+    /// The maximum total size of the entries kept in memory, in bytes.
     pub memory_bytes: usize,
-    /// Maximum bytes of a leader's entries that are uncommitted or not yet on its own disk. Further proposals are
-    /// refused.
+    /// The limit, in bytes, on entries that the leader has not yet committed or not yet written to
+    /// its own disk. Beyond this limit, it refuses proposals.
     pub uncommitted_bytes: usize,
     /// The size of a snapshot chunk.
     pub snapshot_piece_bytes: usize,
     /// A snapshot is due once the log has grown by this many bytes or by the last snapshot's size, whichever is larger.
     pub snapshot_log_bytes: u64,
-    /// A snapshot is also due once this many entries were applied since the last one.
+    /// A snapshot is also due once this many entries have been applied since the last one.
     pub snapshot_entries: u64,
-    /// The number of entries retained before a snapshot, for slightly lagging followers.
+    /// The number of entries that stay in the log although a snapshot covers them. They let a
+    /// slightly lagging follower catch up without the snapshot.
     pub trailing_entries: u64,
-    /// Maximum bytes of commands applied or snapshot data loaded per step, so that other work is not blocked.
+    /// The maximum number of bytes that one step applies from the log or loads from a snapshot. The
+    /// limit keeps a step from blocking other work.
     pub apply_bytes: usize,
     /// The maximum lag, in entries, at which a learner can be promoted.
     pub promotion_lag: u64,
@@ -114,7 +119,7 @@ impl Lease {
 /// A server's identity and settings.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its id.
+    /// The server's id.
     pub node: NodeId,
     /// Distinguishes servers that have used the same id. A server added with an empty disk gets a unique incarnation,
     /// which must stay the same across restarts.
@@ -123,16 +128,16 @@ pub struct Config {
     pub voters: Vec<NodeId>,
     /// The initial learners.
     pub learners: Vec<NodeId>,
-    /// Timers.
+    /// Timeouts and intervals.
     pub timing: Timing,
-    /// Bounds.
+    /// Limits on memory use and message sizes.
     pub limits: Limits,
     /// Enables lease reads, which depend on clocks.
     pub lease: Option<Lease>,
 }
 
 impl Config {
-    /// Defaults for a server of a group.
+    /// Creates the default configuration for `node` in a group with the given voters.
     pub fn new(node: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Self {
         Self {
             node,

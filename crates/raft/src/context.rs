@@ -1,4 +1,5 @@
-//! Lends a server's role-independent state to its [`Leader`], so that leader code never has to check the role.
+//! Gives the [`Leader`] access to the state that all roles share, so that leader code never has to
+//! check the role.
 
 use quorate_contracts::{LogIndex, NodeId, Output, Room, SnapshotMeta, Term, When};
 

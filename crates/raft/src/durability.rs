@@ -17,13 +17,14 @@ pub(crate) struct Durability {
     durable: WriteMark,
     /// The write that carries the hard state.
     hard_state_mark: WriteMark,
-    /// Whether the hard state has changed since that write.
+    /// Whether the hard state has changed since it was last written.
     hard_state_unsaved: bool,
     /// Highest durable index.
     index: LogIndex,
-    /// Pending writes. Once a mark is durable, so is the log up to its index.
+    /// The pending writes, as pairs of mark and index. Once a mark is durable, the log is durable
+    /// up to the paired index.
     in_flight: VecDeque<(WriteMark, LogIndex)>,
-    /// Highest index that was handed to the disk.
+    /// The highest index that has been submitted to the disk.
     written: LogIndex,
     /// The acknowledgements sent in the latest round.
     vouched: Option<Vouched>,
@@ -38,7 +39,8 @@ struct Vouched {
     most: LogIndex,
 }
 
-/// A leader's round, and the local disk space when it was acknowledged.
+/// A heartbeat round, and the state of the local disk space when this server acknowledged the
+/// round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Asked {
     pub(crate) term: Term,
@@ -61,9 +63,9 @@ impl Durability {
         }
     }
 
-    /// Records an acknowledgement of the log up to `matched` and returns whether it tells the leader anything new. If
-    /// it does not and `matched` is durable, an equivalent acknowledgement for this round is sent no later than this
-    /// one would be.
+    /// Records an acknowledgement of the log up to `matched` and returns whether it tells the
+    /// leader anything new. A redundant acknowledgement of a durable index can be skipped, because
+    /// an equivalent one for this round is sent at least as early.
     pub(crate) fn vouch(&mut self, asked: Asked, matched: LogIndex) -> bool {
         let said = self.vouched.filter(|said| said.asked == asked);
         let (least, most) = said.map_or((matched, matched), |said| (said.least, said.most));
@@ -77,7 +79,7 @@ impl Durability {
         self.index
     }
 
-    /// Highest index that was handed to the disk.
+    /// The highest index that has been submitted to the disk.
     pub(crate) fn written(&self) -> LogIndex {
         self.written
     }
@@ -172,13 +174,14 @@ impl Raft {
         }
     }
 
-    /// Flushes the hard state and returns when a message carrying the current term may be sent.
+    /// Flushes the hard state and returns the condition for sending a message that carries the
+    /// current term.
     pub(crate) fn gate_on_term(&mut self, out: &mut Outputs) -> When {
         self.flush_hard_state(out);
         self.durability.when(self.durability.hard_state_mark)
     }
 
-    /// Flushes the hard state and returns when an acknowledgement up to `index` may be sent.
+    /// Flushes the hard state and returns the condition for acknowledging the log up to `index`.
     pub(crate) fn gate_on_log(&mut self, index: LogIndex, out: &mut Outputs) -> When {
         let when = self.gate_on_term(out);
         if index <= self.durability.index {

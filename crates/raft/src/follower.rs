@@ -29,7 +29,8 @@ impl Incoming {
         self.from == from && self.meta == *meta
     }
 
-    /// Whether the transfer is between chunks and the local commit index already covers the snapshot.
+    /// Whether the transfer can be dropped, because no disk operation is pending and the local
+    /// commit index already covers the snapshot.
     fn is_needless(&self, commit: LogIndex) -> bool {
         self.stage == Stage::Idle && self.meta.last.index <= commit
     }
@@ -91,7 +92,7 @@ impl Raft {
         }
     }
 
-    /// Follows `from` as the leader of this term and resets the election timer.
+    /// Accepts `from` as the leader of this term and resets the election timer.
     pub(crate) fn hear_leader(&mut self, now: Time, from: NodeId) {
         assert!(
             !self.is_leader() && self.leader.is_none_or(|leader| leader == from),
@@ -315,7 +316,7 @@ impl Raft {
         self.incoming.is_some()
     }
 
-    /// Acts on newly durable writes.
+    /// Continues the work that was waiting for writes to become durable.
     pub(crate) fn handle_persisted(&mut self, now: Time, out: &mut Outputs) {
         self.count_own_vote(now, out);
         self.lead(|leader, cx| leader.advance_commit(cx));

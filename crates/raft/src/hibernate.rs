@@ -28,11 +28,11 @@
 //! that refuses a vote request therefore also wakes up and probes its leader with `Awake`. If the leader does not
 //! respond, the election timeout fires as usual. Only the speed of failover depends on the driver.
 //!
-//! Unreachable members do not keep a group awake. They get occasional heartbeats, and wake the group on their return by
-//! campaigning or lagging.
+//! Unreachable members do not keep a group awake. They get occasional heartbeats. When such a
+//! member returns, the group wakes if the member campaigns or needs to catch up.
 //!
-//! Hibernation is safe because no decision depends on a timer. The lease dates from the last round and expires as
-//! usual, so a read in a hibernating group starts a new round.
+//! Hibernation is safe because no decision depends on a timer. The lease is measured from the last
+//! heartbeat round and expires as usual, so a read in a hibernating group starts a new round.
 //!
 //! Heartbeats are not coalesced across groups. Hibernation makes that unnecessary, because only groups with traffic
 //! stay awake.
@@ -113,8 +113,8 @@ impl Leader {
         self.sleep = Sleep::Awake { idle_since: now };
     }
 
-    /// Advances the hibernation state when a heartbeat is due, and returns the heartbeat's recipients. An idle leader
-    /// asks its followers to hibernate instead of sending one.
+    /// Advances the hibernation state when a heartbeat is due, and returns the heartbeat's
+    /// recipients. An idle leader asks its followers to hibernate instead of sending a heartbeat.
     pub(crate) fn advance_sleep(
         &mut self,
         cx: &Context<'_>,
@@ -308,8 +308,9 @@ mod tests {
     use super::*;
     use crate::{Config, Message};
 
-    /// RAFT-23: a hibernating leader's outgoing connection to a learner breaks. Only the learner is notified, and it
-    /// has no election timer. Unless it asks, it has no leader until another server wakes the group.
+    /// RAFT-23: a hibernating leader's outgoing connection to a learner breaks. Only the learner is
+    /// notified, and it has no election timer. Unless the learner looks for the leader, it remains
+    /// leaderless until another server wakes the group.
     #[test]
     fn a_learner_that_loses_its_sleeping_leader_asks_for_it() {
         let (leader, learner) = (NodeId(1), NodeId(2));

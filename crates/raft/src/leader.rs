@@ -27,7 +27,8 @@ pub(crate) struct Leader {
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     /// Heartbeat rounds. A response proves that the follower was reachable after the round began.
     pub(crate) rounds: Rounds,
-    /// The no-op of this term: once it is committed, the commit index is known to be up to date.
+    /// The index of this term's no-op entry. Once that entry is committed, the commit index is
+    /// known to be up to date.
     pub(crate) first: LogIndex,
     pub(crate) heartbeat_at: Time,
     /// The time of the next quorum check (thesis, 6.2).
@@ -38,13 +39,14 @@ pub(crate) struct Leader {
     pub(crate) stirred: bool,
     /// Whether a follower may be ready for unsent entries.
     pub(crate) feed_due: bool,
-    /// The last index at the previous broadcast. A follower that still needs entries up to it is lagging.
+    /// The log's last index at the time of the previous broadcast. A follower that still needs
+    /// entries up to this index is lagging.
     pub(crate) offered: LogIndex,
     /// When to send more entries to lagging followers.
     pub(crate) feed_again_at: Option<Time>,
     /// The first index of the pending disk read for lagging followers.
     pub(crate) reading: Option<LogIndex>,
-    /// Reads that wait for a round.
+    /// Reads that are waiting for a heartbeat round.
     pub(crate) confirming: Confirming,
     /// The leadership transfer in progress.
     pub(crate) transfer: Option<Transfer>,
@@ -127,7 +129,8 @@ impl Leader {
         self.record_response(cx, now, from, round, out);
     }
 
-    /// Records which incarnation responds as `from`. If a learner has been replaced, its progress starts over.
+    /// Records the incarnation of the responding server `from`. If a learner has been replaced, its
+    /// progress starts over.
     pub(crate) fn record_life(
         &mut self,
         cx: &Context<'_>,
@@ -164,7 +167,7 @@ impl Leader {
         [check, heartbeat, give_up, rest].into_iter().flatten().min()
     }
 
-    /// The last entry that each follower is known to have; `None` if there are no followers.
+    /// The last entry that all followers are known to have; `None` if there are no followers.
     pub(crate) fn known_to_all(&self) -> Option<LogIndex> {
         self.progress.values().map(|progress| progress.matched).min()
     }
@@ -292,7 +295,7 @@ impl Raft {
         self.become_follower(now, self.term(), None);
     }
 
-    /// Writes the entries that were appended since the last time, as one record.
+    /// Writes all entries appended since the last write as a single record.
     fn persist_own(&mut self, out: &mut Outputs) {
         let from = self.durability.written().next();
         if let Slice::Entries(entries) = self.log.slice(from, self.log.last().index, usize::MAX) {

@@ -24,19 +24,20 @@
 //! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `mending` |
 //! | not in the paper: behaviour on a full disk | `room` |
 //!
-//! **Durability is encoded in the types.** Every write has an increasing mark. An acknowledgement or vote is sent only
-//! once its mark is durable, and only then does a server count itself. A leader writes to its own disk in parallel with
-//! replication.
+//! **Durability is encoded in the types.** Every write has an increasing mark. An acknowledgement
+//! or vote is sent only once its mark is durable, and only then does a server count itself towards
+//! a quorum. A leader writes to its own disk in parallel with replication.
 //!
 //! **Conflicts** are reported with a hint (an entry's index and term) instead of the paper's conflict term and first
 //! index. Both sides skip entries that cannot match, so each round trip skips a whole term.
 //!
 //! **Leader state is dropped with the role.** Pending transfers, membership changes and reads are all part of `Leader`.
 //!
-//! **A disk can lose acknowledged data.** Voting rules then preserve safety. A server that knows it has lost entries
-//! does not vote until a leader has restored them. A server that has lost only their payloads still knows their ids and
-//! keeps voting. Committed entries therefore survive even if a leader counts an acknowledgement from before the loss.
-//! Once the leader learns of the loss, it discards that acknowledgement.
+//! **A disk can lose acknowledged data.** Voting rules then preserve safety. A server that knows it
+//! has lost entries does not vote until a leader has restored them. A server that has lost only
+//! payloads still knows the entries' ids and keeps voting. Committed entries therefore survive even
+//! if a leader counts an acknowledgement from before the loss. Once the leader learns of the loss,
+//! it discards that acknowledgement.
 //!
 //! **Ids can be reused.** A voter is identified by id and incarnation, so a server with an empty disk is never mistaken
 //! for its predecessor. `membership` explains why this is safe.

@@ -1,4 +1,5 @@
-//! The log as Raft sees it: every entry's term, and the newest entries in memory.
+//! Raft's view of the log. It tracks the term of every entry and keeps the newest entries in
+//! memory.
 //!
 //! ```text
 //!        base             first_in_memory            last

@@ -93,11 +93,11 @@ fn entry(index: u64, term: u64) -> Entry {
     Entry::new(EntryId::new(LogIndex(index), Term(term)), EntryKind::Command, data)
 }
 
-/// Both logs; every operation goes to both.
+/// The real log and the model. Every operation is applied to both.
 struct Both {
     real: Log,
     naive: Naive,
-    /// Increases with each new leader.
+    /// The current term, which increases with each new leader.
     term: u64,
 }
 

@@ -3,10 +3,10 @@
 //! A server uses the newest membership in its log, committed or not. During a joint change both
 //! the old and the new voters must agree.
 //!
-//! **Ids can be reused.** A new server with an empty disk can take the id of a removed one before all members know of
-//! the removal. It has none of its predecessor's votes or entries, so a voter is identified by id and incarnation. The
-//! paper's proof requires that a server remembers its promises, and that only a voter's own responses count for it.
-//! Both still hold:
+//! **Ids can be reused.** A new server with an empty disk can take the id of a removed one before
+//! all members know of the removal. It has none of its predecessor's votes or entries, so a voter
+//! is identified by id and incarnation. The paper's proof requires that a server remembers its
+//! promises, and that no other server's responses are attributed to a voter. Both still hold:
 //!
 //! - Each incarnation remembers its promises, because it exists only as long as its disk.
 //! - A candidate or leader counts only responses from the incarnation named in its newest membership
@@ -27,7 +27,8 @@ use quorate_contracts::{Incarnation, LogIndex, Malformed, NodeId, Wire, WireRead
 pub struct Membership {
     /// The servers that count towards a quorum.
     pub voters: BTreeSet<NodeId>,
-    /// The previous voters during a joint change, a majority of which must also agree. Empty otherwise.
+    /// The previous voters during a joint change, and empty otherwise. A majority of them must also
+    /// agree.
     pub outgoing: BTreeSet<NodeId>,
     /// The servers that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
@@ -36,7 +37,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A group of voters.
+    /// Creates a membership that has only voters.
     pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Self {
         Self { voters: voters.into_iter().collect(), ..Self::default() }
     }
@@ -101,7 +102,7 @@ fn majority_value<T: Copy + Ord + Default>(
 
 impl Wire for Membership {
     fn encode(&self, out: &mut WireWriter) {
-        // Version 1 ends with the learners.
+        // The version 1 encoding ends after the list of learners.
         out.u8(if self.lives.is_empty() { 1 } else { 2 });
         for set in [&self.voters, &self.outgoing, &self.learners] {
             out.u32(set.len() as u32);
@@ -195,7 +196,7 @@ impl Memberships {
         self.history.truncate(keep.max(1));
     }
 
-    /// Discards the memberships that were superseded by index `base`.
+    /// Discards the memberships that were superseded at or before index `base`.
     pub(crate) fn compact(&mut self, base: LogIndex) {
         let after = self.history.partition_point(|(since, _)| *since <= base);
         self.history.drain(..after.saturating_sub(1));

@@ -23,7 +23,8 @@ use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Record, Recovered, Ter
 use crate::Body;
 use crate::node::{Outputs, Raft};
 
-/// A server that needs repair is stranded after this many maximum election timeouts without a leader.
+/// A server that needs repair counts as stranded once it has had no leader for this many times the
+/// maximum election timeout.
 const STRANDED_AFTER: u32 = 5;
 
 /// A summary of a server's damaged and lost entries, for operators.
@@ -52,13 +53,14 @@ impl fmt::Display for Missing {
 /// The parts of the log that need repair.
 #[derive(Debug, Default)]
 pub(crate) struct Mending {
-    /// When this server becomes stranded unless it hears from a leader. `None` once it is stranded.
+    /// The time at which this server becomes stranded unless it hears from a leader. `None` once it
+    /// is stranded.
     stranded_at: Option<Time>,
     damaged: BTreeSet<LogIndex>,
-    /// Entries may be lost up to this index.
+    /// The highest index that may have been lost.
     lost: Option<LogIndex>,
-    /// The term at startup or when a leader reported the loss. The lost entries were never acknowledged in a later
-    /// term.
+    /// The term in which the loss was discovered, either at startup or through a leader's report.
+    /// The lost entries were never acknowledged in a later term.
     started_in: Term,
 }
 
@@ -125,13 +127,14 @@ impl Raft {
         !self.is_whole() && self.mending.stranded_at.is_none()
     }
 
-    /// When this server becomes stranded unless it hears from a leader.
+    /// The time at which this server becomes stranded unless it hears from a leader.
     pub(crate) fn mending_deadline(&self) -> Option<(Time, &'static str)> {
         let at = self.mending.stranded_at.filter(|_| !self.is_whole())?;
         Some((at, "log repair timeout"))
     }
 
-    /// Restarts the stranded timer, at startup or after hearing from a leader.
+    /// Restarts the timer that marks this server as stranded. Called at startup and after hearing
+    /// from a leader.
     pub(crate) fn postpone_stranded(&mut self, now: Time) {
         if !self.is_whole() {
             self.mending.stranded_at = Some(now + STRANDED_AFTER * self.config.timing.election_max);
@@ -216,9 +219,10 @@ impl Raft {
         }
     }
 
-    /// Clears the loss once all acknowledged entries are certainly restored. The log matches the leader's up to
-    /// `agreed`. If that entry is from the leader's term, all entries committed in earlier terms are present. The
-    /// current term's entries are present too if the term began after the loss or the log has regained its length.
+    /// Marks the loss as repaired once all acknowledged entries are known to be restored. The log
+    /// matches the leader's up to `agreed`. If that entry is from the leader's term, all entries
+    /// committed in earlier terms are present. The current term's entries are present too if the
+    /// term began after the loss or the log has regained its length.
     pub(crate) fn confirm(&mut self, agreed: LogIndex, out: &mut Outputs) {
         let Some(lost) = self.mending.lost else { return };
         let long_enough = agreed >= lost || self.term() > self.mending.started_in;

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use quorate_contracts::{Entry, EntryId, Incarnation, LogIndex, SnapshotMeta, Term};
 
-/// One message. Every message carries its sender's term (section 5.1).
+/// A Raft message. Every message carries its sender's term (section 5.1).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The sender's term; for a pre-vote, the term that it would campaign in.
+    /// The sender's term. For a pre-vote, this is the term in which the candidate would campaign.
     pub term: Term,
     /// The sender's incarnation.
     pub life: Incarnation,
@@ -25,25 +25,26 @@ pub struct Attempt(pub u64);
 pub enum Body {
     /// A candidate asks for a vote (section 5.2).
     RequestVote {
-        /// Whether this is a pre-vote, which changes no term (thesis, 9.6).
+        /// Whether this is a pre-vote, which does not change any server's term (thesis, 9.6).
         pre_vote: bool,
-        /// Whether the leader requested this election. If so, voters may vote although it is alive (thesis, 3.10).
+        /// Whether the leader requested this election. If so, voters may grant their votes even
+        /// though the leader is alive (thesis, 3.10).
         transfer: bool,
         /// The candidate's last entry (section 5.4.1).
         last: EntryId,
     },
     /// Answer to `RequestVote`.
     Vote {
-        /// Answers a pre-vote.
+        /// Whether this is the response to a pre-vote.
         pre_vote: bool,
         /// Whether the sender votes for the receiver.
         granted: bool,
     },
-    /// A leader replicates entries; without entries it is a heartbeat (section 5.3).
+    /// Replicates entries from the leader. A message without entries is a heartbeat (section 5.3).
     AppendEntries {
         /// The entry right before the new ones (`prevLogIndex`, `prevLogTerm`).
         prev: EntryId,
-        /// Entries to store, contiguous after `prev`.
+        /// The consecutive entries that follow `prev`.
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: LogIndex,
@@ -125,13 +126,13 @@ pub enum Body {
     ReadAnswer {
         /// Echoed from the request.
         attempt: Attempt,
-        /// The leader's commit index at that time.
+        /// The leader's commit index, taken after the request arrived.
         index: LogIndex,
     },
     /// Announces that the leader will stop sending heartbeats while the group is idle. All entries up to `last` are
     /// committed.
     Hibernate {
-        /// The last entry of its log.
+        /// The last entry in the leader's log.
         last: EntryId,
         /// Echoed in the response.
         round: u64,
@@ -146,7 +147,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// The paper's name, for traces and counters.
+    /// The message's name as used in the paper, for traces and counters.
     pub fn name(&self) -> &'static str {
         match self {
             Self::RequestVote { pre_vote: true, .. } => "RequestPreVote",

@@ -23,7 +23,8 @@ use crate::progress::FollowerView;
 use crate::read_index::Reads;
 use crate::{Body, ChangeOutcome, Config, Members, Membership, Message, Timing, TransferOutcome};
 
-/// Entries that are applied and fully replicated may use `Limits::memory_bytes` divided by this number.
+/// Entries that are applied and fully replicated may occupy at most `1 / SHARE_OF_SETTLED` of
+/// `Limits::memory_bytes`.
 const SHARE_OF_SETTLED: usize = 16;
 
 /// A server's role and role-specific state.
@@ -33,7 +34,7 @@ pub(crate) enum Role {
     Follower,
     /// Requests votes or pre-votes.
     Candidate(Candidate),
-    /// Leads its term.
+    /// Acts as the leader for the current term.
     Leader(Box<Leader>),
 }
 
@@ -46,7 +47,7 @@ pub enum RoleName {
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Leads the current term.
+    /// Acts as the leader for the current term.
     Leader,
     /// Receives the log but does not vote.
     Learner,
@@ -58,8 +59,8 @@ pub struct Raft {
     pub(crate) config: Config,
     pub(crate) random: Random,
     pub(crate) hard_state: HardState,
-    /// The recipient of this term's vote, if it was granted since startup. `voted_for` holds only an id, and another
-    /// incarnation of that id must not get the vote too.
+    /// The candidate that this server voted for in this term, if the vote was cast since startup.
+    /// `voted_for` holds only an id, and another incarnation of that id must not get the vote too.
     pub(crate) vote_told: Option<(NodeId, Incarnation)>,
     pub(crate) log: Log,
     pub(crate) memberships: Memberships,
@@ -71,7 +72,8 @@ pub struct Raft {
     pub(crate) leader: Option<NodeId>,
     /// When this server last heard from a leader.
     pub(crate) leader_heard_at: Time,
-    /// The last leader heard from. Unlike `leader`, it is kept when that server is presumed dead.
+    /// The last leader that this server heard from. Unlike `leader`, it is kept when that server is
+    /// presumed dead.
     pub(crate) last_leader: Option<NodeId>,
     /// The last commit index received from the leader.
     pub(crate) leader_commit: LogIndex,
@@ -79,7 +81,7 @@ pub struct Raft {
     pub(crate) commit: LogIndex,
     /// The election deadline. `None` before the first step.
     pub(crate) election_at: Option<Time>,
-    /// Campaigns since a leader was last known.
+    /// The number of campaigns since this server last had a leader.
     pub(crate) campaigns: u32,
     /// The newest finished snapshot.
     pub(crate) snapshot: Option<SnapshotMeta>,
@@ -92,7 +94,8 @@ pub struct Raft {
     pub(crate) let_go: LogIndex,
     /// Whether this follower is hibernating. Its election timer is stopped until the leader resumes or disconnects.
     pub(crate) sleeping: bool,
-    /// When each other server last announced that it awaits this group's bootstrap.
+    /// For each of the other servers, the time at which it last announced that it awaits this
+    /// group's bootstrap.
     pub(crate) announced: BTreeMap<NodeId, Time>,
     /// The disk space available for the log.
     pub(crate) room: Room,
@@ -129,7 +132,7 @@ pub enum Reply {
     ReadReady {
         /// The reads.
         ids: Vec<RequestId>,
-        /// At least the commit index at the time the reads arrived.
+        /// The read index. It is no lower than the commit index at the time the reads arrived.
         index: LogIndex,
     },
     /// No read index could be obtained for these reads.
@@ -259,12 +262,12 @@ impl Raft {
         self.config.node
     }
 
-    /// Latest term it has seen (`currentTerm`).
+    /// The latest term that this server has seen (`currentTerm`).
     pub fn term(&self) -> Term {
         self.hard_state.term
     }
 
-    /// Term and vote.
+    /// The current term and vote.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
@@ -310,7 +313,7 @@ impl Raft {
         self.log.base()
     }
 
-    /// Term of the entry at `index`, if the log knows it.
+    /// The term of the entry at `index`, if known.
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.log.term_at(index)
     }
@@ -350,12 +353,13 @@ impl Raft {
         self.snapshot.as_ref().map(|meta| meta.last.index)
     }
 
-    /// Highest index that is durable here.
+    /// The highest index that is durable on this server.
     pub fn durable_index(&self) -> LogIndex {
         self.durability.index()
     }
 
-    /// The highest index that each follower is known to have durably (`matchIndex`); empty unless this server leads.
+    /// The highest index known to be durable on each follower (`matchIndex`). Empty unless this
+    /// server is the leader.
     pub fn matched(&self) -> BTreeMap<NodeId, LogIndex> {
         self.as_leader().map(Leader::matched).unwrap_or_default()
     }
@@ -455,7 +459,8 @@ impl Raft {
             // Pre-vote requests and granted pre-votes do not change the term.
             Body::RequestVote { pre_vote: true, .. }
             | Body::Vote { pre_vote: true, granted: true } => {}
-            // A live leader is protected from servers that only lost touch with it (thesis, 6.4.1).
+            // A server that has merely lost contact with a live leader must not depose it (thesis,
+            // 6.4.1).
             Body::RequestVote { transfer: false, .. } if self.protects_leader(now, from) => {
                 return false;
             }

@@ -46,7 +46,7 @@ pub(crate) struct Progress {
 pub struct FollowerView {
     /// The follower's id.
     pub node: NodeId,
-    /// Highest index known to be durable there (`matchIndex`).
+    /// The highest index known to be durable on the follower (`matchIndex`).
     pub matched: LogIndex,
     /// Next index to send (`nextIndex`).
     pub next: LogIndex,
@@ -65,7 +65,7 @@ pub(crate) enum Feed {
         /// Whether an append is in flight. The next heartbeat repeats the probe.
         sent: bool,
     },
-    /// Entries are streamed ahead of the acknowledgements, within the window.
+    /// Entries are pipelined without waiting for acknowledgements, up to the window size.
     Replicate,
     /// The follower needs entries that have been compacted.
     Snapshot {
@@ -75,7 +75,7 @@ pub(crate) enum Feed {
         offset: u64,
         /// When a chunk was last requested or sent.
         asked: Time,
-        /// The receiver's highest offset and when it was reached.
+        /// The highest offset that the receiver has reached, and the time at which it did so.
         reached: (u64, Time),
     },
 }

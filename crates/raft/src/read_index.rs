@@ -34,12 +34,12 @@ const HELD_MAX: usize = 10_000;
 /// Pending reads from local clients, in any role.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// Oldest first.
+    /// The batches of reads, oldest first.
     batches: VecDeque<Batch>,
     /// How many reads the batches hold.
     count: usize,
     next: Attempt,
-    /// The leader and term of the pending attempts. A change of either invalidates them.
+    /// The leader and term of the pending attempts. If either changes, the attempts become invalid.
     asked: Option<(NodeId, quorate_contracts::Term)>,
     ask_again_at: Time,
 }
@@ -229,7 +229,7 @@ impl Leader {
         self.confirm_reads(cx, out);
     }
 
-    /// Answers the reads whose round a majority has answered.
+    /// Answers the reads for which a majority has acknowledged the heartbeat round.
     pub(crate) fn confirm_reads(&mut self, cx: &mut Context<'_>, out: &mut Outputs) {
         if self.confirming.rounds.is_empty() {
             return;
@@ -242,7 +242,7 @@ impl Leader {
         }
     }
 
-    /// The newest round that a majority has answered.
+    /// The newest round that a majority has acknowledged.
     fn answered_round(&self, cx: &Context<'_>) -> u64 {
         let node = cx.config.node;
         cx.membership().quorum_value(|n| match self.progress.get(&n) {

@@ -10,8 +10,8 @@
 //! Invariants: entries are applied in order and exactly once. The service is notified of each entry before the next is
 //! applied. Nothing is applied while a snapshot is loading.
 //!
-//! Local snapshots are in `taking`. Retries are left to the service, which knows which commands are safe to propose
-//! twice.
+//! The `taking` module creates local snapshots. Retries are left to the service, which knows which
+//! commands are safe to propose twice.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -94,7 +94,7 @@ pub struct Replica<S: Service> {
     pub(crate) applied: EntryId,
     /// The progress of loading a snapshot, which must finish before entries are applied.
     pub(crate) loading: Loading<S::Machine>,
-    /// Committed entries are being read from the disk.
+    /// Whether committed entries are being read from disk.
     pub(crate) reading: bool,
     /// Whether committed entries remain after the last step used up its budget.
     more_to_apply: bool,
@@ -124,19 +124,19 @@ pub struct Replica<S: Service> {
 pub struct Status {
     /// The current role.
     pub role: RoleName,
-    /// Its term.
+    /// The current term.
     pub term: Term,
     /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// Highest committed index known.
+    /// The highest index known to be committed.
     pub commit: LogIndex,
     /// Highest index applied.
     pub applied: LogIndex,
-    /// The last entry of its log.
+    /// The last entry in the log.
     pub last: EntryId,
     /// The log begins after this entry.
     pub base: EntryId,
-    /// Highest index that is durable here.
+    /// The highest index that is durable on this server.
     pub durable: LogIndex,
     /// The current membership.
     pub membership: Membership,
@@ -509,8 +509,9 @@ impl<S: Service> Replica<S> {
         self.serving |= !self.loading.is_on() && self.is_up_to_date();
     }
 
-    /// Whether this replica has applied an entry of the current term and reached the leader's last known commit index.
-    /// Its state is then no older than the time it started.
+    /// Whether this replica has applied an entry of the current term and reached the leader's last
+    /// known commit index. If so, its state includes everything that was committed before it
+    /// started.
     pub fn is_up_to_date(&self) -> bool {
         self.raft.leader().is_some()
             && self.applied.term == self.raft.term()

@@ -72,7 +72,7 @@ impl Leader {
         bytes
     }
 
-    /// Sends an append that follows `prev`, without waiting for the leader's own disk.
+    /// Sends an append with the entries after `prev`, without waiting for the leader's own disk.
     fn send_append(
         &mut self,
         cx: &Context<'_>,
@@ -115,8 +115,8 @@ impl Leader {
         }
         self.rounds.begin(now);
         for progress in self.progress.values_mut().filter(|p| p.feed == Feed::Replicate) {
-            // Streamed entries may have been compacted since. A heartbeat could not detect their loss, because the term
-            // of the preceding entry is unknown.
+            // Entries may have been compacted after they were streamed. A heartbeat could not
+            // detect their loss, because the term of the preceding entry is unknown.
             let compacted = progress.next <= base;
             // Stop streaming to an unresponsive follower.
             let silent = progress.heard + timing.election_min <= now;
@@ -250,7 +250,8 @@ impl Leader {
         self.confirm_reads(cx, out);
     }
 
-    /// Reads entries from disk for a lagging follower. All followers share one read at a time.
+    /// Reads entries from disk for a lagging follower. Only one read runs at a time, and all
+    /// followers share it.
     fn read_for(&mut self, cx: &Context<'_>, from: LogIndex, out: &mut Outputs) {
         let Limits { append_bytes, feed_bytes, .. } = cx.config.limits;
         let (to, bytes_max) = (cx.log.last().index, append_bytes.min(feed_bytes));
@@ -294,8 +295,8 @@ impl Context<'_> {
         Window { messages: window_messages, bytes: window_bytes }
     }
 
-    /// The next index for a follower whose log may match up to `hint`. If any match lies in the compacted prefix, the
-    /// result triggers a snapshot.
+    /// The next index for a follower whose log may match up to `hint`. If the logs can match only
+    /// in the compacted prefix, the returned index triggers a snapshot transfer.
     fn next_after(&self, hint: EntryId) -> LogIndex {
         let base = self.log.base();
         if hint.index <= base.index && hint != base {

@@ -8,9 +8,10 @@
 //!                                                  uses the reserve to keep voting and responding
 //! ```
 //!
-//! A leader with enough space also refuses proposals if a majority is low on space, because they could not commit.
-//! Leaders therefore stop before followers do. Even if all disks fill up, accepted proposals still commit, and so does
-//! a new leader's first entry, which reads depend on.
+//! A leader with enough space also refuses proposals if a majority is low on space, because the
+//! proposals could not be committed. Leaders therefore stop before followers do. Even if all disks
+//! fill up, accepted proposals still commit, and so does a new leader's first entry, which reads
+//! depend on.
 //!
 //! A leader whose disk hangs also transfers leadership, once it reaches its memory limit.
 //!
@@ -31,7 +32,7 @@ use crate::node::{Outputs, Raft};
 use crate::progress::{Feed, Progress};
 use crate::{Body, Replica, ReplicaMessage};
 
-/// How often a follower asks a full leader whether it has space again.
+/// How often a follower checks whether a leader with a full disk has free space again.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
 impl Raft {
@@ -65,7 +66,8 @@ impl Raft {
         if self.room == Room::Reserve { Vec::new() } else { entries }
     }
 
-    /// The acknowledgement up to `matched`, which also reports low disk space.
+    /// Builds the acknowledgement for entries up to `matched`. The message also reports low disk
+    /// space.
     pub(crate) fn acceptance(&self, matched: LogIndex, round: u64) -> Body {
         match self.room {
             Room::Enough => Body::Accepted { matched, round },
@@ -132,7 +134,8 @@ impl Context<'_> {
 /// A follower's state while its leader is out of disk space.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderFull {
-    /// When to probe the leader. After a probe, when to assume that it has space unless it has refused again.
+    /// The time at which to probe the leader. Once the probe is sent, this is its deadline: if no
+    /// refusal has arrived by then, the leader is assumed to have space.
     pub(crate) ask_at: Time,
     asked: bool,
 }
@@ -188,7 +191,8 @@ impl<S: Service> Replica<S> {
         Refusal::Busy
     }
 
-    /// Probes a full leader with an empty `Forward`. A leader with enough space does not respond.
+    /// Sends an empty `Forward` to check whether the leader's disk is still full. A leader with
+    /// enough space does not respond.
     pub(crate) fn ask_for_room(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let Some(full) = self.leader_full.filter(|full| full.ask_at <= now) else { return };
         let leader = self.raft.leader().filter(|leader| *leader != self.raft.node());

@@ -8,11 +8,11 @@ use quorate_contracts::Time;
 /// The number of rounds whose start time is kept. A lease based on an older round counts as expired.
 const REMEMBERED_MAX: usize = 256;
 
-/// Numbers rounds, and remembers when they began.
+/// Assigns round numbers and records when each round began.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
     newest: u64,
-    /// Oldest first.
+    /// The number and start time of each recent round, oldest first.
     began: VecDeque<(u64, Time)>,
 }
 
@@ -32,7 +32,7 @@ impl Rounds {
         self.newest
     }
 
-    /// When `round` began, if that is still remembered.
+    /// The start time of `round`, if it is still recorded.
     pub(crate) fn began(&self, round: u64) -> Option<Time> {
         self.began.iter().find(|(number, _)| *number == round).map(|(_, at)| *at)
     }

@@ -142,7 +142,7 @@ impl<S: Service> Replica<S> {
                     out.push(Output::Snapshot(SnapshotOutput::Finish));
                 }
             }
-            // Retry after the usual log growth. There may be space by then.
+            // Retry once the log has grown by the usual amount. There may be free space by then.
             (SnapshotInput::Cancelled { .. }, _) => {
                 self.taking.stage = Stage::Idle;
                 self.raft.let_go = LogIndex::ZERO;

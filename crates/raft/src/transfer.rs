@@ -1,9 +1,10 @@
 //! Leadership transfer (thesis, 3.10; RAFT-7). The leader stops accepting proposals, brings the target's log up to date
 //! and asks it to campaign immediately.
 //!
-//! The target skips the pre-vote, and voters vote for it although the leader is alive. If the transfer does not finish
-//! within an election timeout, the leader resumes. It cannot use its lease for the rest of the term, because the target
-//! may still campaign. A transfer is dropped with the rest of the leader's state.
+//! The target skips the pre-vote, and voters vote for it even though the leader is alive. If the
+//! transfer does not finish within an election timeout, the leader resumes. It cannot use its lease
+//! for the rest of the term, because the target may still campaign. A transfer is dropped with the
+//! rest of the leader's state.
 
 use quorate_contracts::{NodeId, Refusal, Room, Time};
 
@@ -12,13 +13,13 @@ use crate::leader::Leader;
 use crate::node::{Outputs, Raft};
 use crate::{Body, Reply};
 
-/// A transfer under way.
+/// A leadership transfer in progress.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     to: NodeId,
     /// When to abort the transfer.
     pub(crate) give_up_at: Time,
-    /// The target was asked to campaign.
+    /// Whether the target has been asked to campaign.
     asked: bool,
 }
 

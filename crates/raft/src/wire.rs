@@ -9,7 +9,7 @@ use quorate_contracts::{
 
 use crate::{Attempt, Body, Message, ReplicaMessage};
 
-/// An entry without its data: id, kind, checksum, length.
+/// The encoded size of an entry without its data: the id, kind, checksum and length.
 const ENTRY_BYTES_MIN: usize = 8 + 8 + 1 + 4 + 4;
 
 mod replica_tag {
@@ -86,7 +86,8 @@ mod tag {
     pub(super) const AWAKE: u8 = 15;
     pub(super) const REVERTED: u8 = 16;
     pub(super) const FULL: u8 = 17;
-    /// Precedes the message kind if the sender is not a founding member.
+    /// Tags the sender's incarnation, which precedes the message kind unless the sender is a
+    /// founding member.
     pub(super) const LIFE: u8 = 18;
 }
 

@@ -65,8 +65,8 @@ pub enum NotChanged {
     /// The roster does not have the expected version.
     #[error("the member list has changed in the meantime")]
     OtherVersion,
-    /// The result would have no voter, a duplicate address or too many members, or the publishing member does not
-    /// exist.
+    /// The change is invalid. Either the publishing member does not exist, or the new roster would
+    /// have too many members, a duplicate address or no voters.
     #[error(
         "a cluster needs at least one voter, a distinct address for each member, and at most {MEMBERS_MAX} members"
     )]
@@ -244,7 +244,7 @@ fn makes_sense(members: &List) -> bool {
 
 impl StateMachine for Registry {
     type Outcome = Result<Roster, NotChanged>;
-    /// A new list.
+    /// The new roster.
     type Event = Roster;
 
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Roster>) -> Self::Outcome {

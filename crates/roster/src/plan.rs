@@ -1,4 +1,4 @@
-//! Plans a group leader's next step towards the roster.
+//! Plans the next step that a leader takes to make its group's membership match the roster.
 //!
 //! ```text
 //!  newcomers learn ──▶ a majority of the new voters has caught up ──▶ one that stays leads ──▶ joint consensus ──▶ laggards,
@@ -8,9 +8,10 @@
 //! New voters start as learners, so a quorum never waits for an empty server. The old voters stay until a majority of
 //! the new ones has caught up. One joint change then switches over, and lagging voters are promoted later.
 //!
-//! A departing leader transfers leadership first, so that the leader that removes a member remains available to inform
-//! it. Members leave the system group only after all other groups are done, because a leader acts only on a roster that
-//! the system group has confirmed to it.
+//! A departing leader transfers leadership first. That way, members are removed by a leader that
+//! stays in the group and can notify them. Members leave the system group only after all other
+//! groups are done, because a leader acts only on a roster that the system group has confirmed to
+//! it.
 
 use std::collections::BTreeSet;
 
@@ -27,20 +28,20 @@ pub struct Seats {
     pub learners: BTreeSet<NodeId>,
 }
 
-/// A group's progress towards the roster.
+/// How closely a group's membership matches the roster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Standing {
     /// Some members still have to be added, removed or demoted.
     Unsettled,
-    /// The promoted voters are not yet a majority of the desired ones.
+    /// The members promoted so far do not yet form a majority of the desired voters.
     Waiting,
-    /// Only a minority of lagging voters remains to be promoted.
+    /// A majority of the desired voters has been promoted. Only the lagging ones remain.
     Settled,
     /// The group matches the roster.
     Complete,
 }
 
-/// The progress of a group with these members towards the roster.
+/// Compares a group's current members with the roster.
 pub fn standing(now: &Seats, wanted: &Roster) -> Standing {
     let (voters, observers) = (wanted.voters(), wanted.observers());
     let late: BTreeSet<NodeId> = voters.difference(&now.voters).copied().collect();

@@ -18,7 +18,7 @@ pub struct Ticket(pub u64);
 /// A request from the node to the registrar.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RegistrarRequest {
-    /// Change the list.
+    /// Change the roster.
     Change {
         /// Echoed in the reply.
         ticket: Ticket,
@@ -76,7 +76,7 @@ impl Wire for Silence {
     }
 }
 
-/// The service of one node.
+/// One node's instance of the system group's service.
 #[derive(Debug)]
 pub struct Registrar {
     node: NodeId,

@@ -1,4 +1,5 @@
-//! The callee runs each call once, and caches the answer for duplicates until the caller acknowledges it.
+//! The callee runs each call once. It caches the answer until the caller acknowledges it, so that
+//! it can reply to duplicates.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,7 +38,7 @@ pub enum Taken {
     Nothing,
 }
 
-/// The called side of a process.
+/// The side of a process that receives calls.
 ///
 /// Invariant: at most [`CALLS_MAX`] calls are tracked per member, even if it misbehaves.
 #[derive(Debug)]
@@ -57,7 +58,7 @@ struct Known {
     /// always comes from an incarnation listed before its successor. If the first contact itself arrives after the
     /// caller has died, no call follows it.
     lives: VecDeque<CallerId>,
-    /// The caller has settled every call before this one.
+    /// The caller is no longer waiting for any call before this one.
     unacknowledged: Sequence,
     calls: BTreeMap<Sequence, Option<Outcome>>,
     /// The last refused call. Unknown calls up to this one are refused too, so that a late copy of a refused call never
@@ -143,8 +144,8 @@ impl Known {
         is_newer
     }
 
-    /// Forgets the calls that the caller has settled, even running ones. Their sequence numbers are never accepted
-    /// again.
+    /// Forgets the calls that the caller is no longer waiting for, even if they are still running.
+    /// Their sequence numbers are never accepted again.
     fn settle(&mut self, unacknowledged: Sequence) {
         if unacknowledged > self.unacknowledged {
             self.unacknowledged = unacknowledged;

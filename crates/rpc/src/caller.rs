@@ -48,7 +48,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Whether it is unknown if the call ran.
+    /// Whether the outcome is unknown, meaning that the call may or may not have run.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::TimedOut | Self::Restarted)
     }
@@ -78,14 +78,14 @@ struct Waiting {
     repeat: Repeat,
     give_up_at: Time,
     send_again_at: Time,
-    /// How often the call was sent to a known incarnation.
+    /// The number of times the call was sent to a known incarnation.
     sent: u32,
     /// Whether an earlier incarnation of the callee may have run the call.
     outlived: bool,
 }
 
 impl Caller {
-    /// A caller without calls.
+    /// Creates a caller with no pending calls.
     pub fn new(id: CallerId) -> Self {
         Self { id, members: BTreeMap::new() }
     }
@@ -104,7 +104,8 @@ impl Caller {
         if body.len() > BODY_BYTES_MAX {
             return Err(Failure::Refused("the call is too large"));
         }
-        // The limit applies to the range from the oldest unsettled call, including gaps.
+        // The limit counts every sequence number from the oldest outstanding call onwards,
+        // including calls that have since completed.
         if member.next.0 - member.unacknowledged().0 >= CALLS_MAX as u64 {
             return Err(Failure::Refused("too many calls to that member are pending"));
         }
@@ -118,7 +119,8 @@ impl Caller {
         Ok(CallId { to, sequence })
     }
 
-    /// Records that a message was dropped for lack of a connection, so that this attempt cannot have run.
+    /// Records that a message was dropped because there was no connection. That attempt cannot have
+    /// run.
     pub fn not_sent(&mut self, to: NodeId, call: &Call) {
         let member = self.members.get_mut(&to).filter(|_| call.life != Life::UNKNOWN);
         if let Some(waiting) = member.and_then(|member| member.waiting.get_mut(&call.sequence)) {
@@ -126,7 +128,8 @@ impl Caller {
         }
     }
 
-    /// Cancels a call. Its local state is freed immediately, and the callee's with the next call.
+    /// Cancels a call. Its local state is freed immediately. The callee frees its state when the
+    /// next call arrives.
     pub fn cancel(&mut self, call: CallId) {
         if let Some(member) = self.members.get_mut(&call.to) {
             member.waiting.remove(&call.sequence);

@@ -23,7 +23,7 @@ pub use callee::{Callee, Taken, Ticket};
 pub use caller::{CallId, Caller, Done, Failure, Repeat};
 pub use message::{Answer, Call, CallerId, Life, Message, Outcome, Sequence, Verdict};
 
-/// The maximum number of unsettled calls from one caller to one callee. Both sides enforce it.
+/// The maximum number of outstanding calls from one caller to one callee. Both sides enforce it.
 pub const CALLS_MAX: usize = 64;
 /// The largest body of a call or an answer, in bytes.
 pub const BODY_BYTES_MAX: usize = 1 << 20;

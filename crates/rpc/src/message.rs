@@ -14,11 +14,11 @@ pub struct CallerId(pub u64);
 pub struct Life(pub u64);
 
 impl Life {
-    /// Not known yet.
+    /// The placeholder for an incarnation that is not yet known.
     pub const UNKNOWN: Self = Self(0);
 }
 
-/// Numbers the calls of one caller to one callee, from 1.
+/// A call's sequence number. Each pair of caller and callee has its own sequence, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Sequence(pub u64);
 
@@ -29,9 +29,10 @@ pub struct Call {
     pub caller: CallerId,
     /// The callee incarnation that may run the call.
     pub life: Life,
-    /// Its number.
+    /// The call's sequence number.
     pub sequence: Sequence,
-    /// The caller has settled every call before this one: their answers need not be kept.
+    /// The caller is no longer waiting for any call before this one, so the callee can discard
+    /// their answers.
     pub unacknowledged: Sequence,
     /// The caller's remaining timeout in milliseconds.
     pub patience_ms: u32,
@@ -73,9 +74,9 @@ pub enum Outcome {
 /// A call or an answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
-    /// To a callee.
+    /// A call sent to a callee.
     Call(Call),
-    /// To a caller.
+    /// An answer sent to a caller.
     Answer(Answer),
 }
 

@@ -7,13 +7,14 @@
 //! data     the entries' data, one after the other; zeros to a multiple of 64
 //! ```
 //!
-//! `durable` is the newest batch that was durable when this one was written. If that batch is later unreadable, this
-//! proves damage rather than a torn write. A *mark*, a special header with every group's state, gives the same proof
-//! for the last batch of an idle log. The next batch overwrites the mark.
+//! `durable` is the newest batch that was durable when this one was written. If that batch later
+//! turns out to be unreadable, the field proves that the cause is damage and not a torn write. A
+//! *mark*, a special header with every group's state, gives the same proof for the last batch of an
+//! idle log. The next batch overwrites the mark.
 //!
-//! Each record repeats the term and vote and names the preceding entry. If a batch's headers are lost, a group's next
-//! record shows whether it lost anything. To cover quiet groups, a periodic batch (`all groups` is 1) starts with every
-//! group's state.
+//! Each record repeats the term and vote and names the preceding entry. If a batch's headers are
+//! lost, a group's next record shows whether it lost anything. Idle groups write no records, so a
+//! batch periodically starts with every group's state (`all groups` is 1).
 //!
 //! Headers are aligned to 64 bytes, so they never span sectors. Entry headers and payloads have separate checksums, so
 //! an entry with a corrupt payload can still be identified. The payload checksum is computed once, when the entry is
@@ -29,7 +30,7 @@ use quorate_contracts::{
 pub(crate) const HEADER_BYTES: usize = 64;
 const BATCH_MAGIC: u32 = 0x5142_4348;
 const MARK_MAGIC: u32 = 0x514d_524b;
-/// Header fields before the checksums.
+/// The size of the header fields that precede the checksums.
 const FIELDS_BYTES: usize = 32;
 
 /// Flags of a record.
@@ -42,14 +43,15 @@ const HAS_LOST: u8 = 4;
 pub(crate) struct GroupRecord {
     pub(crate) group: GroupId,
     pub(crate) mark: WriteMark,
-    /// The group's term and vote, changed or not.
+    /// The group's term and vote, which are included even if they have not changed.
     pub(crate) hard_state: HardState,
     /// The log's new base.
     pub(crate) base: Option<EntryId>,
     /// Truncates the log after this entry before appending `entries`. If `None`, `entries` are repaired copies of
     /// existing entries.
     pub(crate) after: Option<EntryId>,
-    /// The highest index that may have been lost with its header. `Some(None)` means that the loss is repaired.
+    /// The highest index of any entry that may have been lost along with its header. `Some(None)`
+    /// means that the loss is repaired.
     pub(crate) lost: Option<Option<LogIndex>>,
     pub(crate) entries: Vec<Entry>,
 }
@@ -91,7 +93,7 @@ impl Header {
         padded((HEADER_BYTES as u64 + u64::from(self.meta_bytes)).saturating_add(self.data_bytes))
     }
 
-    /// Reads a header; `None` if there is none here.
+    /// Decodes a header. Returns `None` if `bytes` does not start with a valid one.
     pub(crate) fn read(bytes: &[u8], seed: u32) -> Option<Self> {
         let bytes = bytes.get(..HEADER_BYTES)?;
         let mut input = WireReader::from_slice(bytes);
@@ -127,7 +129,7 @@ impl Header {
     }
 }
 
-/// The next multiple of a header's size.
+/// Rounds `bytes` up to a multiple of the header size.
 pub(crate) fn padded(bytes: u64) -> u64 {
     bytes.checked_next_multiple_of(HEADER_BYTES as u64).unwrap_or(u64::MAX)
 }

@@ -7,32 +7,33 @@ use bytes::Bytes;
 /// A directory of files. Recovery, tools and snapshot loading use blocking reads. All other operations are submitted
 /// and complete asynchronously.
 pub trait Disk {
-    /// All files, in no particular order. Blocks.
+    /// Lists all files, in no particular order. This call blocks.
     fn list(&self) -> io::Result<Vec<FileInfo>>;
 
-    /// Makes a file's visible content and all file names durable. After a process crash, the page cache can show writes
-    /// that were never synced or whose sync failed. Blocks.
+    /// Makes a file's visible content and all file names durable. After a process crash, the page
+    /// cache can show writes that were never synced or whose sync failed. This call blocks.
     fn settle(&self, name: &str) -> io::Result<()>;
 
     /// The last known free space in bytes. Does not block.
     fn free_bytes(&self) -> io::Result<u64>;
 
-    /// Reads up to `length` bytes at `offset`; fewer only at the end of the file. Blocks.
+    /// Reads `length` bytes at `offset`, or fewer if the file ends first. This call blocks.
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
 
-    /// Opens a file for streaming from `offset`. The reader keeps working if the file is renamed or removed. Blocks.
+    /// Opens a file for streaming from `offset`. The reader keeps working if the file is renamed or
+    /// removed. This call blocks.
     fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>>;
 
     /// Starts an operation. Operations on the same file run in submission order, and others may be reordered.
     fn submit(&mut self, ticket: Ticket, operation: Operation);
 }
 
-/// A file of the directory.
+/// A file in the directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileInfo {
-    /// The old name.
+    /// The file name.
     pub name: String,
-    /// Its size in bytes.
+    /// The file size in bytes.
     pub bytes: u64,
 }
 
@@ -59,10 +60,10 @@ pub enum Operation {
         offset: u64,
         /// The data to write.
         data: Bytes,
-        /// Whether to wait until it is durable.
+        /// Whether to wait until the data is durable.
         sync: bool,
     },
-    /// Reads `length` bytes; fewer only at the end of the file.
+    /// Reads `length` bytes, or fewer if the file ends first.
     Read {
         /// The file.
         name: String,
@@ -73,7 +74,7 @@ pub enum Operation {
     },
     /// Renames a file, replacing any existing target, and syncs the directory. The old name is not reused.
     Rename {
-        /// Its name.
+        /// The old name.
         from: String,
         /// The new name.
         to: String,
@@ -105,8 +106,8 @@ impl Operation {
         name
     }
 
-    /// Whether the operation only releases space that the log is done with. That can be slow, so a disk may run it in
-    /// the background after earlier operations.
+    /// Whether the operation only releases space that the log no longer needs. That can be slow, so
+    /// a disk may run it in the background after earlier operations.
     pub fn lets_go(&self) -> bool {
         match self {
             Self::Remove { .. } | Self::Trim { .. } => true,
@@ -127,7 +128,7 @@ impl Operation {
 pub struct Completion {
     /// The operation's ticket.
     pub ticket: Ticket,
-    /// The data of a read. Empty for other operations.
+    /// The data that was read. Empty for other operations.
     pub result: io::Result<Bytes>,
 }
 

@@ -4,11 +4,13 @@
 //! through its regular snapshots, but a quiet group could pin the log forever. A group that pins too much is therefore
 //! asked to release its old entries ([`StorageEvent::LetGo`]).
 //!
-//! The threshold is a few segments or the size of the group's snapshot, whichever is larger. Other groups' traffic then
-//! does not force a large, idle group to rewrite its snapshot constantly.
+//! The threshold is a few segments or the size of the group's snapshot, whichever is larger. This
+//! way, traffic from other groups does not force a large, idle group to rewrite its snapshot
+//! constantly.
 //!
-//! Each restart starts a new segment, so frequent crashes leave mostly empty segments. Their unwritten tails are
-//! truncated. Written data is always kept, even an apparently torn batch, because it might be damage instead.
+//! Each restart starts a new segment, so frequent crashes leave mostly empty segments. Their
+//! unwritten tails are truncated. Written data is always kept, because a batch that looks torn
+//! might actually be a damaged one.
 
 use std::collections::BTreeMap;
 
@@ -57,8 +59,8 @@ impl Held {
             .collect()
     }
 
-    /// Returns the segments with much unused space and their new sizes. Records them as truncated, so the caller must
-    /// truncate the files.
+    /// Returns the segments that are worth truncating, each with its new size. Records them as
+    /// truncated, so the caller must truncate the files.
     pub(crate) fn trim(&mut self) -> Vec<(u64, u64)> {
         let mut longer = Vec::new();
         for (segment, footprint) in &mut self.footprints {
@@ -70,8 +72,8 @@ impl Held {
         longer
     }
 
-    /// The oldest segment to keep if the segments before `current` may total `bytes_max`. Each counts as at least
-    /// `least` bytes.
+    /// The oldest segment that can be kept if the segments before `current` are limited to
+    /// `bytes_max` in total. Each segment counts as at least `least` bytes.
     fn oldest_within(&self, current: u64, bytes_max: u64, least: u64) -> u64 {
         let (mut held, mut oldest) = (0, current);
         for (segment, footprint) in self.footprints.iter().rev() {

@@ -44,7 +44,7 @@ pub(crate) struct GroupIndex {
     pub(crate) memberships: BTreeMap<LogIndex, Bytes>,
     /// Entries with a valid header and a corrupt payload.
     pub(crate) damaged: BTreeSet<LogIndex>,
-    /// The highest index that may have been lost with its header.
+    /// The highest index of any entry that may have been lost along with its header.
     pub(crate) lost: Option<LogIndex>,
 }
 
@@ -56,13 +56,13 @@ impl GroupIndex {
         let appended = first.filter(|first| *first > self.last.index);
         let after = truncate_from.or(appended).map(|from| self.before(from, base));
         let hard_state = hard_state.unwrap_or(self.hard_state);
-        // Repeat the loss in every record. Otherwise a record that continues the shortened log would convince recovery
-        // that nothing is missing.
+        // Include the loss marker in every record. Otherwise a record that continues the shortened
+        // log would convince recovery that nothing is missing.
         let lost = if confirmed { Some(None) } else { self.lost.max(lost).map(Some) };
         GroupRecord { group, mark, hard_state, base, after, lost, entries }
     }
 
-    /// The entry before `from`, once the log begins after `base`.
+    /// The entry that precedes `from`, taking the new `base` into account.
     fn before(&self, from: LogIndex, base: Option<EntryId>) -> EntryId {
         let index = from.prev().unwrap_or_default();
         match base {
@@ -107,7 +107,7 @@ impl GroupIndex {
         }
     }
 
-    /// Applies a record's mark, hard state and loss, but not its entries.
+    /// Applies a record's mark, hard state and loss marker, but not its entries.
     pub(crate) fn take_state(&mut self, record: &GroupRecord) {
         self.mark = self.mark.max(record.mark);
         self.hard_state = record.hard_state;
@@ -343,7 +343,8 @@ mod tests {
         assert_eq!(index.lost, Some(LogIndex(12)));
     }
 
-    /// RAFT-16: every record repeats a loss until a leader repairs it, so any one record preserves it across a crash.
+    /// RAFT-16: every record carries the loss marker until a leader repairs the log, so any single
+    /// record is enough to preserve the marker across a crash.
     #[test]
     fn what_is_lost_is_told_until_it_is_back() {
         let mut index = GroupIndex::default();

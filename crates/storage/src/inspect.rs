@@ -17,7 +17,7 @@ pub struct Inspection {
     pub groups: Vec<GroupReport>,
     /// The finished snapshots.
     pub snapshots: Vec<SnapshotReport>,
-    /// Files that the next start removes or reuses.
+    /// Files that will be removed or reused at the next startup.
     pub leftovers: Vec<String>,
     /// Damaged or missing data.
     pub problems: Vec<Problem>,
@@ -37,14 +37,14 @@ pub enum Start {
     Refuses(String),
 }
 
-/// A segment.
+/// A summary of one segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SegmentReport {
-    /// Its file.
+    /// The file name.
     pub file: String,
-    /// Number of its first batch.
+    /// The number of the segment's first batch.
     pub first_batch: u64,
-    /// The oldest segment that was needed when it was begun.
+    /// The oldest segment that was still needed when this one was started.
     pub oldest_needed: u64,
     /// The number of readable batches.
     pub batches: u64,
@@ -58,57 +58,57 @@ pub struct SegmentReport {
     pub torn: Option<TornReport>,
 }
 
-/// A write that a crash cut short.
+/// A write that was interrupted by a crash.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TornReport {
-    /// Where it begins.
+    /// The offset of the torn write.
     pub byte: u64,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub what: String,
 }
 
-/// A group.
+/// A summary of one group's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupReport {
     /// The group's id.
     pub group: GroupId,
-    /// Its newest term and vote.
+    /// The group's latest term and vote.
     pub hard_state: HardState,
-    /// Its newest write mark.
+    /// The group's latest write mark.
     pub mark: WriteMark,
     /// The log begins after this entry.
     pub base: EntryId,
-    /// Its last entry.
+    /// The last entry in the group's log.
     pub last: EntryId,
     /// The indexes of membership entries.
     pub memberships: Vec<LogIndex>,
     /// Entries with a valid header and a corrupt payload.
     pub damaged: Vec<EntryId>,
-    /// The highest index that may have been lost with its header.
+    /// The highest index of any entry that may have been lost along with its header.
     pub lost: Option<LogIndex>,
 }
 
 /// A finished snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotReport {
-    /// Its file.
+    /// The file name.
     pub file: String,
     /// The group's id.
     pub group: GroupId,
-    /// The last entry it covers.
+    /// The last entry that the snapshot covers.
     pub last: EntryId,
-    /// Size of its content.
+    /// The size of the snapshot's content in bytes.
     pub bytes: u64,
 }
 
-/// Something damaged or missing.
+/// A report of damaged or missing data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
     /// The affected file, if any.
     pub file: Option<String>,
     /// The offset in the file, if known.
     pub byte: Option<u64>,
-    /// What is wrong.
+    /// A description of the problem.
     pub what: String,
 }
 

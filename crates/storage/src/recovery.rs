@@ -18,7 +18,7 @@ use crate::snapshot::{DamagedFile, Snapshots};
 use crate::walk::{Damage, Step, read_at, walk};
 use crate::{Disk, FileInfo, Identity, Storage, StorageOptions, segment};
 
-/// Why a directory cannot be opened. Nothing was changed.
+/// The reason why a directory cannot be opened. The directory is left unchanged.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The files cannot be read.
@@ -27,15 +27,15 @@ pub enum OpenError {
     /// The newest segment is missing.
     #[error("segment {file} is missing, though it was written")]
     MissingSegment {
-        /// Its name.
+        /// The segment's file name.
         file: String,
     },
-    /// A segment does not belong here, or its header is damaged.
+    /// A segment does not belong to this directory, or its header is damaged.
     #[error("{file}: {what}")]
     BadSegment {
-        /// Its name.
+        /// The segment's file name.
         file: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: &'static str,
     },
     /// Data that was durable is unreadable.
@@ -45,7 +45,7 @@ pub enum OpenError {
         file: String,
         /// Where the batch begins.
         byte: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
     /// A finished snapshot is damaged, and there is no other member to resend it.
@@ -55,7 +55,7 @@ pub enum OpenError {
         file: String,
         /// The offset of the damage.
         byte: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
     /// No snapshot covers the start of the log, and there is no other member to resend one.
@@ -63,7 +63,7 @@ pub enum OpenError {
     MissingSnapshot {
         /// A pattern for the missing file's name.
         file: String,
-        /// What is missing.
+        /// A description of the missing data.
         what: String,
     },
     /// Entries are missing at the start of the log.
@@ -127,11 +127,11 @@ impl DamagedFile {
 pub(crate) struct Scan {
     pub(crate) groups: BTreeMap<GroupId, GroupIndex>,
     pub(crate) damage: Vec<Damage>,
-    /// The headers of a batch were lost.
+    /// Whether the headers of any batch were lost.
     headers_lost: bool,
-    /// Groups for which no later record rules out lost entries.
+    /// Groups that may have lost entries. A later record can rule out the loss.
     unsure: BTreeSet<GroupId>,
-    /// Groups for which no later record gives the term and vote.
+    /// Groups whose term and vote may have been lost. A later record can supply them.
     untold: BTreeSet<GroupId>,
     /// Whether all groups are known. A lost batch may have introduced a group, so this stays false until a batch lists
     /// every group.
@@ -287,8 +287,8 @@ impl Damage {
     }
 }
 
-/// Replaces a log that does not reach its snapshot. This happens after a crash between saving the snapshot and updating
-/// the log.
+/// Replaces a log that ends before its snapshot does. This happens after a crash between saving the
+/// snapshot and updating the log.
 fn adopt_snapshots(groups: &mut BTreeMap<GroupId, GroupIndex>, snapshots: &Snapshots) {
     for group in snapshots.groups() {
         let index = groups.entry(group).or_default();
@@ -325,7 +325,8 @@ fn lose_state(index: &mut GroupIndex, covered: EntryId) {
     index.lost = index.lost.max(Some(last));
 }
 
-/// Falls back from a damaged snapshot. Returns whether an older snapshot and the log can fully replace it.
+/// Tries to recover without a damaged snapshot. Returns whether an older snapshot and the log can
+/// fully replace it.
 fn do_without(index: &mut GroupIndex, damaged: &DamagedFile, snapshots: &Snapshots) -> bool {
     let older = snapshots.newest(damaged.group).map_or(EntryId::ZERO, |(meta, _)| meta.last);
     let last = index.last.index;

@@ -18,7 +18,7 @@ const SLACK_PART: u64 = 16;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Spare {
     pub(crate) number: u64,
-    /// Its size.
+    /// The file size in bytes.
     pub(crate) bytes: u64,
 }
 

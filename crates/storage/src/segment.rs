@@ -9,7 +9,7 @@ pub(crate) const HEADER_BYTES: u64 = 64;
 const MAGIC: &[u8; 8] = b"QRTELOG2";
 const CHECKSUM_AT: usize = HEADER_BYTES as usize - 4;
 
-/// `000012.log`
+/// The file name of a segment, such as `000012.log`.
 pub(crate) fn name(number: u64) -> String {
     format!("{number:06}.log")
 }
@@ -39,7 +39,7 @@ pub(crate) fn seed(identity: &Identity, number: u64) -> u32 {
     crc32c::crc32c(&bytes)
 }
 
-/// What is wrong with a segment's header.
+/// The reason why a segment's header was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BadHeader {
     /// The header is damaged or was never written.
@@ -61,9 +61,9 @@ impl BadHeader {
 pub(crate) struct Header {
     /// The segment's number.
     pub(crate) number: u64,
-    /// Number of its first batch.
+    /// The number of the segment's first batch.
     pub(crate) first_batch: u64,
-    /// The oldest segment that was still needed when this one was begun.
+    /// The oldest segment that was still needed when this one was started.
     pub(crate) oldest: u64,
 }
 
@@ -90,7 +90,7 @@ impl Header {
         header.into()
     }
 
-    /// Reads the header of the segment with this number, or says what is wrong with it.
+    /// Decodes and validates the header of the segment with the given number.
     pub(crate) fn read(header: &[u8], identity: &Identity, number: u64) -> Result<Self, BadHeader> {
         use BadHeader::{Foreign, Unreadable};
         let whole = header.len() == HEADER_BYTES as usize;

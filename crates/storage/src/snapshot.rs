@@ -52,7 +52,7 @@ struct File {
     name: String,
     /// The content offset, file offset and size of each chunk.
     pieces: Vec<(u64, u64, u32)>,
-    /// Bytes of content.
+    /// The size of the content in bytes.
     bytes: u64,
     /// The file offset of the next chunk.
     end: u64,
@@ -98,7 +98,8 @@ struct Part {
     total: u64,
 }
 
-/// `snapshot-1-4711-3.snap`: group, index and term.
+/// The file name of a finished snapshot, made of its group, index and term:
+/// `snapshot-1-4711-3.snap`.
 pub fn finished_name(group: GroupId, last: EntryId) -> String {
     format!("snapshot-{}-{}-{}.snap", group.0, last.index, last.term)
 }
@@ -171,8 +172,8 @@ impl Snapshots {
         self.unfinished.get(&group).is_some_and(|file| file.name == name)
     }
 
-    /// Cancels the rename of a file whose trailer is being written, after a chunk has failed. Returns whether there was
-    /// such a file.
+    /// Called when a chunk write fails. If the file's trailer is already being written, cancels the
+    /// rename that would follow. Returns whether there was such a file.
     fn stop_ending(&mut self, name: &str) -> bool {
         let ends = |pending: &&mut Pending| matches!(pending, Pending::Ended { file, .. } if file.name == name);
         let Some(pending) = self.pending.values_mut().find(ends) else { return false };

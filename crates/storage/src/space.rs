@@ -21,7 +21,7 @@ use quorate_contracts::{Room, Time};
 use crate::reuse::Spare;
 use crate::{Disk, Operation, Storage, StorageEvent, StorageOptions, Ticket, segment};
 
-/// The reserve's name.
+/// The name of the reserve file.
 pub(crate) const RESERVE: &str = "reserve";
 
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
@@ -38,7 +38,7 @@ pub(crate) enum NextSegment {
     Ready { bytes: u64 },
 }
 
-/// The reserve.
+/// The state of the reserve file.
 #[derive(Debug)]
 enum Reserve {
     Missing,
@@ -72,8 +72,8 @@ pub(crate) struct Space {
     lack: Option<String>,
     segment_patience: Patience,
     reserve_patience: Patience,
-    /// The lowest level reported since the last allocation. Only an allocation raises the level, not a write that was
-    /// smaller than estimated.
+    /// The lowest level reported since the last allocation. Only an allocation can raise the level.
+    /// A write that turns out smaller than estimated does not.
     least: Room,
     /// The last reported level, and whether it came with an allocation error.
     told: (Room, bool),
@@ -138,8 +138,9 @@ impl<D: Disk> Storage<D> {
         SpaceReport { room: self.room(), free_bytes, log_bytes: self.log_bytes_left() }
     }
 
-    /// Allocates the reserve and the next segment if they are missing, subject to backoff. Waits until the current
-    /// segment has been renamed, because its successor's file is proof that it exists.
+    /// Allocates the reserve and the next segment if they are missing, subject to backoff. Waits
+    /// until the current segment has been renamed, because recovery treats the next segment's file
+    /// as proof that the current segment exists.
     pub(crate) fn look_for_room(&mut self) {
         if self.is_naming_segment() {
             return;

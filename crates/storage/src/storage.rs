@@ -35,12 +35,12 @@ pub struct Identity {
 pub struct StorageOptions {
     /// The segment size. A batch that does not fit starts the next segment, which is enlarged if necessary.
     pub segment_bytes: u64,
-    /// The approximate maximum batch size. Further records wait for the next batch, and an oversized record gets its
-    /// own.
+    /// The approximate maximum batch size. Further records wait for the next batch, and an
+    /// oversized record gets a batch of its own.
     pub batch_bytes: usize,
     /// The total size of the newest entries that [`Storage::open`] returns, across all groups.
     pub tail_bytes: usize,
-    /// After this long without a write, the log notes that its last batch was durable.
+    /// After this long without a write, the log records that its last batch was durable.
     pub idle: Duration,
     /// The rate limit for snapshot writes, which leaves disk bandwidth for the log.
     pub snapshot_bytes_per_second: u64,
@@ -49,7 +49,8 @@ pub struct StorageOptions {
     pub reserve_bytes: u64,
     /// The free space that must remain after allocating a segment. Below it, the disk counts as full.
     pub free_bytes_min: u64,
-    /// Whether there are no other members to repair from. A damaged log is then rejected without modifying any file.
+    /// Whether this node is the only member, so that no other can repair its log. A damaged log is
+    /// then rejected without modifying any file.
     pub alone: bool,
 }
 
@@ -101,8 +102,8 @@ pub enum StorageEvent {
         /// The reason why the next segment cannot be allocated. The current one may still have space.
         lack: Option<String>,
     },
-    /// The group pins too many old segments and should release entries, taking a snapshot if necessary. Repeated with
-    /// each new segment until it does.
+    /// The group pins too many old segments and should release entries, taking a snapshot if
+    /// necessary. The event is repeated for each new segment until the group has released them.
     LetGo {
         /// The group.
         group: GroupId,
@@ -119,7 +120,7 @@ pub enum StorageEvent {
 /// Cumulative I/O counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counters {
-    /// fdatasyncs of the log.
+    /// The number of `fdatasync` calls on the log.
     pub syncs: u64,
     /// Batches written.
     pub batches: u64,
@@ -276,8 +277,8 @@ impl<D: Disk> Storage<D> {
         [self.room_deadline(), mark, self.snapshots.deadline()].into_iter().flatten().min()
     }
 
-    /// Reads entries back; answered with [`StorageEvent::Read`], at once if there is nothing to
-    /// read.
+    /// Reads entries from the log. The result arrives as [`StorageEvent::Read`], immediately if
+    /// there is nothing to read.
     pub fn read_log(
         &mut self,
         group: GroupId,
@@ -370,8 +371,9 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Fails permanently. After a failed sync the kernel may have dropped the pages, so a retry could succeed without
-    /// the data (ATC '20, "Can Applications Recover from fsync Failures?").
+    /// Puts the storage into a permanent failed state. After a failed sync the kernel may have
+    /// dropped the pages, so a retry could succeed without the data (ATC '20, "Can Applications
+    /// Recover from fsync Failures?").
     pub(crate) fn fail(&mut self, reason: String, out: &mut Vec<StorageEvent>) {
         self.failed = true;
         out.push(StorageEvent::Failed { reason });
@@ -509,7 +511,7 @@ impl<D: Disk> Storage<D> {
         segment::HEADER_BYTES + batch_bytes_at_most(self.groups.len(), batch_bytes)
     }
 
-    /// Renames a file to become the next segment.
+    /// Renames a file so that it becomes the next segment.
     fn name_segment(&mut self, from: String, bytes: u64) {
         let to = segment::name(self.segment + 1);
         let ticket = self.submit(Operation::Rename { from, to });
@@ -625,13 +627,13 @@ const BLOCK: u64 = batch::HEADER_BYTES as u64;
 /// damage.
 const OVERVIEW_EVERY_BYTES: u64 = 1 << 20;
 
-/// An upper bound of a record's size in a batch.
+/// An upper bound on a record's size in a batch.
 fn bytes_at_most(record: &Record) -> usize {
     let entries = record.entries.iter().map(|entry| 32 + entry.data.len());
     RECORD_BYTES_MAX + entries.sum::<usize>()
 }
 
-/// An upper bound of a batch's size.
+/// An upper bound on a batch's size.
 fn batch_bytes_at_most(states: usize, records_bytes: usize) -> u64 {
     batch::padded((batch::HEADER_BYTES + states * RECORD_BYTES_MAX + records_bytes) as u64)
 }

@@ -43,11 +43,11 @@ pub(crate) enum Step {
 /// Data that was durable and has become unreadable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// The segment, or the snapshot.
+    /// The name of the segment or snapshot file.
     pub file: String,
     /// The offset of the damaged batch or chunk.
     pub byte: u64,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub what: String,
     /// Whether entry headers were lost, in addition to payloads.
     pub headers_lost: bool,
@@ -61,9 +61,9 @@ pub(crate) struct Extent {
     pub(crate) newest: u64,
     /// The disk usage of each segment from `oldest` to `newest`.
     pub(crate) footprints: BTreeMap<u64, Footprint>,
-    /// Number of the batch that comes next.
+    /// The number of the next batch.
     pub(crate) next_batch: u64,
-    /// Size of the reserve, if it is there.
+    /// The size of the reserve file, if it exists.
     pub(crate) reserve_bytes: Option<u64>,
     /// Segments before `oldest`.
     pub(crate) unneeded: Vec<Spare>,
@@ -71,7 +71,7 @@ pub(crate) struct Extent {
     pub(crate) leftovers: Vec<String>,
 }
 
-/// Walks over the whole log.
+/// Scans the whole log.
 pub(crate) fn walk<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -136,7 +136,7 @@ fn needed<D: Disk>(
         // The node crashed between renaming the segment and writing to it. The next segment replaces it.
         emit(Step::Unborn { number: newest });
         numbers.pop();
-        // The previous segment is then the newest and must exist.
+        // In that case the previous segment is the newest one, and it must exist.
         if newest > numbers.last().map_or(1, |last| last + 1) {
             return Err(OpenError::MissingSegment { file: segment::name(newest - 1) });
         }
@@ -206,7 +206,7 @@ fn is_unborn<D: Disk>(disk: &D, identity: &Identity, number: u64) -> Result<bool
     Ok(pages.find_proof(from, durable, seed)?.is_none())
 }
 
-/// An unreadable batch with no proof of durability in its own segment.
+/// An unreadable batch for which nothing in its own segment proves that it was durable.
 struct Suspect {
     location: Location,
     /// The error, or `None` if no batch starts here.
@@ -277,7 +277,8 @@ impl<D: Disk> Walk<'_, D> {
         (self.emit)(Step::Torn { offset: location.offset, what });
     }
 
-    /// Reports the suspect and any missing batches as damage, because the next segment proves that they were durable.
+    /// Reports the suspect batch and any missing batches as damage, because the next segment proves
+    /// that they were durable.
     fn report_missing(&mut self, next: &segment::Header) {
         let mut number = self.next_batch.unwrap_or(1);
         let nowhere = Location { segment: next.number - 1, offset: 0, bytes: 0 };
@@ -353,7 +354,7 @@ impl<D: Disk> Walk<'_, D> {
     }
 }
 
-/// Damage to a segment as a whole.
+/// Builds a damage report for a whole segment.
 fn damage(number: u64, what: &str, headers_lost: bool) -> Damage {
     Damage { file: segment::name(number), byte: 0, what: what.to_string(), headers_lost }
 }
@@ -387,7 +388,7 @@ impl<'a, D: Disk> Pages<'a, D> {
         Self { disk, name, buffer: Bytes::new(), start: 0, end: u64::MAX, written: 0 }
     }
 
-    /// `length` bytes at an offset; fewer only at the end of the file.
+    /// Reads `length` bytes at offset `at`, or fewer if the file ends first.
     fn read(&mut self, at: u64, length: u64) -> Result<Bytes, OpenError> {
         let buffered = self.start + self.buffer.len() as u64;
         let inside = at >= self.start && at.saturating_add(length) <= buffered;
@@ -442,7 +443,8 @@ impl<'a, D: Disk> Pages<'a, D> {
         })
     }
 
-    /// The offset and batch number of the first header at or after `from` which proves that batch `number` was durable.
+    /// Searches from `from` for a header that proves that batch `number` was durable. Returns the
+    /// offset and batch number of the first such header.
     fn find_proof(
         &mut self,
         from: u64,

@@ -27,7 +27,7 @@ pub struct Origin {
 /// A summary of an export.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Exported {
-    /// Its revision.
+    /// The revision of the exported database.
     pub revision: Revision,
     /// The number of key versions.
     pub versions: u64,

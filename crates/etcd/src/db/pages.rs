@@ -243,7 +243,7 @@ mod tests {
     use super::*;
     use crate::db::read::Database;
 
-    /// A file with one tree of these entries.
+    /// Builds a file with a single tree that holds these entries.
     fn file(entries: &[(Vec<u8>, Vec<u8>)]) -> Cursor<Vec<u8>> {
         let mut out = Cursor::new(Vec::new());
         let mut pages = Pages::begin(&mut out).unwrap();

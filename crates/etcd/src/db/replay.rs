@@ -78,14 +78,14 @@ pub type HashPassword<'a> = &'a dyn Fn(LoggedPassword<'_>) -> String;
 pub enum LoggedPassword<'a> {
     /// The plaintext password.
     Plain(&'a str),
-    /// Its hash, in base64.
+    /// The password's hash, encoded in base64.
     Hashed(&'a str),
 }
 
 /// A summary of a log replay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replayed {
-    /// Entries that the database did not have.
+    /// The number of log entries that were missing from the database.
     pub entries: u64,
     /// The last entry. The member with the highest term, and then the highest index, has the complete log.
     pub last: EntryId,

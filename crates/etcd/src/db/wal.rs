@@ -97,7 +97,7 @@ fn numbered(name: String) -> Option<(u64, u64, String)> {
     Some((hexadecimal(number)?, hexadecimal(index)?, name))
 }
 
-/// The entries after those that the database has.
+/// The log entries that have not been applied to the database.
 #[derive(Debug)]
 pub struct Wal {
     pub(super) applied: u64,
@@ -139,7 +139,7 @@ impl Wal {
         let Record { kind, checksum, data } =
             Record::decode(bytes).map_err(|_| damaged("a record is malformed"))?;
         if kind == kind::CHECKSUM {
-            // Each file begins with the checksum that the one before it ended with.
+            // Each file starts with the final checksum of the previous file.
             let goes_on = self.checksum.is_none_or(|before| before == checksum);
             self.checksum = Some(checksum);
             return if goes_on {
@@ -218,7 +218,7 @@ pub(super) mod tests {
     }
 
     impl Writer {
-        /// A file that follows this one.
+        /// Creates a writer for the next file of the log.
         pub(in crate::db) fn next(&self) -> Self {
             let mut next = Self { bytes: Vec::new(), checksum: self.checksum };
             next.frame(&Record {

@@ -57,7 +57,8 @@ impl Server {
         }
     }
 
-    /// Answers physical compactions once all garbage has been collected. Their clients expect a long wait.
+    /// Replies to physical compaction requests once all garbage has been collected. Their clients
+    /// expect a long wait.
     pub(super) fn answer_compacted(&mut self, store: &Store, out: &mut Outputs) {
         if !store.mvcc().has_garbage() {
             for (call, response) in self.compacting.drain(..) {
@@ -66,7 +67,7 @@ impl Server {
         }
     }
 
-    /// Runs the work that was waiting for a completed barrier.
+    /// Runs the work that was waiting for a barrier, now that the barrier has completed.
     pub(super) fn barrier_passed(
         &mut self,
         now: Time,

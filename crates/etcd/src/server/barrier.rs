@@ -55,12 +55,12 @@ impl Barriers {
         self.in_flight.insert(id, std::mem::take(&mut self.next));
     }
 
-    /// Returns the work that was waiting for a completed barrier.
+    /// Marks a barrier as completed and returns the work that was waiting for it.
     pub(super) fn passed(&mut self, id: RequestId) -> Vec<Waiting> {
         self.in_flight.remove(&id).unwrap_or_default()
     }
 
-    /// Sets aside the work of a barrier that no leader confirmed.
+    /// Sets aside the waiting work when no leader has confirmed its barrier.
     pub(super) fn refused(&mut self, id: RequestId) {
         let waiting = self.passed(id);
         self.refused.extend(waiting);

@@ -23,7 +23,7 @@ pub struct Context {
     pub token: Option<Token>,
     /// The user named in the client's TLS certificate, used if there is no token.
     pub certified: Option<String>,
-    /// Makes the call take effect once.
+    /// Identifies the call for deduplication, so that it takes effect only once.
     pub tag: Option<Tag>,
     /// Whether the call should fail if the server has no leader.
     pub requires_leader: bool,
@@ -65,7 +65,7 @@ pub enum Request {
     OpenClient(ClientId),
     /// Internal: reads one piece of a range in key order.
     RangePiece {
-        /// The range, or what is left of it.
+        /// The part of the range that has not been read yet.
         range: pb::RangeRequest,
         /// The target size of the piece, which may be exceeded slightly.
         bytes_max: usize,
@@ -122,8 +122,9 @@ pub enum Response {
     UserList(pb::AuthUserListResponse),
     RoleGet(pb::AuthRoleGetResponse),
     RoleList(pb::AuthRoleListResponse),
-    /// Quorate extension: the reply to a duplicate call whose original reply was too large to cache (KV-4). It contains
-    /// the outcome without the data read, or [`Response::Done`] if only the revision is known.
+    /// Quorate extension: the reply to a duplicate call whose original reply was too large to cache
+    /// (KV-4). It contains the outcome but not the data that the call read, or [`Response::Done`]
+    /// if only the revision is known.
     DoneBefore(Box<Response>),
     /// Any header-only reply. The request determines its type.
     Done(pb::ResponseHeader),
@@ -150,14 +151,14 @@ pub enum ClientRequest {
         /// The request.
         request: Box<Request>,
     },
-    /// A client opened a stream of watches.
+    /// A client opened a watch stream.
     WatchOpened {
         /// The stream.
         stream: StreamId,
         /// The caller's credentials and options.
         context: Context,
     },
-    /// A message on a stream of watches.
+    /// A message on a watch stream.
     Watch {
         /// The stream.
         stream: StreamId,
@@ -168,10 +169,10 @@ pub enum ClientRequest {
     WatchSent {
         /// The stream.
         stream: StreamId,
-        /// Their total size, as reported in [`ClientReply::Watch`].
+        /// The total size of the responses, as reported in [`ClientReply::Watch`].
         bytes: usize,
     },
-    /// A message on a stream of keep-alives.
+    /// A message on a keep-alive stream.
     KeepAlive {
         /// The stream.
         stream: StreamId,
@@ -208,10 +209,10 @@ pub enum ClientReply {
     Answer {
         /// The call.
         call: CallId,
-        /// The reply. A refusal other than 'unavailable' means that nothing happened.
+        /// The reply. A refusal other than 'unavailable' means that the call had no effect.
         result: Result<Box<Response>, Refusal>,
     },
-    /// Send a message on a stream of watches.
+    /// Send a message on a watch stream.
     Watch {
         /// The stream.
         stream: StreamId,
@@ -220,7 +221,7 @@ pub enum ClientReply {
         /// The message's size in bytes, which the driver reports back in [`ClientRequest::WatchSent`].
         bytes: usize,
     },
-    /// Send a message on a stream of keep-alives.
+    /// Send a message on a keep-alive stream.
     KeepAlive {
         /// The stream.
         stream: StreamId,
@@ -234,7 +235,8 @@ pub enum ClientReply {
         /// The error to report.
         refusal: Refusal,
     },
-    /// Verify a password, which is deliberately slow, and respond with [`ClientRequest::PasswordChecked`].
+    /// Verify a password and respond with [`ClientRequest::PasswordChecked`]. Verification is
+    /// deliberately slow.
     CheckPassword {
         /// The call.
         call: CallId,
@@ -257,7 +259,7 @@ pub enum ClientReply {
 /// Service settings.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// This server.
+    /// This server's id.
     pub node: NodeId,
     /// The cluster id reported in response headers.
     pub cluster_id: u64,

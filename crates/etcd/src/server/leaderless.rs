@@ -14,10 +14,10 @@ use super::{Outputs, Server};
 use crate::Refusal;
 use crate::store::Store;
 
-/// Three times etcd's election timeout.
+/// How long clients wait for a leader: three times etcd's election timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// When the leader was lost, and the calls waiting for a new one.
+/// The time at which the leader was lost, and the calls that are waiting for a new leader.
 #[derive(Debug, Default)]
 pub(super) struct Leaderless {
     since: Option<Time>,
@@ -60,7 +60,8 @@ impl Server {
         }
     }
 
-    /// Rejects calls and streams that require a leader once there has been none for too long.
+    /// Once the server has been without a leader for too long, rejects the calls and streams that
+    /// require one.
     pub(super) fn end_leaderless(&mut self, now: Time, out: &mut Outputs) {
         self.note_leader(now);
         if !self.is_cut_off(now) {

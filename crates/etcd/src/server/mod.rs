@@ -63,7 +63,7 @@ type Outputs = Vec<ServiceOutput<Server>>;
 #[derive(Debug)]
 pub struct Server {
     config: ServerConfig,
-    /// Calls whose proposals are under way.
+    /// Calls whose proposals are in flight.
     pending: BTreeMap<RequestId, Pending>,
     /// The number of proposals that have failed since startup.
     proposals_failed: u64,
@@ -79,7 +79,7 @@ pub struct Server {
     term: Term,
     next_request: RequestId,
     random: Random,
-    /// The lease id that was chosen last.
+    /// The most recently generated lease id.
     chosen_lease: i64,
     /// The time of the next timeout check.
     tick_at: Time,
@@ -217,7 +217,8 @@ impl Service for Server {
                 self.clock.stop();
                 self.propose_again(out);
                 self.tell_restored(store);
-                // The snapshot may have skipped token revocations, so revoke all tokens.
+                // The entries that the snapshot replaced may have revoked tokens, so revoke all
+                // tokens.
                 self.passwords.void(None);
             }
             ServiceInput::ReadReady { id } => self.barrier_passed(now, id, store, out),

@@ -1,8 +1,8 @@
 //! Issued tokens, and calls waiting for a password to be hashed or verified.
 //!
-//! Hashing is deliberately slow, so the driver does it in the background. Opaque tokens reach every server through the
-//! log but do not survive a restart, after which clients authenticate again. Signed tokens are handled entirely by the
-//! driver.
+//! Hashing is deliberately slow, so the driver does it in the background. Opaque tokens reach every
+//! server through the log but do not survive a restart. Clients must then authenticate again.
+//! Signed tokens are handled entirely by the driver.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) struct Passwords {
 #[derive(Debug)]
 struct Authenticating {
     request: pb::AuthenticateRequest,
-    /// The revision of users and roles at which the user was looked up.
+    /// The auth revision at the time the user was looked up.
     auth_revision: u64,
     until: Time,
 }

@@ -1,11 +1,12 @@
 //! Turns calls into proposals or reads.
 //!
-//! A refused proposal never reached a log, so it is retried when there is a leader. An accepted proposal may or may not
-//! survive a leader change, so it is retried only if the call is numbered (KV-4). Otherwise the call can time out with
-//! an unknown outcome, as in etcd.
+//! A refused proposal never reached a log, so it is retried when there is a leader. An accepted
+//! proposal may or may not survive a leader change, so it is retried only if the call has a
+//! sequence number (KV-4). Otherwise the call can time out with an unknown outcome, as in etcd.
 //!
-//! A numbered call may itself be a retry, so rejecting it says nothing about the earlier attempt. The server answers
-//! from the duplicate table if it can, and otherwise reports an unknown outcome.
+//! A call with a sequence number may itself be a retry, so rejecting it says nothing about the
+//! earlier attempt. The server answers from the duplicate table if it can, and otherwise reports an
+//! unknown outcome.
 
 use prost::Message;
 use quorate_contracts::{Proposal, Refusal as NotTaken, RequestId, ServiceOutput, Time};
@@ -23,15 +24,15 @@ use crate::store::{Store, is_read_only, is_serializable, needs_space};
 /// The quota overhead of a put beyond its key and value, as in etcd.
 const PUT_COST: u64 = 256;
 
-/// A call whose proposal is under way.
+/// A call whose proposal is in flight.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) call: CallId,
     until: Time,
     proposal: Proposal,
-    /// Whether the call is numbered and therefore safe to propose again.
+    /// Whether the call has a sequence number, which makes it safe to propose again.
     tagged: bool,
-    /// Whether the proposal was refused and is in no log.
+    /// Whether the proposal was refused before it reached any log.
     refused: bool,
     /// Whether the leader changed while the proposal was in flight.
     leader_failed: bool,

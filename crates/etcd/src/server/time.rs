@@ -15,12 +15,12 @@ use crate::command::{Body, Caller, Command, Event};
 use crate::store::{ROOT, Store};
 use crate::{ClientId, LeaseId};
 
-/// The most that the clock advances in one step. After a pause, this lets queued keep-alives be processed before leases
-/// expire.
+/// The maximum amount by which the clock advances in one step. After a pause, this lets queued
+/// keep-alives be processed before leases expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 /// The retry interval for expiry proposals, which can be lost.
 const SAY_AGAIN: Duration = Duration::from_secs(1);
-/// Extra time that a new leader adds to leases, so that clients can find it.
+/// Extra time that a new leader adds to leases, so that clients have time to find the new leader.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// A set of deadlines. Extending a deadline updates only `at`; `due` is corrected lazily when the old deadline fires.
@@ -73,7 +73,7 @@ impl<K: Ord + Copy> Deadlines<K> {
     }
 }
 
-/// The clock of a leader.
+/// The leader's clock and expiry timers.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     /// The clock used for leases, which skips long pauses.
@@ -167,7 +167,8 @@ impl Server {
         Duration::from_millis(self.config.client_idle_ms)
     }
 
-    /// On the leader, proposes to take over expiry if necessary, and otherwise proposes the expirations that are due.
+    /// Proposes the expirations that are due, if this server is the leader. A leader that is not
+    /// yet responsible for expiry proposes to take it over instead.
     pub(super) fn say_time(&mut self, store: &Store, out: &mut Outputs) {
         if !self.leads() {
             return;

@@ -31,7 +31,7 @@ pub struct Auth {
 
 #[derive(Debug, Default)]
 struct User {
-    /// If empty, no password matches.
+    /// The hash of the user's password. If it is empty, no password matches.
     password_hash: String,
     roles: BTreeSet<String>,
 }

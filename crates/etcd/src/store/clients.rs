@@ -1,9 +1,10 @@
 //! The duplicate table, which makes numbered calls take effect exactly once (KV-4).
 //!
-//! A client id is opened through the log and has a window that starts at its first unacknowledged call. Replies within
-//! the window are cached on every replica and in snapshots. Large replies are reduced to their revision and outcome
-//! (`short`). Calls before the window have been acknowledged, and calls from unopened ids are rejected. The leader
-//! expires idle clients, whose ids cannot be reopened.
+//! A client id is opened through the log and has a window that starts at its first unacknowledged
+//! call. Replies within the window are cached on every replica and in snapshots. Large replies are
+//! reduced to their revision and outcome (`short`). Calls before the window have been acknowledged,
+//! and calls from unopened ids are rejected. The leader expires idle clients, and an expired id
+//! cannot be reopened.
 //!
 //! The number of clients, the window, the size of each reply and the total cache size are all bounded.
 
@@ -25,7 +26,7 @@ const CLIENTS_MAX: usize = 100_000;
 const REPLY_BYTES_MAX: usize = 1024;
 /// The maximum total size of fully cached replies.
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// How many expired ids to remember, so that a delayed open cannot revive one.
+/// How many expired ids to remember, so that a delayed open request cannot revive one.
 const EXPIRED_MAX: usize = 10_000;
 /// A client's size in a snapshot, excluding its replies.
 const CLIENT_BYTES: usize = 36;
@@ -66,7 +67,7 @@ struct Kept {
     revision: Revision,
     /// Whether the reply was too large and only a summary is kept.
     is_short: bool,
-    /// Empty for a summary loaded from an older snapshot.
+    /// The encoded reply. It is empty for a summary loaded from an older snapshot.
     reply: Bytes,
 }
 
@@ -219,7 +220,8 @@ impl Entry<ClientId> for Client {
         for (sequence, kept) in &self.replies {
             out.u64(sequence.0);
             out.u64(kept.revision.0 as u64);
-            // Members of the previous release ignore the bytes of a reply that is not marked as whole.
+            // Members running the previous release ignore the bytes of a reply that is not marked
+            // as whole.
             out.bool(!kept.is_short);
             out.bytes(&kept.reply);
         }

@@ -4,8 +4,8 @@
 //! A leaf is a sorted list of four-byte version ids; the keys themselves are stored in `versions`. Deleted keys remain
 //! as uncounted tombstones until compaction.
 //!
-//! Invariants: keys ascend from left to right. Except in a first child, no key is less than its child's `from`. Each
-//! `live` equals the number of live keys in that subtree.
+//! Invariants: keys ascend from left to right. In every child but the first, all keys are at least
+//! that child's `from`. Each `live` equals the number of live keys in that subtree.
 
 use std::ops::ControlFlow;
 
@@ -41,12 +41,12 @@ pub(crate) enum Order {
     Descending,
 }
 
-/// A walk over a range of keys.
+/// The parameters of a scan over a range of keys.
 #[derive(Clone, Copy)]
 pub(crate) struct Walk<'a> {
     pub(crate) range: KeyRange<'a>,
     pub(crate) order: Order,
-    /// Leave out deleted keys.
+    /// Whether to skip deleted keys.
     pub(crate) live_only: bool,
 }
 
@@ -71,7 +71,7 @@ impl Index {
         Self { root: level.pop().map_or(Node::Leaf(Vec::new()), |root| root.node) }
     }
 
-    /// The newest version of a key: a tombstone if it was deleted.
+    /// The newest version of a key. If the key was deleted, this is a tombstone.
     pub(crate) fn get(&self, versions: &Versions, key: &[u8]) -> Option<VersionId> {
         let mut node = &self.root;
         loop {
@@ -264,8 +264,8 @@ fn child_of(children: &[Child], key: &[u8]) -> usize {
     children.partition_point(|child| *child.from <= *key).saturating_sub(1)
 }
 
-/// Where to split a full node for an insertion at `at`. Appends split at the end, so sequential inserts produce full
-/// nodes.
+/// Where to split a full node for an insertion at `at`. An append splits the node at its end, so
+/// sequential inserts produce full nodes.
 fn split_point(len: usize, at: usize) -> usize {
     if at == len { len } else { len / 2 }
 }

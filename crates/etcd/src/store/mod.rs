@@ -13,8 +13,9 @@
 //! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
 //! | `builder` | a store built from imported data |
 //!
-//! The store has no clock, so the leader proposes expirations. Only those from the latest leader to take over are
-//! applied ([`Body::Reign`]). An earlier leader's expiration could arrive after its successor has confirmed a renewal.
+//! The store has no clock, so the leader proposes expirations. The store applies them only if they
+//! come from the leader that took over most recently ([`Body::Reign`]). An earlier leader's
+//! expiration could arrive after its successor has confirmed a renewal.
 
 mod auth;
 mod builder;
@@ -104,7 +105,7 @@ impl Store {
         self.mvcc.versions.bytes()
     }
 
-    /// How many keys exist.
+    /// The number of live keys.
     pub fn keys(&self) -> u64 {
         self.mvcc.count(KeyRange::ALL, None)
     }

@@ -253,7 +253,8 @@ impl Mvcc {
             .partition_point(|id| self.versions.position(*id).revision < self.compacted);
         self.history.range(..end).flat_map(|id| {
             let tombstone = Some(*id).filter(|id| id.is_tombstone());
-            // A preceding tombstone has already been freed or is counted by its own entry.
+            // If the previous version is a tombstone, it has either been freed or is counted
+            // through its own history entry.
             [self.before(*id).filter(|before| before.is_live()), tombstone].into_iter().flatten()
         })
     }
@@ -331,7 +332,7 @@ impl Mvcc {
     }
 }
 
-/// Converts the first sixteen bytes to an integer with the same sort order.
+/// Converts a key's first sixteen bytes to an integer with the same sort order.
 fn head(key: &[u8]) -> u128 {
     let mut head = [0; 16];
     let length = key.len().min(16);

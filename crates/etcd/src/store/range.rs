@@ -1,7 +1,8 @@
 //! Range reads at one revision, with filters, sorting and limits.
 //!
-//! A plain limit stops the scan early, and the count comes from the index. Any filter, or a sort other than by key,
-//! requires a full scan, because the API applies the limit last. The count ignores filters and the limit.
+//! If a request has only a limit, the scan stops early, and the count comes from the index. Any
+//! filter, or a sort other than by key, requires a full scan, because the API applies the limit
+//! last. The count ignores filters and the limit.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -78,7 +79,7 @@ pub fn rest_of(range: RangeRequest, next: &Bytes) -> RangeRequest {
 
 /// A piece of a range in key order.
 pub(crate) struct Piece {
-    /// The piece; the first one has the count of the whole range.
+    /// The response for this piece. The first piece includes the key count of the whole range.
     pub(crate) response: RangeResponse,
     /// The key at which the next piece begins, if there is one.
     pub(crate) next: Option<Bytes>,
@@ -118,11 +119,11 @@ pub(crate) fn piece(
 /// Byte and key counts for one chunk of a range scan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Measured {
-    /// The encoded size of its keys and values.
+    /// The encoded size of the measured keys and values.
     pub(crate) bytes: u64,
     /// The number of keys.
     pub(crate) keys: u64,
-    /// The key at which the rest begins, if there is one.
+    /// The first key that has not been measured, if any.
     pub(crate) next: Option<Bytes>,
 }
 
@@ -156,7 +157,7 @@ fn entry_bytes(version: &Version<'_>, keys_only: bool) -> usize {
     message_bytes(text_bytes(version.key) + numbers + text_bytes(value))
 }
 
-/// The revision that a request asks for; `None` is the newest.
+/// The revision that a request asks for. `None` means the latest revision.
 pub(crate) fn readable_revision(request: &RangeRequest) -> Option<Revision> {
     Some(Revision(request.revision)).filter(|revision| revision.0 > 0)
 }
@@ -220,7 +221,7 @@ fn sort(mvcc: &Mvcc, request: &RangeRequest, found: &mut [VersionId]) {
     match (request.sort_target(), request.sort_order()) {
         (SortTarget::Key, _) => {}
         (_, SortOrder::Descend) => found.sort_by(|a, b| compare(b, a)),
-        // A target without an order means ascending.
+        // If the request has a sort target but no sort order, sort in ascending order.
         _ => found.sort_by(compare),
     }
 }

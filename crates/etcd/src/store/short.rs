@@ -1,8 +1,9 @@
-//! Summaries of replies that are too large for the duplicate table (KV-4). A summary keeps the outcome and omits the
-//! data read.
+//! Summaries of replies that are too large for the duplicate table (KV-4). A summary keeps the
+//! outcome and omits the data that the call read.
 //!
-//! A summary takes only a few bytes, so it is always stored. Together with the retried request, it often determines the
-//! whole reply, as for a lease grant or for a put or delete without `prev_kv`.
+//! A summary takes only a few bytes, so it is always stored. The full reply can often be rebuilt
+//! from the summary and the retried request. Examples are a lease grant, and a put or delete
+//! without `prev_kv`.
 
 use crate::command::{Body, Outcome, Reply};
 use crate::messages::etcdserverpb as pb;

@@ -9,7 +9,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use bytes::Bytes;
 use quorate_contracts::{Progress, WireWriter};
 
-/// A fixed cost per visited entry, which bounds a slice even if every entry is new and skipped.
+/// A fixed cost charged for each visited entry. It bounds the work per slice even if every entry is
+/// new and therefore skipped.
 const STEP_BYTES: usize = 8;
 
 /// A value that can be written to a snapshot.
@@ -79,7 +80,7 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
         self.snapshotting = Some(Snapshotting { passed: None, left, aside: BTreeMap::new() });
     }
 
-    /// Appends about `bytes` more of the entries to `out`.
+    /// Appends roughly the next `bytes` bytes of the snapshot to `out`.
     pub(super) fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         let Some(snapshotting) = &mut self.snapshotting else { return Progress::Done };
         let (mut slice, mut steps) = (WireWriter::default(), 0);
@@ -155,7 +156,8 @@ mod tests {
         map
     }
 
-    /// KV-6: a snapshot reflects the map at its start, despite concurrent inserts, updates and removals.
+    /// KV-6: a snapshot reflects the map as it was when the snapshot started, despite concurrent
+    /// inserts, updates and removals.
     #[test]
     fn a_snapshot_is_the_map_when_it_began() {
         let mut random = Random::new(1);
@@ -181,8 +183,8 @@ mod tests {
         }
     }
 
-    /// RAFT-19: a write saves only the entry it changes, at most once and only if it is unwritten. The cost is the same
-    /// for a hundred entries as for fifty thousand.
+    /// RAFT-19: a write saves only the entry it changes, at most once and only if the snapshot has
+    /// not yet written it. The cost is the same for a hundred entries as for fifty thousand.
     #[test]
     fn no_write_pays_for_the_size_of_the_map() {
         let work = |count| {

@@ -18,14 +18,15 @@ use crate::messages::etcdserverpb::request_op::Request;
 use crate::messages::etcdserverpb::response_op::Response;
 use crate::{KeyRange, LeaseId, Refusal, Revision};
 
-/// The comparison results of a transaction and of those nested in the chosen branch, in order.
+/// The comparison results, in order, for a transaction and for the transactions nested in its
+/// chosen branch.
 type Path = Vec<bool>;
 
 /// A transaction that writes.
 pub(super) struct Transaction<'a> {
     mvcc: &'a mut Mvcc,
     leases: &'a mut Leases,
-    /// The revision of its writes.
+    /// The revision assigned to the transaction's writes.
     revision: Revision,
     /// The number of writes so far.
     written: u32,

@@ -5,8 +5,9 @@
 //! data   key | mod revision, sub, version (0: a tombstone) | mod - create, lease | value       numbers: varints
 //! ```
 //!
-//! Versions are immutable, so an incremental snapshot needs to save only those freed while it runs, and can move them
-//! without copying. A key's older versions form a chain, oldest first; most keys have none.
+//! Versions are immutable, so an incremental snapshot needs to save only the versions that are
+//! freed while it runs. These are moved, not copied. A key's older versions form a chain, oldest
+//! first; most keys have none.
 //!
 //! `index` maps keys to versions, and `mvcc` decides when to free a version.
 
@@ -35,7 +36,7 @@ pub(crate) struct Version<'a> {
     pub(crate) value: &'a [u8],
     /// The mod revision and the position within that transaction.
     pub(crate) at: Position,
-    /// When the key was created.
+    /// The revision at which the key was created.
     pub(crate) created: Revision,
     /// The number of puts since creation, or 0 for a tombstone.
     pub(crate) version: u64,
@@ -51,7 +52,7 @@ impl<'a> Version<'a> {
 
 #[derive(Debug)]
 struct Slot {
-    /// Empty if the slot is free.
+    /// The encoded version, or empty if the slot is free.
     data: Box<[u8]>,
     key_bytes: u32,
     /// For a key's latest version, the index of its chain of older versions.
@@ -174,7 +175,7 @@ impl Versions {
         position(&slot.data[slot.key_bytes as usize..]).expect("a version's bytes are our own").0
     }
 
-    /// `new` takes the place of `old` as the newest version of their key.
+    /// Makes `new` the latest version of its key, superseding `old`.
     pub(crate) fn supersede(&mut self, old: VersionId, new: VersionId) {
         let mut chain = std::mem::replace(&mut self.slot_mut(old.slot()).chain, NO_CHAIN);
         if chain == NO_CHAIN {
@@ -187,7 +188,7 @@ impl Versions {
         self.slot_mut(new.slot()).chain = chain;
     }
 
-    /// The version of a key as of `revision`, given its newest one.
+    /// Finds a key's version as of `revision`, starting from the key's latest version.
     pub(crate) fn as_of(&self, newest: VersionId, revision: Revision) -> Option<VersionId> {
         if self.position(newest).revision <= revision {
             return Some(newest);
@@ -402,8 +403,8 @@ mod tests {
         assert_eq!(found, [Some(1), Some(3), Some(4)]);
     }
 
-    /// RAFT-19: during a snapshot, writes save nothing and compaction saves only what it frees. The cost is the same
-    /// for a hundred versions as for fifty thousand.
+    /// RAFT-19: during a snapshot, writes set no versions aside, and compaction sets aside only the
+    /// versions that it frees. The cost is the same for a hundred versions as for fifty thousand.
     #[test]
     fn no_write_pays_for_the_size_of_the_store() {
         let aside = |versions: &Versions| {

@@ -1,4 +1,4 @@
-//! Catches up lagging watches from the store's history, one slice at a time.
+//! Replays the store's history to lagging watches, one slice at a time.
 
 use prost::Message;
 use quorate_contracts::Time;

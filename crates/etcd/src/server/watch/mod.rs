@@ -40,7 +40,7 @@ type WatchRef = (StreamId, i64);
 #[derive(Debug, Default)]
 pub(super) struct Hub {
     streams: BTreeMap<StreamId, Stream>,
-    /// Watches of a single key.
+    /// Single-key watches, grouped by key.
     by_key: BTreeMap<Bytes, BTreeSet<WatchRef>>,
     /// Range watches, grouped by (key, range end) so that each distinct range is tested once.
     by_range: BTreeMap<(Bytes, Bytes), BTreeSet<WatchRef>>,

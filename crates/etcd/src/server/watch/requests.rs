@@ -40,7 +40,7 @@ impl Server {
         store: &Store,
         out: &mut Outputs,
     ) {
-        // Revisions written while there were no watches need no delivery.
+        // Revisions written while there were no watches do not need to be delivered.
         if self.hub.told < store.revision() && self.hub.len() == 0 {
             self.hub.told = store.revision();
         }
@@ -163,8 +163,9 @@ impl Server {
         self.answer_progress(to, out);
     }
 
-    /// Answers a progress request once no watch on the stream is lagging. As in etcd, there is no answer while a watch
-    /// starts at a future revision, because the client would resume it too early.
+    /// Answers a progress request once no watch on the stream is lagging. As in etcd, no answer is
+    /// sent while any watch has a start revision in the future, because the client would then
+    /// resume that watch from too early a revision.
     pub(super) fn answer_progress(&mut self, to: StreamId, out: &mut Outputs) {
         let told = self.hub.told;
         let header = Some(self.header(told));
