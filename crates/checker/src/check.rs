@@ -70,8 +70,9 @@ struct Work<'h, M: Model> {
 /// Each part's step budget in the first round. It quadruples with every round.
 const FIRST_ROUND: u64 = 1 << 14;
 
-/// Checks the parts in round-robin order with a growing budget, so that a hard part cannot hide an obvious violation in
-/// another. Stops when all parts are decided, at a limit, or at the end of a round that found a violation.
+/// Checks the parts in round-robin order with a growing budget, so that a hard part cannot hide an
+/// obvious violation in another. Stops when all parts are decided, when a limit is reached, or
+/// after a round that found a violation.
 fn decide<M: Model>(model: &M, parts: &mut [Work<'_, M>], limits: &Limits<'_>) {
     let mut budget = FIRST_ROUND.min(limits.steps_max);
     loop {

@@ -13,7 +13,7 @@ use crate::limits::Limits;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
-/// The step budgets per query and in total.
+/// The step budget for each query, followed by the budget for all queries together.
 const STEPS_EACH: u64 = 1 << 17;
 const STEPS_ALL: u64 = 1 << 19;
 
@@ -66,7 +66,9 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         matches!(found, Some(Found::Stuck(_)))
     }
 
-    /// Tries the stuck operation alone, then with one other, then also with a write of the value it saw.
+    /// Looks for a small contradiction. Tries the stuck operation alone, then paired with each
+    /// nearby operation. Finally, adds to each pair a write of the value that the stuck operation
+    /// saw.
     fn two_or_three(&mut self, stuck: Place, candidates: &[Place]) -> Option<Vec<Place>> {
         let seen = match self.access(stuck, true) {
             Access::Reads(value) | Access::Swaps(value, _) => value,
@@ -92,8 +94,9 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         self.model.access(call.input, call.output.filter(|_| kept))
     }
 
-    /// Finds the relaxed operations that can help explain the kept ones. In an order that uses as few as possible, each
-    /// writes a value that is observed next. Returns `None` if the variable accesses do not determine this.
+    /// Finds the relaxed operations that can help explain the kept ones. If an order uses as few
+    /// relaxed operations as possible, each of them writes a value that the next operation
+    /// observes. Returns `None` if the variable accesses are not enough to identify them.
     fn helpful(&self, keep: &[bool]) -> Option<Vec<bool>> {
         let mut wanted: BTreeSet<&Value> = BTreeSet::new();
         let mut relaxed = Vec::new();

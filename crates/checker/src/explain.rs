@@ -52,7 +52,7 @@ fn farthest<M: Model>(model: &M, problem: &Problem<'_, M>, limits: &Limits<'_>) 
 
 const STEPS_EACH: u64 = 1 << 20;
 
-/// Lists the candidates to follow the order, each with the reason why the model rejects it.
+/// Lists the operations that could have come next, each with the reason why the model rejects it.
 fn refused<M: Model>(
     model: &M,
     problem: &Problem<'_, M>,

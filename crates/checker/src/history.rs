@@ -22,9 +22,9 @@ impl fmt::Display for ClientId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Nanos(pub u64);
 
-/// A position in the change order that the system reports, such as ZooKeeper's zxid or etcd's revision. A write has the
-/// position of its own change, and a read has that of the latest change its server had applied. Position 0 precedes all
-/// changes.
+/// A position in the system's own order of changes, such as ZooKeeper's zxid or etcd's revision. A
+/// write has the position of its own change. A read has the position of the latest change that its
+/// server had applied. Position 0 precedes all changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Position(pub u64);
 
@@ -146,7 +146,7 @@ impl<I, O> Default for History<I, O> {
 }
 
 impl<I, O> History<I, O> {
-    /// An empty history, which is linearizable.
+    /// Creates an empty history, which is trivially linearizable.
     pub fn new() -> Self {
         Self::default()
     }

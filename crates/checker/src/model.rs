@@ -94,7 +94,7 @@ pub trait Model {
         Access::Other
     }
 
-    /// The value of each such variable before the first operation.
+    /// The initial value of each variable that `access` describes.
     fn initial_value(&self) -> Option<Value> {
         None
     }
@@ -129,6 +129,6 @@ pub enum Access<'a> {
     Appends(&'a Value),
     /// Changes nothing and has no known result.
     Nothing,
-    /// Something else.
+    /// Any other kind of operation.
     Other,
 }

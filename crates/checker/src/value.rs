@@ -16,7 +16,7 @@ pub enum Value {
     Bool(bool),
     /// An integer.
     Int(i64),
-    /// Text. Fractions, keywords and maps are kept as the text in which they were written.
+    /// Text. Fractions, keywords and maps are also stored here, as their source text.
     Text(Arc<str>),
     /// A list of values.
     List(Arc<[Value]>),

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::engine::Engine;
 use crate::history::OpId;
 
-/// Yes, no, or undecided.
+/// Whether a history is linearizable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Answer {
     /// A valid order exists (LIN-1).

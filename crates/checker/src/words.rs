@@ -65,7 +65,8 @@ impl<'c, M: Model> Case<'c, M> {
         self.history.operation(one).precedes(self.history.operation(other))
     }
 
-    /// The read and its value, if the core concerns a single observed value.
+    /// Returns the read and its value, if the minimal failing sub-history involves a single
+    /// observed value.
     fn seen(&self) -> Option<(OpId, &'c Value)> {
         let mut seen = self.core.iter().filter_map(|id| match self.access(*id) {
             Access::Reads(value) => Some((*id, value)),
@@ -96,8 +97,8 @@ impl<'c, M: Model> Case<'c, M> {
         })
     }
 
-    /// A value was seen although it had been overwritten: `W(a)` ended before `W(b)` began, which ended before the read
-    /// began.
+    /// Explains a read of a value that had already been overwritten: `W(a)` ended before `W(b)`
+    /// began, which ended before the read began.
     fn stale(&self) -> Option<String> {
         let (read, value) = self.seen()?;
         let writes: Vec<_> = self.core.iter().copied().filter(|id| *id != read).collect();

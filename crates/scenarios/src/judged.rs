@@ -6,8 +6,9 @@ use quorate_checker::{Answer, HistoryOf, Limits, Model, check};
 
 use crate::Failure;
 
-/// The checker's step budget per run, which makes a seed's verdict the same on every machine. Histories that exceed it
-/// are ignored. Most scenarios write unique values, which need no search steps.
+/// The checker's step budget per run. Limiting steps rather than time keeps a seed's verdict the
+/// same on every machine. Histories that exceed the budget are ignored. Most scenarios write unique
+/// values, which need no search steps.
 const STEPS_MAX: u64 = 5_000_000;
 
 /// LIN-1, LIN-3: checks that the history is linearizable.

@@ -16,7 +16,8 @@ use quorate_contracts::{
 pub(crate) struct Values {
     values: Vec<u64>,
     digest: u64,
-    /// The total and written value counts of a snapshot in progress. Values never change, so no copy is needed.
+    /// For a snapshot in progress, the total number of values and the number written so far. Values
+    /// never change, so no copy is needed.
     snapshot: Option<(usize, usize)>,
 }
 
@@ -177,9 +178,9 @@ pub enum Told {
     Read {
         /// The read's id.
         read: u64,
-        /// How many values there were.
+        /// The number of values in the ledger.
         length: usize,
-        /// The last of them.
+        /// The last value in the ledger.
         newest: Option<u64>,
     },
     /// The read could not be confirmed by a leader.
@@ -286,7 +287,8 @@ impl Service for Clerk {
                     out.push(ServiceOutput::Reply(Told::Written { value, length }));
                 }
             }
-            // Only a first attempt is known never to have left this server. A retried one may be in another log.
+            // Report the refusal only for a first attempt, which cannot have left this server. A
+            // retried value may already be in another server's log.
             ServiceInput::Refused { id, reason: Refusal::NoRoom } if self.fresh == Some(id) => {
                 if let Some(value) = self.pending.remove(&id) {
                     out.push(ServiceOutput::Reply(Told::WriteRefused { value }));

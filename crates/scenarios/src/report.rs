@@ -19,7 +19,7 @@ pub struct RunOptions {
 
 /// One test of a catalogue.
 pub trait Test: Sync {
-    /// Its name, as on the command line.
+    /// The test's name on the command line.
     fn name(&self) -> &'static str;
     /// Runs one seed.
     fn run(&self, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>>;
@@ -34,11 +34,11 @@ pub struct Summary {
     pub events: u64,
     /// A hash of everything that happened.
     pub trace_hash: TraceHash,
-    /// Virtual time that passed, in milliseconds.
+    /// The elapsed virtual time, in milliseconds.
     pub virtual_ms: u64,
-    /// Leaders elected.
+    /// The number of leaders elected.
     pub elections: u64,
-    /// Entries committed.
+    /// The number of entries committed.
     pub committed: u64,
     /// Situations that were reached.
     pub situations: Situations,
@@ -72,7 +72,7 @@ pub enum FailureKind {
     Safety,
     /// Something that must eventually happen did not.
     Liveness,
-    /// An assertion of the code itself failed.
+    /// An assertion in the code failed.
     Panic,
 }
 
@@ -118,10 +118,11 @@ pub(crate) fn guarded(run: impl FnOnce() -> Result<(), Failure>) -> Result<(), F
         // Strip the text that `assert_eq` adds around the message.
         let text = text.strip_prefix("assertion `left == right` failed: ").unwrap_or(text);
         let text = text.lines().next().unwrap_or(text);
-        // `Leader Completeness: entry 7 is committed ...`: the assertion names its property first.
+        // An assertion message starts with the property's name, as in
+        // `Leader Completeness: entry 7 is committed ...`.
         let property = text.split_once(": ").map_or("assertion", |(property, _)| property);
         let what = text.strip_prefix(property).map_or(text, |rest| rest.trim_start_matches(": "));
-        // Numbers differ from run to run.
+        // Leave numbers out of the name, because they differ from run to run.
         let is_name = |word: &&str| !word.contains(|c: char| c.is_ascii_digit());
         let words: Vec<&str> = property.split_whitespace().filter(is_name).collect();
         Err(Failure {
@@ -146,7 +147,7 @@ pub struct Shrunk {
 /// The information needed to investigate a failed run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// The scenario, as on the command line.
+    /// The scenario's name on the command line.
     pub scenario: String,
     /// The run's seed.
     pub seed: u64,

@@ -15,7 +15,7 @@ use crate::{Failure, Report, RunOptions, Summary, guarded};
 /// The complete input of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
-    /// The scenario, as on the command line.
+    /// The scenario's name on the command line.
     pub(crate) name: String,
     pub(crate) seed: u64,
     pub(crate) weather: Weather,

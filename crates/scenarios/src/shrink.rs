@@ -24,7 +24,8 @@ pub(crate) fn ddmin<T: Clone>(
     items
 }
 
-/// The first complement of a chunk that still fails.
+/// Removes each chunk of `size` items in turn, and returns the first resulting list that still
+/// fails.
 fn smaller<T: Clone>(
     items: &[T],
     size: usize,

@@ -58,13 +58,13 @@ pub(crate) fn shrink<R: Scripted>(
 struct Shrinking<'a, R> {
     script: Script,
     failure: &'a Failure,
-    /// Runs left.
+    /// The number of runs left in the budget.
     runs: u32,
     make: &'a dyn Fn(Script, Keep) -> R,
 }
 
 impl<R: Scripted> Shrinking<'_, R> {
-    /// The script with these decisions only.
+    /// Returns a copy of the script that contains only these decisions.
     fn with(&self, decisions: &[Decision]) -> Script {
         let mut script = Script { plan: Vec::new(), ..self.script.clone() };
         let mut mishaps = BTreeSet::new();
@@ -80,7 +80,7 @@ impl<R: Scripted> Shrinking<'_, R> {
         script
     }
 
-    /// Whether these decisions alone break the same promise.
+    /// Whether a run with only these decisions violates the same property.
     fn fails(&mut self, decisions: &[Decision]) -> bool {
         self.runs = self.runs.saturating_sub(1);
         let mut run = (self.make)(self.with(decisions), Keep::default());

@@ -24,7 +24,7 @@ use crate::{Failure, Report, RunOptions, Summary};
 /// The scenario's name.
 pub const NAME: &str = "views";
 
-/// The view that is changed.
+/// The name of the view that the scenario changes.
 const VIEW: &str = "chain";
 const TICK: Duration = Duration::from_millis(5);
 /// How long recovery may take once faults have stopped.
@@ -73,8 +73,8 @@ impl Run {
         Ok(())
     }
 
-    /// Sends each node's lease requests. Those of crashed nodes are dropped, and a restarted node begins without a
-    /// lease.
+    /// Sends each node's lease requests. Requests from crashed nodes are dropped, and a restarted
+    /// node begins without a lease.
     fn renew(&mut self) -> Result<(), Failure> {
         for node in self.world.ids() {
             let (life, now) = (self.world.life(node), self.world.clock(node));
@@ -216,7 +216,7 @@ impl Scripted for Run {
 mod tests {
     use super::*;
 
-    /// CR-5: a few seeds; the command line runs thousands.
+    /// CR-5: runs a few seeds. The command line can run thousands.
     #[test]
     fn nobody_acts_on_a_view_that_is_over() {
         for seed in 1..=30 {

@@ -48,7 +48,7 @@ pub struct WorldOptions {
     pub wall_clock: bool,
     /// Whether to record a full trace.
     pub trace: bool,
-    /// Count messages and their bytes ([`Cluster::traffic`]).
+    /// Whether to count messages and their bytes ([`Cluster::traffic`]).
     pub measure: bool,
 }
 
@@ -126,7 +126,7 @@ impl Cluster {
         Self::new(0, WorldOptions { nodes: 0, ..WorldOptions::default() }, Groups::default())
     }
 
-    /// Starts a server that is down from its disk.
+    /// Starts a stopped server from the state on its disk.
     fn start(&mut self, id: NodeId) {
         if self.scene.options.disk.is_some() {
             return self.start_from_disk(id);
@@ -360,7 +360,7 @@ impl Cluster {
         }
     }
 
-    /// Restarts a server from its disk if it is down.
+    /// If a server is down, restarts it from the state on its disk.
     pub fn restart(&mut self, id: NodeId) {
         if self.scene.machines.get(id).is_some_and(|machine| !machine.is_up) {
             self.scene.note(|| Happening::Restarted { node: id });
@@ -389,8 +389,8 @@ impl Cluster {
         }
     }
 
-    /// Replaces a server that is down with an empty one of the same id, which waits to be added. The old server must
-    /// [have left](Self::has_left).
+    /// Replaces a server that is down with an empty server that has the same id and waits to be
+    /// added to the cluster. The old server must [have left](Self::has_left).
     pub fn replace(&mut self, id: NodeId) {
         self.say(Some(id), || "gets an empty disk".to_string());
         if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {

@@ -4,9 +4,10 @@
 //! Two lanes model the disk threads of `server`. Each runs its operations in submission order, at times chosen by the
 //! driver.
 //!
-//! Reads see the *cache*, and a sync makes a file's sectors durable. After a crash, an unsynced sector can hold any of
-//! its contents since the last sync, or a torn mix of two. Directory changes become durable with the next rename or
-//! preallocated create. Until then, each can be lost independently.
+//! Reads see the *cache*, and a sync makes a file's sectors durable. After a crash, an unsynced
+//! sector can hold any version that it has had since the last sync, or a torn mix of two versions.
+//! Directory changes become durable with the next rename or preallocated create. Until then, each
+//! can be lost independently.
 //!
 //! The driver adds latency. Disks that falsely report a successful sync are not modelled.
 
@@ -59,7 +60,7 @@ pub enum Lane {
     Aside,
 }
 
-/// A directory of files. Clones share it.
+/// A simulated directory of files. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct SimDisk(Rc<RefCell<State>>);
 
@@ -88,14 +89,14 @@ enum NameChange {
     Unlink(String),
 }
 
-/// A file; sectors that were never written are zeros.
+/// A file. Sectors that were never written read as zeros.
 #[derive(Clone, Debug, Default)]
 struct File {
     bytes: u64,
     durable_bytes: u64,
     cache: Sectors,
     durable: Sectors,
-    /// Each sector's contents since the last sync, oldest first.
+    /// The versions that each sector has had since the last sync, oldest first.
     dirty: BTreeMap<u64, Vec<Sector>>,
 }
 
@@ -482,7 +483,7 @@ impl File {
         self.durable_bytes = self.bytes;
     }
 
-    /// Resolves each dirty sector to one of its past contents, or to a torn mix of two.
+    /// Resolves each dirty sector to one of its versions, or to a torn mix of two versions.
     fn settle(&mut self, random: &mut Random, torn_ppm: u32) {
         for (sector, mut contents) in std::mem::take(&mut self.dirty) {
             let old = self.durable.get(&sector).copied().unwrap_or([0; SECTOR_BYTES]);

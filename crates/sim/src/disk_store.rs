@@ -27,7 +27,7 @@ pub struct DiskOptions {
 }
 
 impl Default for DiskOptions {
-    /// Small segments, so that a short run sees many.
+    /// Uses small segments, so that even a short run creates many of them.
     fn default() -> Self {
         let storage = StorageOptions {
             segment_bytes: 16 << 10,
@@ -176,7 +176,7 @@ impl Cluster {
         self.scene.machines.get(id)?.refusal.as_deref()
     }
 
-    /// Sets the faults of all disks under the real storage.
+    /// Changes the fault settings of all simulated disks that the real storage uses.
     pub fn make_disks_fail(&mut self, faults: DiskFaults) {
         let disks = self.scene.machines.values().filter_map(|machine| machine.disk.as_ref());
         disks.for_each(|disk| disk.disk.set_faults(faults));

@@ -23,7 +23,7 @@ pub(crate) enum Event {
     Deliver { to: NodeId, from: NodeId, group: GroupId, number: u64, message: Bytes },
     /// A connection was lost.
     Lost { to: NodeId, member: NodeId },
-    /// A deadline, or the end of a batch.
+    /// A server wakes up because a deadline has passed or a batch has ended.
     Wake { node: NodeId, life: u64 },
     /// A group's in-flight write becomes durable.
     Synced { node: NodeId, life: u64, group: usize },

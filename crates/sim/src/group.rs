@@ -48,7 +48,7 @@ pub(crate) struct Clients<S: Service> {
     replies: Replies<S::Reply>,
 }
 
-/// The scenario submits requests directly, so this front produces none.
+/// The scenario submits requests directly, so this front end produces none.
 impl<S: Service> Front<S> for Clients<S> {
     fn requests(&mut self, _: &mut Vec<S::Request>) {}
 
@@ -99,8 +99,9 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Adds the system group, whose member list all groups follow. The cluster consumes its replies;
-    /// [`Cluster::take_changes`](crate::Cluster::take_changes) returns the results of changes.
+    /// Adds the system group, which holds the member list for all groups. The cluster consumes this
+    /// group's replies, and [`Cluster::take_changes`](crate::Cluster::take_changes) returns the
+    /// results of changes.
     pub fn add_registry(&mut self, founders: List) -> Handle<Registrar> {
         let base = founders.clone();
         let group = self.add(GroupId::SYSTEM, move |node, seed| {

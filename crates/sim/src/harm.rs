@@ -33,8 +33,9 @@ impl DiskStore {
         true
     }
 
-    /// The file, start and end of each batch that a later write proves durable. Recovery cannot mistake damage to these
-    /// for a torn write. A file's first batch includes its header.
+    /// Returns the file and byte range of each batch that a later write proves to be durable.
+    /// Recovery cannot mistake damage to these batches for a torn write. A file's first batch
+    /// includes the file header.
     fn proven_batches(&self) -> Vec<(String, u64, u64)> {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return Vec::new() };
         let begins: BTreeMap<String, Vec<u64>> = self.disk.batches().into_iter().collect();
@@ -65,8 +66,8 @@ impl DiskStore {
         true
     }
 
-    /// Deletes a segment that the log needs, or returns false if there is none. The newest is spared, because only it
-    /// has the latest term and vote.
+    /// Deletes a segment that the log needs, or returns false if there is none. The newest segment
+    /// is never deleted, because it is the only one with the latest term and vote.
     fn lose_segment(&mut self, pick: u64) -> bool {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return false };
         let older = found.segments.len().saturating_sub(1);

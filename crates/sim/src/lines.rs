@@ -2,7 +2,7 @@
 //! timeout of silence, regardless of group traffic (`quorate_raft`, module `hibernate`). The simulator sends no
 //! keep-alives; it computes whether they would arrive.
 //!
-//! This module is inactive without hibernation, when elections rely only on Raft's timers.
+//! If hibernation is disabled, this module does nothing and elections rely only on Raft's timers.
 
 use std::collections::BTreeMap;
 

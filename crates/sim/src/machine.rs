@@ -20,11 +20,11 @@ pub(crate) struct Machine {
     pub(crate) clock: Clock,
     /// Distinguishes successive servers with this id. Founders start as members, and others wait to be added.
     pub(crate) incarnation: Incarnation,
-    /// The stores of earlier incarnations, whose acknowledgements still count as durable.
+    /// The stores of earlier incarnations. Entries that they acknowledged still count as durable.
     before: BTreeMap<Incarnation, Vec<MemoryStore>>,
     /// The latest member list that the server received.
     pub(crate) roster: Option<Roster>,
-    /// Whether its build supports groups added after the cluster was created.
+    /// Whether the server's build supports groups added after the cluster was created.
     pub(crate) is_upgraded: bool,
     pub(crate) is_up: bool,
     /// The process generation. Events scheduled for an earlier generation are dropped.
@@ -33,13 +33,14 @@ pub(crate) struct Machine {
     pub(crate) due: Option<Time>,
     /// The time of the scheduled wake-up.
     pub(crate) wake_at: Option<Time>,
-    /// For each member heard from before, the number of checks for which it has been silent.
+    /// The number of consecutive checks in which each member was silent. Includes only members that
+    /// this server has heard from.
     pub(crate) lines: BTreeMap<NodeId, u32>,
     /// The end of the current pause (SIGSTOP).
     pub(crate) paused_until: Time,
     /// Whether the server will crash during its next write.
     pub(crate) doomed: bool,
-    /// The time of that crash, set once the write starts.
+    /// The time at which the mid-write crash will happen. It is set once the write starts.
     pub(crate) dies_in_write: Option<Time>,
 }
 

@@ -29,7 +29,7 @@ impl Listed {
 }
 
 impl Cluster {
-    /// A starting server's member list: its saved list, or else the configured one.
+    /// Gives a starting server its saved member list, or the configured list if none was saved.
     pub(crate) fn begin_following(&self, id: NodeId) -> Following {
         let remembered = self.scene.machines.get(id).and_then(|machine| machine.roster.clone());
         let members = || self.listed.as_ref().map(|listed| listed.founders.clone());
@@ -46,7 +46,7 @@ impl Cluster {
         }
     }
 
-    /// A running server's view of its groups' progress towards the member list.
+    /// How far a running server's groups have got in adopting the member list.
     pub fn standing(&self, id: NodeId) -> Option<Standing> {
         Some(self.nodes.get(id)?.as_ref()?.standing())
     }
@@ -97,7 +97,7 @@ impl Cluster {
         })
     }
 
-    /// Lets a server announce the groups that it hosts but that have not started yet.
+    /// Lets a server announce which of its groups have not started yet.
     pub(crate) fn announce(&mut self, id: NodeId) -> Checked {
         let (node, now) = (self.nodes.get(id).and_then(Option::as_ref), self.clock(id));
         if !node.is_some_and(|node| node.is_announcing(now)) {

@@ -42,7 +42,7 @@ impl Default for Passage {
 }
 
 impl Passage {
-    /// No delay, no loss.
+    /// A link without delay or loss.
     pub const INSTANT: Self = Self {
         delay_min: Duration::ZERO,
         delay_max: Duration::ZERO,
@@ -82,7 +82,8 @@ impl NetworkOptions {
         replies: Passage { loss_ppm: 100_000, ..Passage::INSTANT },
     };
 
-    /// The labs' unreliable network with long reordering: two of three answers take 200 to 2,200 ms longer.
+    /// The labs' unreliable network with long reordering: two out of three replies take 200 to
+    /// 2,200 ms longer.
     pub const LABRPC_LONG_REORDERING: Self = Self {
         replies: Passage {
             late_ppm: 666_667,
@@ -142,7 +143,7 @@ pub struct Network {
     /// The current delays and fault rates.
     pub options: NetworkOptions,
     nodes: u64,
-    /// Indexed by sender, then by receiver.
+    /// The links, indexed by sender and then by receiver.
     links: Vec<Link>,
     /// If set, only these faults are injected.
     only: Option<BTreeSet<MessageFault>>,
@@ -162,7 +163,7 @@ impl Network {
         Self { options, nodes, links: links.collect(), only: None, recorded: None }
     }
 
-    /// Suppresses all drawn faults except these.
+    /// Injects only the given faults, and suppresses any others that are drawn.
     pub fn only(&mut self, faults: BTreeSet<MessageFault>) {
         self.only = Some(faults);
     }
@@ -215,7 +216,8 @@ impl Network {
         &mut self.links[place]
     }
 
-    /// Draws the delays of a message's zero, one or two deliveries.
+    /// Draws a delay for each delivery of a message. A message may be lost, delivered once or
+    /// delivered twice.
     pub(crate) fn arrivals(
         &mut self,
         from: NodeId,
@@ -323,7 +325,8 @@ mod tests {
         }
     }
 
-    /// The labs' numbers: 0.9 x 0.9 of the calls succeed; answers are late by 200 to 2,200 ms.
+    /// As in the labs, 81% (0.9 x 0.9) of the calls succeed, and late replies are delayed by 200 to
+    /// 2,200 ms.
     #[test]
     fn labrpc_loses_and_delays_as_the_labs_do() {
         let mut network = network(NetworkOptions::LABRPC_LONG_REORDERING);

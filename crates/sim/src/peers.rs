@@ -222,7 +222,7 @@ where
         (peer.process, peer.life, peer.paused, peer.wake_at) = (None, peer.life + 1, None, None);
     }
 
-    /// Restarts a server from its disk if it is down.
+    /// If a server is down, restarts it from the state on its disk.
     pub fn restart(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.process.is_none()) else {
             return;

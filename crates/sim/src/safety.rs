@@ -18,7 +18,7 @@ pub struct Violation {
     pub what: String,
 }
 
-/// `Election Safety: n1 and n3 both lead term 4`
+/// Formats the violation as in `Election Safety: n1 and n3 both lead term 4`.
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.property, self.what)
@@ -31,7 +31,7 @@ pub struct Safety {
     leaders: BTreeMap<Term, NodeId>,
     /// Every entry ever written, with its checksum and predecessor.
     entries: BTreeMap<EntryId, (u32, EntryId)>,
-    /// The committed entry at each index, and the term in which it was found committed.
+    /// The committed entry at each index, and the term in which it was first seen to be committed.
     committed: Vec<(EntryId, Term)>,
     /// The state digest at each applied index observed so far.
     digests: Vec<Option<u64>>,

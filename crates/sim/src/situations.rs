@@ -129,7 +129,7 @@ pub struct Situations {
     counts: Vec<u64>,
     /// The number of candidates in each recent term without a leader.
     candidates: BTreeMap<Term, u32>,
-    /// The transfer target of the last leader that stepped down.
+    /// The server to which the last outgoing leader tried to transfer leadership.
     heir: Option<NodeId>,
 }
 
@@ -316,8 +316,8 @@ impl Situations {
         }
     }
 
-    /// Observes a leader stepping down during a transfer. This alone does not prove success, because it may have lost
-    /// its majority.
+    /// Observes a leader stepping down during a transfer. This alone does not prove that the
+    /// transfer succeeded, because the leader may have lost its majority.
     pub(crate) fn stepped_down_for(&mut self, heir: NodeId, leads: bool) {
         if leads {
             self.reach(Situation::TransferDone);

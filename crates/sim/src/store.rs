@@ -47,9 +47,9 @@ struct SnapshotFile {
 /// The fate of the records that were pending at a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct CrashFate {
-    /// The number that survived without being acknowledged.
+    /// The number of records that survived without being acknowledged.
     pub(crate) kept: usize,
-    /// The number that were lost.
+    /// The number of records that were lost.
     pub(crate) lost: usize,
 }
 
@@ -62,10 +62,11 @@ pub struct MemoryStore {
     mark: WriteMark,
     base: EntryId,
     entries: BTreeMap<LogIndex, Entry>,
-    /// As in `Recovered`.
+    /// Has the same meaning as `Recovered::lost`.
     lost: Option<LogIndex>,
-    /// Once-durable entries that the server knows to be damaged or lost. They still count as durable, because it will
-    /// not help elect a leader that lacks them. Their acknowledgements may still be in flight.
+    /// Entries that were durable, but that the server now knows to be damaged or lost. They still
+    /// count as durable, because the server will not help elect a leader that lacks them. Their
+    /// acknowledgements may still be in flight.
     lacking: BTreeMap<LogIndex, EntryId>,
     /// Entries up to this index were in a lost snapshot and are treated like `lacking`.
     lacking_through: LogIndex,
@@ -73,7 +74,7 @@ pub struct MemoryStore {
     /// The snapshot being written, which a crash discards.
     unfinished: Option<SnapshotFile>,
     queued: VecDeque<(WriteMark, Record)>,
-    /// Records of the write in flight; they are durable when it completes.
+    /// The records in the current write. They become durable when it completes.
     in_flight: VecDeque<(WriteMark, Record)>,
     writing: bool,
 }
@@ -109,7 +110,8 @@ impl MemoryStore {
         self.queued.push_back((mark, record));
     }
 
-    /// Begins to write what is queued, unless a write is in flight. Returns how long it takes.
+    /// Starts writing the queued records, unless a write is already in flight. Returns the write's
+    /// latency.
     pub fn flush(&mut self) -> Option<Duration> {
         if self.writing || self.queued.is_empty() {
             return None;
@@ -143,8 +145,8 @@ impl MemoryStore {
         self.snapshot = Some(SnapshotFile { meta, content: Vec::new() });
     }
 
-    /// Checks the real storage's recovery. Apart from reported damage, it must contain all durable records, possibly
-    /// some queued ones, and nothing else.
+    /// Checks the real storage's recovery. Apart from reported damage, the recovered state must
+    /// contain all durable records, possibly some queued ones, and nothing else.
     pub(crate) fn found(&mut self, found: &Recovered) {
         assert!(found.mark >= self.mark, "{} was vouched for, not found", self.mark);
         self.vouched(found.mark);
@@ -195,7 +197,7 @@ impl MemoryStore {
         self.mark
     }
 
-    /// Term and vote on the disk.
+    /// The durable term and vote.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }

@@ -30,7 +30,7 @@ impl TraceHash {
     }
 }
 
-/// Sixteen hexadecimal digits.
+/// Formats the hash as sixteen hexadecimal digits.
 impl fmt::Display for TraceHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
@@ -57,9 +57,9 @@ pub enum Happening {
         node: NodeId,
         /// The record's write mark.
         mark: WriteMark,
-        /// Entries from here on were removed.
+        /// The index from which entries were removed, if any.
         truncated: Option<LogIndex>,
-        /// Entries appended.
+        /// The entries that were appended.
         entries: Vec<EntryId>,
     },
     /// Everything up to a mark is durable.
@@ -73,18 +73,18 @@ pub enum Happening {
     Sent {
         /// The message's sequence number in the run.
         message: u64,
-        /// Its sender.
+        /// The sender.
         from: NodeId,
-        /// Its receiver.
+        /// The receiver.
         to: NodeId,
         /// A summary that uses the paper's message names: `AppendEntries term 3 after 16@3 +1 commit 15`.
         about: String,
-        /// The times of its zero, one or two deliveries.
+        /// The delivery times. A lost message has none, and a duplicated message has two.
         arrives: Vec<Time>,
     },
     /// A message arrived at a server that is up.
     Arrived {
-        /// Its number.
+        /// The message's sequence number in the run.
         message: u64,
         /// The receiver.
         to: NodeId,
@@ -156,25 +156,25 @@ impl fmt::Display for NodeRole {
 pub struct NodeState {
     /// The server's id.
     pub node: NodeId,
-    /// Its role.
+    /// The server's role.
     pub role: NodeRole,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// Its vote in this term.
+    /// The candidate that the server voted for in this term.
     pub voted_for: Option<NodeId>,
-    /// The leader it knows.
+    /// The current leader, if the server knows it.
     pub leader: Option<NodeId>,
-    /// Its log begins after this entry.
+    /// The entry just before the start of the log.
     pub base: EntryId,
-    /// The last entry of its log.
+    /// The last entry in the log.
     pub last: EntryId,
-    /// Highest index it knows to be committed.
+    /// The highest index known to be committed.
     pub commit: LogIndex,
-    /// Highest index applied.
+    /// The highest applied index.
     pub applied: LogIndex,
-    /// Highest index durable.
+    /// The highest durable index.
     pub durable: LogIndex,
-    /// A hash of its state.
+    /// A hash of the server's state.
     pub digest: u64,
 }
 
@@ -206,7 +206,8 @@ impl Happening {
 }
 
 impl TraceEvent {
-    /// One line of a trace file: a JSON object (`docs/trace.md` has the fields of each kind).
+    /// Formats the event as a JSON object for one line of a trace file. `docs/trace.md` lists the
+    /// fields of each kind of event.
     pub fn to_json(&self) -> String {
         let mut line = Object::default();
         line.number("t", self.at.as_nanos());
@@ -278,7 +279,7 @@ impl NodeState {
     }
 }
 
-/// `leader term 3, last 17@3, commit 16, applied 16`
+/// Formats the state as in `leader term 3, last 17@3, commit 16, applied 16`.
 impl fmt::Display for NodeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { role, term, last, commit, applied, digest, .. } = self;
@@ -330,7 +331,7 @@ impl fmt::Display for Happening {
     }
 }
 
-/// `12.418003 n2  Leader term 3, ...`
+/// Formats the event as in `12.418003 n2  Leader term 3, ...`.
 impl fmt::Display for TraceEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node = self.what.node().map(|node| node.to_string()).unwrap_or_default();

@@ -15,7 +15,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Requests that reached this server (`rpcCount`).
+    /// The number of requests that reached this server (`rpcCount`).
     pub fn requests_received(&self, by: NodeId) -> u64 {
         self.requests_received.get(&by).copied().unwrap_or(0)
     }
@@ -25,7 +25,7 @@ impl Traffic {
         self.sent.get(name).copied().unwrap_or(0)
     }
 
-    /// Bytes of all requests sent and all answers received (`bytesTotal`).
+    /// The total size of all requests sent and all replies received (`bytesTotal`).
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

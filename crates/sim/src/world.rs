@@ -46,7 +46,7 @@ impl<S: Service + 'static> World<S> {
         Self { cluster: Cluster::new(seed, options, groups), group }
     }
 
-    /// One group of a cluster that hosts several.
+    /// Wraps one group of a cluster that hosts several groups.
     pub fn of(cluster: Cluster, group: Handle<S>) -> Self {
         Self { cluster, group }
     }

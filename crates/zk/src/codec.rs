@@ -38,7 +38,7 @@ pub(crate) fn time_of(command: &[u8]) -> Option<i64> {
 }
 
 impl<'a> Command<'a> {
-    /// Appends the command.
+    /// Appends the encoded command to `out`.
     pub fn encode(&self, out: &mut WireWriter) {
         out.u8(VERSION);
         out.u64(self.unix_ms as u64);

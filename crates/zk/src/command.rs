@@ -12,16 +12,16 @@ use std::rc::Rc;
 
 use quorate_contracts::{NodeId, RequestId};
 
-/// A session id, never 0. The top byte is the id of the creating server and the rest comes from the creation zxid, so
-/// ids stay unique across restarts.
+/// A session id, which is never 0. The top byte is the id of the creating server and the rest comes
+/// from the creation zxid, so ids stay unique across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct SessionId(pub i64);
 
-/// The number of a session's attachment to a server, starting at 1.
+/// Counts how many times a session has attached to a server, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Attachment(pub u64);
 
-/// ZooKeeper's transaction id: the log index plus an offset that the state holds.
+/// ZooKeeper's transaction id: the log index plus an offset stored in the replicated state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Zxid(pub i64);
 
@@ -49,7 +49,7 @@ impl Identity {
 /// One entry of an access control list.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct AclEntry {
-    /// Sum of READ 1, WRITE 2, CREATE 4, DELETE 8, ADMIN 16.
+    /// A bit mask of READ (1), WRITE (2), CREATE (4), DELETE (8) and ADMIN (16).
     pub perms: i32,
     /// The identity that has these permissions.
     pub identity: Identity,
@@ -58,23 +58,23 @@ pub struct AclEntry {
 /// The kind of znode to create. The numbers are the protocol's flags.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CreateMode {
-    /// 0
+    /// A persistent znode (0).
     Persistent,
-    /// 1
+    /// An ephemeral znode (1).
     Ephemeral,
-    /// 2
+    /// A persistent znode with a sequential suffix (2).
     PersistentSequential,
-    /// 3
+    /// An ephemeral znode with a sequential suffix (3).
     EphemeralSequential,
-    /// 4
+    /// A container znode (4).
     Container,
-    /// 5, with the time to live in milliseconds
+    /// A znode with a TTL in milliseconds (5).
     Ttl(i64),
-    /// 6, with the time to live in milliseconds
+    /// A sequential znode with a TTL in milliseconds (6).
     SequentialTtl(i64),
 }
 
-/// One command of the log.
+/// A command in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command<'a> {
     /// The wall-clock time at the server that received the request, in Unix milliseconds.
@@ -118,7 +118,7 @@ pub enum Body<'a> {
         session: SessionId,
         /// The attachment that submitted the write.
         attachment: Attachment,
-        /// Its number within the attachment; the first is 1.
+        /// The write's sequence number within the attachment, starting at 1.
         sequence: u64,
         /// The caller's authenticated identities, including `ip`. `world:anyone` is implied.
         identities: Vec<Identity>,
@@ -147,7 +147,7 @@ pub enum Body<'a> {
     },
 }
 
-/// A client's write. `version` -1 means any.
+/// A client's write. A `version` of -1 matches any version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op<'a> {
     /// Opcodes 1, 15, 19 and 21. The opcode affects only the format of the reply.
@@ -156,7 +156,7 @@ pub enum Op<'a> {
         path: &'a str,
         /// The data. `None` is the protocol's null, which is distinct from empty.
         data: Option<&'a [u8]>,
-        /// Access control list as sent.
+        /// The access control list as the client sent it.
         acl: Vec<AclEntry>,
         /// Kind of znode.
         mode: CreateMode,
@@ -183,7 +183,7 @@ pub enum Op<'a> {
         path: &'a str,
         /// The new ACL.
         acl: Vec<AclEntry>,
-        /// Expected aversion.
+        /// The expected ACL version (`aversion`).
         version: i32,
     },
     /// Opcode 13, inside a multi.
@@ -209,9 +209,9 @@ pub enum Op<'a> {
 /// The result of applying a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The session exists, with attachment 1.
+    /// The session was created, with attachment number 1.
     SessionCreated {
-        /// Its id.
+        /// The new session's id.
         session: SessionId,
     },
     /// The session is attached to the server that asked.
@@ -219,13 +219,14 @@ pub enum Outcome {
         /// The new attachment number.
         attachment: Attachment,
     },
-    /// No such session, or the password is wrong.
+    /// The session does not exist, or the password is wrong.
     AttachRefused,
     /// The write was carried out or refused; either way it consumed its sequence number.
     Done(Result<OpReply, ErrorCode>),
-    /// This sequence number, or this creation of a session, was applied before. Nothing was changed.
+    /// This write or session creation has already been applied. Nothing was changed.
     Duplicate,
-    /// An earlier sequence number is missing, and may still come. Nothing was changed.
+    /// A write with an earlier sequence number is missing and may still arrive. Nothing was
+    /// changed.
     Gap,
     /// The session has since attached elsewhere. Nothing was changed.
     Moved,
@@ -242,11 +243,11 @@ pub enum Outcome {
 /// The reply to a successful write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum OpReply {
-    /// The path created (with its suffix) and its Stat.
+    /// A znode was created.
     Created {
-        /// Path with suffix.
+        /// The new znode's path, including any sequential suffix.
         path: String,
-        /// Its Stat.
+        /// The new znode's Stat.
         stat: Stat,
     },
     /// A delete or check succeeded.
@@ -255,45 +256,47 @@ pub enum OpReply {
     Stat(Stat),
     /// The path that was synced.
     Synced(String),
-    /// One reply for each op, or which op failed and how; the reply header's error is 0 in both cases.
+    /// Either one reply per operation, or the failed operation and its error. In both cases, the
+    /// error code in the reply header is 0.
     Multi(Result<Vec<OpReply>, MultiFailure>),
 }
 
-/// A multi that changed nothing.
+/// Describes a multi that failed and therefore changed nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MultiFailure {
-    /// Which op failed; the first is 0.
+    /// The zero-based index of the operation that failed.
     pub at: usize,
-    /// How many ops there were.
+    /// The number of operations in the multi.
     pub ops: usize,
     /// The error of the failed operation.
     pub error: ErrorCode,
 }
 
-/// A znode's Stat, in the protocol's order and widths.
+/// A znode's Stat. The fields have the same order and widths as in the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stat {
-    /// Transaction that created it.
+    /// The transaction that created the znode.
     pub czxid: Zxid,
-    /// Transaction that last changed its data.
+    /// The transaction that last changed the znode's data.
     pub mzxid: Zxid,
-    /// When it was created, milliseconds since 1970.
+    /// The creation time, in Unix milliseconds.
     pub ctime: i64,
-    /// When its data was last changed.
+    /// The time of the last change to the data.
     pub mtime: i64,
-    /// The number of changes to its data.
+    /// The number of changes to the znode's data.
     pub version: i32,
-    /// The number of child creations and deletions: twice the children ever created, minus the current children.
+    /// The number of child creations and deletions. This equals twice the number of children ever
+    /// created, minus the current number of children.
     pub cversion: i32,
-    /// The number of changes to its ACL.
+    /// The number of changes to the znode's ACL.
     pub aversion: i32,
-    /// Owning session; 0 for all but ephemeral znodes.
+    /// The session that owns the znode, or 0 if the znode is not ephemeral.
     pub ephemeral_owner: i64,
-    /// Bytes of data.
+    /// The length of the data in bytes.
     pub data_length: i32,
     /// The current number of children.
     pub num_children: i32,
-    /// Transaction that last created or deleted a child.
+    /// The transaction that last created or deleted a child.
     pub pzxid: Zxid,
 }
 
@@ -362,10 +365,10 @@ pub enum Event {
     SessionEnded {
         /// The session.
         session: SessionId,
-        /// Whether it expired.
+        /// True if the session expired rather than being closed.
         expired: bool,
     },
-    /// A session was attached to a server: its connection elsewhere is stale.
+    /// A session was attached to a server, so any connection that it has elsewhere is now stale.
     SessionAttached {
         /// The session.
         session: SessionId,

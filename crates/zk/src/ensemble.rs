@@ -11,10 +11,10 @@
 
 use std::fmt;
 
-/// A server's line.
+/// One server's line in the ensemble configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerLine {
-    /// Its id.
+    /// The server's id.
     pub id: u64,
     /// The host. An IPv6 address is in brackets.
     pub host: String,
@@ -101,7 +101,7 @@ pub fn config_text<'l>(lines: impl IntoIterator<Item = (u64, &'l str)>, version:
     text + &format!("version={version:x}")
 }
 
-/// The version that `/zookeeper/config` gives in its last line; 0 while it is empty.
+/// Returns the version in the last line of `/zookeeper/config`, or 0 if that znode is empty.
 pub fn config_version(config: Option<&[u8]>) -> i64 {
     let text = std::str::from_utf8(config.unwrap_or_default()).unwrap_or_default();
     let last = text.lines().last().and_then(|line| line.strip_prefix("version="));

@@ -159,7 +159,8 @@ impl Values {
         Some(())
     }
 
-    /// Builds the chains, starting with that of the initial value. Returns `None` if a chain is inconsistent.
+    /// Builds the chains, starting with the initial value's chain. Returns `None` if a chain is
+    /// inconsistent.
     fn chains<M: Model>(&self, problem: &Problem<'_, M>) -> Contradiction<Vec<Chain>> {
         let happened = self.happened(problem)?;
         let mut after: Vec<Option<u32>> = vec![None; self.values.len()];
@@ -258,8 +259,9 @@ impl Chain {
 
 /// Orders all operations, starting with the first chain. Returns `None` if no order of the chains respects real time.
 ///
-/// A chain can come first unless another's operation returns before its last call. If any can, then so can the one
-/// with the earliest last call, or the one with the earliest first return.
+/// A chain can come first unless an operation in another chain returns before this chain's last
+/// call. It is enough to try two chains: the one whose last call is earliest, and the one whose
+/// first return is earliest.
 fn in_order(chains: Vec<Chain>) -> Contradiction<Vec<Place>> {
     let by = |key: fn(&Chain) -> Moment| {
         let mut places: Vec<usize> = (1..chains.len()).collect();

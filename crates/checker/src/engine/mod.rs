@@ -25,9 +25,9 @@ use search::Search;
 /// How a part was decided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Engine {
-    /// By the order that unique values impose.
+    /// The order was derived from the unique written values.
     Chains,
-    /// By search.
+    /// The part was decided by a complete search.
     Search,
 }
 

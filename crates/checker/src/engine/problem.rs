@@ -69,8 +69,9 @@ impl<'h, M: Model> Problem<'h, M> {
             .map(Place)
     }
 
-    /// The prefix containing the operations called before `end`. Those still pending at `end` need not have taken
-    /// effect, but if they have, they must produce the result they later returned.
+    /// Returns the prefix that contains the operations called before `end`. An operation that is
+    /// still pending at `end` need not have taken effect. If it has, it must produce the result
+    /// that it later returned.
     pub(crate) fn before(&self, end: Moment) -> Self {
         let called = self.calls.iter().take_while(|call| call.call < end);
         let calls = called

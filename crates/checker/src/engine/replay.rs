@@ -1,4 +1,5 @@
-//! Verifies an order by running it through the model. This is deliberately simple, as a check on the engines.
+//! Verifies an order by running it through the model. The code is deliberately simple, because it
+//! double-checks the engines.
 
 use super::{Place, Problem};
 use crate::history::Moment;
@@ -16,7 +17,7 @@ pub(crate) fn proves<M: Model>(model: &M, problem: &Problem<'_, M>, order: &[Pla
         && states_along(model, problem, order).is_some_and(|states| states.count_is(order.len()))
 }
 
-/// No operation may be ordered after one that was called after it returned.
+/// Whether the order respects real time: if A returned before B was called, A must come before B.
 fn respects_time<M: Model>(problem: &Problem<'_, M>, order: &[Place]) -> bool {
     let mut latest_call = Moment::BEGIN;
     order.iter().all(|place| {

@@ -5,7 +5,7 @@ use rustc_hash::FxHashMap;
 
 use crate::value::Value;
 
-/// The written values, by number.
+/// The written values, each with its token number.
 pub(crate) enum Tokens<'a> {
     /// Sorted, non-empty, prefix-free strings.
     Texts(Vec<(&'a str, u32)>),
@@ -48,7 +48,8 @@ impl<'a> Tokens<'a> {
 fn take_text_apart(texts: &[(&str, u32)], mut rest: &str) -> Option<Vec<u32>> {
     let mut found = Vec::new();
     while !rest.is_empty() {
-        // The tokens are prefix-free, so only the greatest token that sorts at or before the rest can match.
+        // The tokens are prefix-free, so the only possible match is the greatest token that is less
+        // than or equal to `rest`.
         let above = texts.partition_point(|(text, _)| *text <= rest);
         let (text, number) = texts.get(above.checked_sub(1)?)?;
         rest = rest.strip_prefix(text)?;

@@ -3,7 +3,7 @@
 use super::ReadError;
 use crate::value::Value;
 
-/// A form.
+/// A parsed EDN element.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Form {
     /// Nil, a boolean, a number, a string, or a vector, list or set of values.
@@ -44,7 +44,7 @@ impl Form {
     }
 }
 
-/// Reads one form after the other.
+/// Reads forms one at a time.
 pub(super) struct Reader<'a> {
     rest: &'a str,
     pub(super) line: u32,
@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
         ends
     }
 
-    /// What is left of the text.
+    /// The text that has not been read yet.
     pub(super) fn rest(&self) -> &'a str {
         self.rest
     }

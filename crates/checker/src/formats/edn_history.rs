@@ -1,4 +1,5 @@
-//! Histories in EDN: Jepsen's own, and the key-value form with `:key`.
+//! Parses EDN histories, both in Jepsen's format and in the key-value variant that has a `:key`
+//! field.
 //!
 //! Events are ordered as they appear in the file; `:time` (nanoseconds) is only for display. `:fail` means that the
 //! operation had no effect. A failed `:cas` without an `:error` also shows that the value was different. Maps with a
@@ -94,8 +95,9 @@ struct Keys {
 }
 
 impl Keys {
-    /// Keys are independent if every argument is a pair and every read's is `[key nil]`. Writes alone are ambiguous,
-    /// because a history without keys can also write pairs.
+    /// Keys are independent if every argument is a pair and every read has the argument
+    /// `[key nil]`. Writes alone are ambiguous, because a history without keys can also write
+    /// pairs.
     fn of(history: &History<Said, Value>) -> Self {
         let mut reads = 0;
         let is_pair = |said: &Said| said.value.as_list().is_some_and(|list| list.len() == 2);

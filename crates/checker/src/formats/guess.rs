@@ -4,7 +4,7 @@ use crate::history::History;
 use crate::models::Said;
 use crate::value::Value;
 
-/// A model, by the name it has on the command line.
+/// A model, identified by its command-line name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Guess {
     /// One variable.
@@ -41,7 +41,8 @@ pub fn guess_model(history: &History<Said, Value>) -> Guess {
     }
 }
 
-/// Infers the value of a missing key. It is the empty string if that was read but never written.
+/// Infers the value of a missing key. This is the empty string if a read returned one although no
+/// client wrote it.
 fn missing(history: &History<Said, Value>) -> Value {
     let empty = Value::from("");
     let operations = history.operations();

@@ -29,7 +29,7 @@ pub use guess::{Guess, guess_model};
 pub enum Format {
     /// A Jepsen log. Lines that describe no operation are skipped.
     JepsenLog,
-    /// Jepsen's `history.edn`, and anything else with maps of the same keys.
+    /// Jepsen's `history.edn`, or any other EDN file whose maps have the same keys.
     Edn,
     /// Quorate's native format.
     JsonLines,
@@ -51,7 +51,7 @@ pub struct Written {
 pub struct ReadError {
     /// The one-based line number.
     pub line: u32,
-    /// What is wrong with it.
+    /// A description of the error.
     pub reason: String,
 }
 

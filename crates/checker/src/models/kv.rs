@@ -1,4 +1,4 @@
-//! A map: a variable for each key.
+//! A model of a map, in which each key is a separate variable.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -51,7 +51,7 @@ pub enum Output {
     Busy,
     /// The operation succeeded.
     Done,
-    /// A greater token has been seen.
+    /// The resource rejected the token, because it has already seen a greater one.
     Rejected,
 }
 

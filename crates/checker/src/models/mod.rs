@@ -38,7 +38,7 @@ pub struct Said {
     pub f: Arc<str>,
     /// The key, if any.
     pub key: Option<Arc<str>>,
-    /// Its argument.
+    /// The operation's argument.
     pub value: Value,
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::model::Step;
 use crate::value::Value;
 
-/// Parts by their names.
+/// The state of each part, keyed by name.
 pub(super) type Parts<S> = BTreeMap<Arc<str>, S>;
 
 /// Applies a step to one part of the map.

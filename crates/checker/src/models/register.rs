@@ -1,4 +1,4 @@
-//! One variable: read, write, compare-and-set, append, delete.
+//! A model of a single variable that supports read, write, compare-and-set, append and delete.
 
 use super::{Heard, Said, Spoken, heard, said, unknown_name};
 use crate::history::Outcome;

@@ -1,4 +1,4 @@
-//! The page: data, style and script in one file.
+//! Renders a picture as a single HTML file that contains the data, styles and script.
 
 use super::Picture;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::history::{ClientId, History, OpId};
 
-/// The names of the rows, and the row of each operation.
+/// Returns the row names and the row assigned to each operation.
 pub(super) fn of<I, O>(
     history: &History<I, O>,
     chosen: &BTreeMap<OpId, ()>,

@@ -20,9 +20,9 @@ use crate::model::Model;
 use crate::verdict::{Part, Verdict};
 use crate::words::{label, short};
 
-/// More bars would be unreadable and slow down the browser.
+/// The maximum number of bars. More would be unreadable and would slow down the browser.
 const BARS_MAX: usize = 20_000;
-/// Longer texts are cut in the middle.
+/// The maximum text length. Longer text is shortened by removing its middle.
 const TEXT_MAX: usize = 160;
 
 /// The data needed to render a history as an HTML timeline.
@@ -54,7 +54,7 @@ struct Bar {
     point: Option<(f64, usize)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<String>,
-    /// Why it could not come next.
+    /// The reason why this operation could not come next in the order.
     #[serde(skip_serializing_if = "Option::is_none")]
     refused: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]

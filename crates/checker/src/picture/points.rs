@@ -3,7 +3,7 @@
 use super::AnyHistory;
 use crate::history::OpId;
 
-/// A time for each operation of the order.
+/// Assigns a linearization time to each operation in the order.
 pub(super) fn spread(history: &impl AnyHistory, order: &[OpId]) -> Vec<f64> {
     let end = order.iter().map(|id| history.span(*id)).map(|(from, to)| to.unwrap_or(from)).max();
     let (earliest, latest) = bounds(history, order, end.unwrap_or(0) as f64);

@@ -38,11 +38,11 @@ pub fn keeps<M: Model>(model: &M, history: &HistoryOf<M>, promise: Promise) -> K
 /// Why one write comes before another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Why {
-    /// The first is the initial value.
+    /// The first value is the initial value.
     Initial,
-    /// The first returned before the second was called.
+    /// The first write returned before the second was called.
     RealTime,
-    /// The second is a compare-and-set that observed the first.
+    /// The second write is a compare-and-set that observed the first.
     Swap,
     /// One client wrote or read the values in this order, in the given operations.
     Client(OpId, OpId),
@@ -52,7 +52,7 @@ enum Why {
 struct Key<'h, M: Model> {
     model: &'h M,
     history: &'h HistoryOf<M>,
-    /// The write of each value; the initial one has none.
+    /// The operation that wrote each value, or `None` for the initial value.
     writers: Vec<Option<OpId>>,
     events: Vec<Event>,
     swaps: Vec<(u32, u32)>,
@@ -273,7 +273,8 @@ struct Known {
 }
 
 impl Known {
-    /// The values that must not be newer than the one this event read or wrote.
+    /// Returns the previously seen values that constrain this event. The value that it reads or
+    /// writes must be at least as new as each of them.
     fn matter_for<M: Model>(
         &self,
         key: &Key<'_, M>,

@@ -320,7 +320,8 @@ impl<'h> Dependencies<'h> {
         match read {
             Value::List(seen) => self.link_list(node, key, seen, &list, all),
             Value::Nil => {
-                // An empty read precedes the first append, or every write.
+                // An empty read precedes the first append. If that append is unknown, the read
+                // precedes every write to the key.
                 let first =
                     list.first().and_then(|first| self.writers.get(&version(first)).copied());
                 let writers: Vec<_> = match first {

@@ -15,7 +15,7 @@ use super::weather::Weather;
 use super::workload::Workload;
 use crate::Failure;
 
-/// Keys below this are registers, the others lists.
+/// Keys below this number are registers, and the remaining keys are lists.
 const REGISTERS: u64 = 3;
 const KEYS: u64 = 5;
 
@@ -50,7 +50,7 @@ pub(super) struct Clients {
     next: u64,
     tickets: BTreeMap<Ticket, usize>,
     history: HistoryOf<Kv>,
-    /// For each key, the times of its write acknowledgements and the latest index at each.
+    /// For each key, the time of every write acknowledgement and the latest index at that time.
     acknowledged: BTreeMap<Key, Vec<(Time, LogIndex)>>,
     /// The maximum pause between a client's calls.
     rest_max: Duration,
@@ -226,7 +226,7 @@ impl Clients {
         at: LogIndex,
         max: Duration,
     ) -> Result<(), Failure> {
-        // Allow for clocks that run up to a fifth slow.
+        // Allow for clocks that run up to 20% slow.
         let allowed = max.saturating_add(max / 3);
         let known = self.acknowledged.get(&key).map_or(&[][..], Vec::as_slice);
         let old = known.partition_point(|(told, _)| *told + allowed < asked);

@@ -16,15 +16,15 @@ use super::traces::merge;
 use super::weather::Weather;
 
 const TICK: Duration = Duration::from_micros(100);
-/// The number of calls per average.
+/// The number of calls over which each measurement is averaged.
 const CALLS: u32 = 200;
-/// The number of failover runs per average.
+/// The number of runs over which the failover time is averaged.
 const DEATHS: u32 = 20;
-/// The number of thousand-write bursts.
+/// The number of bursts, each of a thousand writes.
 const BURSTS: u32 = 20;
 /// A timeout that exceeds any outage.
 const LIMIT: Duration = Duration::from_secs(20);
-/// The key that is written, and one that is not.
+/// The key that the client writes to. The next constant is a key that is never written.
 const BUSY: Key = 1;
 const QUIET: Key = 2;
 
@@ -71,7 +71,7 @@ pub fn trace_chain(seed: u64) -> Vec<TraceEvent> {
 /// A protocol that replicates the registers.
 trait Carrier {
     fn nodes(&self) -> Vec<NodeId>;
-    /// The leader, or the head.
+    /// The node that orders writes: Raft's leader or the chain's head.
     fn orders(&self) -> Option<NodeId>;
     fn now(&self) -> Time;
     fn request(&mut self, node: NodeId, question: (Ticket, Ask));
@@ -182,7 +182,7 @@ impl Carrier for OnChain {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Dies {
     Leader,
-    /// The others see its connections close.
+    /// The leader's process crashes, so the other nodes see its connections close.
     LeadersProcess,
     Another,
 }
@@ -307,7 +307,7 @@ impl<C: Carrier> Client<C> {
         let (read_away, asked) = self.mean(|client| client.read(other, QUIET));
         let (dirty, _) = self.mean(|client| {
             _ = client.write(orders);
-            // Let the write get in flight.
+            // Wait until the write is in flight.
             (0..8).for_each(|_| _ = client.pass());
             client.read(orders, BUSY)
         });
@@ -343,7 +343,7 @@ impl<C: Carrier> Client<C> {
         ]
     }
 
-    /// Runs the calls of the two traces, and returns notes on how long they took.
+    /// Makes the calls shown in both traces, and returns annotations with their durations.
     fn demonstrate(&mut self) -> Vec<TraceEvent> {
         let leader = self.carrier.orders().expect("it is whole");
         let write = self.write(leader);

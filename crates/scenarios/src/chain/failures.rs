@@ -16,7 +16,7 @@ use super::weather::Weather;
 
 const TICK: Duration = Duration::from_millis(1);
 const LEASE: Duration = Duration::from_millis(1_000);
-/// The recovery time allowed beyond one lease.
+/// How much longer than one lease period a recovery may take.
 const MORE: Duration = Duration::from_millis(500);
 /// A key that is never written.
 const QUIET: Key = 9;
@@ -43,7 +43,7 @@ impl Scene {
         scene
     }
 
-    /// Head, middle and tail.
+    /// Returns the head, the middle node and the tail, in that order.
     fn line(&self) -> Vec<NodeId> {
         let views = self.run.setting.members().filter_map(|id| self.run.view(id));
         let newest = views.max_by_key(|view| view.epoch).expect("some node is up");
@@ -104,8 +104,8 @@ impl Scene {
         }
     }
 
-    /// Injects a failure under load. Returns the write outage and the slowest read of an unwritten object on a
-    /// surviving node.
+    /// Injects a failure under load. Returns how long writes were unavailable, and the highest
+    /// latency for a read of an unwritten object on a surviving node.
     fn outage(&mut self, fail: impl Fn(&mut Run, NodeId), victim: NodeId) -> (Duration, Duration) {
         let others: Vec<NodeId> = self.line().into_iter().filter(|node| *node != victim).collect();
         fail(&mut self.run, victim);
@@ -162,8 +162,8 @@ fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
     }
 }
 
-/// CR-5, rules 1 and 2: an isolated replica serves clean reads only until its lease expires. The others commit nothing
-/// until then.
+/// CR-5, rules 1 and 2: an isolated replica serves clean reads only until its lease expires. The
+/// other replicas commit nothing until then.
 #[test]
 fn a_replica_that_is_cut_off_stops_before_the_others_go_on() {
     for place in 0..3 {
@@ -214,7 +214,8 @@ fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     assert_eq!(scene.line(), line, "nobody was removed");
 }
 
-/// Rule 10: one slow disk would slow the whole chain, so that replica leaves while enough others serve.
+/// Rule 10: one slow disk would slow the whole chain, so its replica leaves, provided that enough
+/// other replicas are serving.
 #[test]
 fn a_replica_with_a_slow_disk_leaves() {
     for place in 0..3 {
@@ -261,7 +262,7 @@ fn any_replica_of_the_last_view_brings_the_chain_back() {
     }
 }
 
-/// CR-4: a newcomer copies the state and becomes the tail while writes go on.
+/// CR-4: a joining node copies the state and becomes the tail while writes continue.
 #[test]
 fn a_newcomer_joins_without_stopping_writes() {
     let mut scene = Scene::new(8);

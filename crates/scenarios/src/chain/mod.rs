@@ -107,7 +107,8 @@ mod tests {
     /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6, CR-9: runs a sample of seeds. The command line can run thousands.
     #[test]
     fn the_chain_keeps_its_promises_through_storms() {
-        // In seed 14,677, a transfer restarts while a slow disk still writes the previous one.
+        // With seed 14,677, a transfer restarts while a slow disk is still writing the previous
+        // one.
         for seed in (1..=200).chain([14_677]) {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");

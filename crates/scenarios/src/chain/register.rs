@@ -168,7 +168,7 @@ fn decode(command: &[u8]) -> Result<(Key, Op), Malformed> {
 /// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ask {
-    /// Opens a client id for numbered calls.
+    /// Registers a client id for calls that carry sequence numbers.
     Open,
     Do {
         client: ClientId,
@@ -218,7 +218,7 @@ pub(super) struct Front {
 type Outputs = Vec<ServiceOutput<Front>>;
 
 impl Front {
-    /// `life` keeps request ids unique across restarts.
+    /// Creates the service. `life` keeps request ids unique across restarts.
     pub(super) fn new(node: NodeId, life: u64) -> Self {
         let next = RequestId(life << 32);
         Self { node, next, proposed: BTreeMap::new(), reads: BTreeMap::new() }

@@ -29,7 +29,7 @@ pub(super) struct Run<W: Workload = Clients> {
     pub(super) clients: W,
     pub(super) replies: Vec<ReplyOf<W>>,
     random: Random,
-    /// The entry at each position that some replica applied.
+    /// The entry applied at each log index, as observed on any replica.
     applied: BTreeMap<LogIndex, EntryId>,
     /// The newest epoch that each node has adopted. It is kept across restarts.
     adopted: BTreeMap<NodeId, Epoch>,
@@ -151,7 +151,9 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
-    /// A restarted replica relies on the first epoch that it sees to tell which later ones it has never acted in.
+    /// Checks that a node's epoch never decreases, even across restarts. A restarted replica relies
+    /// on this: it assumes that it has never acted in an epoch later than the first one that it
+    /// sees.
     fn record_epoch(&mut self, id: NodeId, epoch: Epoch) -> Result<(), Failure> {
         if epoch == Epoch(0) {
             return Ok(());
@@ -171,7 +173,7 @@ impl<W: Workload> Run<W> {
         let Some(below) = self.status(after).filter(|below| below.epoch == status.epoch) else {
             return Ok(());
         };
-        // A replica that has restarted does not count.
+        // A replica that has just restarted is exempt from this check.
         let is_prefix = below.last.index <= status.last.index
             && node.replica().entry_at(below.last.index).is_none_or(|entry| entry == below.last);
         if status.serving && below.serving && !is_prefix {
@@ -282,7 +284,8 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// Tells the clients, and sets the node's time of day, which then drifts and jumps with its clock.
+    /// Tells the clients that a node has started, and sets the node's wall-clock time. That time
+    /// then drifts and jumps along with the node's clock.
     fn announce_start(&mut self, node: NodeId) {
         const START_MS: i64 = 1_700_000_000_000;
         let elapsed_ms = (self.peers.now().as_nanos() / 1_000_000).cast_signed();

@@ -1,8 +1,10 @@
-//! The servers of the scenario. One keeps the views, the others are nodes that may belong to the chain.
+//! The servers of the scenario. One of them, the keeper, stores the views. The others are nodes
+//! that may belong to the chain.
 //!
-//! The keeper uses a single-server log in place of a Raft group. The chain relies on three guarantees of that group:
-//! commits are permanent, only a leader completes read barriers, and a new leader is notified before it does anything
-//! else. A restart acts as a new leader that knows none of the earlier leases.
+//! The keeper uses a single-server log in place of a Raft group. The chain relies on three
+//! guarantees of that group: commits are permanent, only a leader completes read barriers, and a
+//! new leader is notified before it does anything else. After a restart, the keeper acts as a new
+//! leader that knows none of the earlier leases.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -53,7 +55,7 @@ pub(super) struct Host {
     keeper: Keeper,
     views: Views,
     mark: WriteMark,
-    /// Proposals that are not durable.
+    /// Proposals that are not yet durable.
     writing: BTreeMap<WriteMark, Proposal>,
     applied: LogIndex,
     started: bool,
@@ -99,7 +101,7 @@ impl Setting {
     }
 }
 
-/// The log and the snapshot that a disk holds.
+/// Recovers the log and the snapshot from a disk.
 fn recovered(disk: &DiskContent<Kept>) -> Recovered {
     let (mut base, mut tail) = (EntryId::ZERO, Vec::new());
     for kept in &disk.records {

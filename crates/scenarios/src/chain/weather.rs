@@ -1,5 +1,5 @@
-//! A run's fault types and rates. Each type is randomly enabled, because many runs with a few faults cover more than a
-//! run with all of them.
+//! A run's fault types and rates. Each type is randomly enabled, because many runs with a few fault
+//! types each give better coverage than runs with all of them.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorate_views::LeaseTerms;
 
 use super::server::Setting;
 
-/// Chances are per tick, in millionths.
+/// The fault settings of one run. Probabilities are per tick, in parts per million.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Weather {
     pub(super) nodes: u64,
@@ -37,7 +37,7 @@ pub(super) struct Weather {
     pub(super) disk_loss_ppm: u32,
     /// The chance that an operator removes a node from the chain.
     pub(super) remove_ppm: u32,
-    /// The replicas that must serve for a write to be accepted.
+    /// The minimum number of serving replicas needed to accept a write.
     pub(super) writes_min: usize,
     lease_ms: u64,
     snapshot_log_bytes: usize,
@@ -85,7 +85,7 @@ impl Weather {
         }
     }
 
-    /// No faults, no clients.
+    /// Creates settings for a run without faults or clients.
     pub(super) fn quiet(nodes: u64, lease: Duration) -> Self {
         Self {
             nodes,

@@ -1,4 +1,4 @@
-//! What a service needs to run under the chain's faults.
+//! The interface that a service implements to run in the chain scenario.
 
 use std::convert::Infallible;
 
@@ -31,13 +31,13 @@ pub(super) trait Workload: 'static {
     /// Records and checks a reply.
     fn hear(&mut self, now: Time, reply: ReplyOf<Self>) -> Result<(), Failure>;
 
-    /// A node has started or crashed.
+    /// Notifies the clients that a node has started or crashed.
     fn set_running(&mut self, _node: NodeId, _is_running: bool) {}
 
-    /// Lets the clients finish their calls and then rest.
+    /// Stops the clients from making new calls, but lets pending calls finish.
     fn stop(&mut self);
 
-    /// Whether the clients have received everything that the service owes them.
+    /// Whether the clients have received all outstanding replies and messages.
     fn are_idle(&self) -> bool;
 
     /// The number of acknowledged writes.

@@ -1,4 +1,5 @@
-//! Compares the disks with the committed chunk table, without trusting what the masters believe about replicas.
+//! Compares the disks with the committed chunk table, without relying on the masters' records of
+//! replicas.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use super::faults::Faults;
 use super::model::require;
 use crate::Failure;
 
-/// The committed part of each chunk that files use.
+/// Returns the committed range of every chunk that a file references.
 pub(super) fn committed(site: &Deployment) -> Vec<Extent> {
     let chunks = site.namespace().into_iter().flat_map(|names| names.chunks_from(ChunkId(0)));
     let used = chunks.filter(|(_, row)| row.live_bytes > 0);
@@ -23,14 +24,14 @@ pub(super) fn holders(site: &Deployment, range: Extent) -> Vec<NodeId> {
     holding.map(|(node, _)| *node).collect()
 }
 
-/// The chunks that a node has at full length, but cannot verify.
+/// Returns the chunks that a node stores at full length but that fail verification.
 fn damaged(site: &mut Deployment, node: NodeId) -> Vec<Extent> {
     let (mut ranges, host) = (committed(site), site.host(node));
     ranges.retain(|range| host.has_durably(range.chunk, range.length));
     host.unreadable(ranges)
 }
 
-/// GFS-11: visible bytes would survive a power failure on enough servers.
+/// GFS-11: checks that all data visible to readers is durable on enough servers.
 pub(super) fn check_durability(site: &Deployment, faults: &Faults) -> Result<(), Failure> {
     committed(site).into_iter().try_for_each(|range| {
         let holders = holders(site, range);
@@ -39,7 +40,7 @@ pub(super) fn check_durability(site: &Deployment, faults: &Faults) -> Result<(),
     })
 }
 
-/// A crash in an append leaves the acknowledged bytes verifiable.
+/// Checks that acknowledged data still passes verification after a crash during an append.
 pub(super) fn check_crashed(site: &mut Deployment, faults: &Faults) -> Result<(), Failure> {
     while let Some(node) = site.crashed.pop() {
         let mut torn = damaged(site, node);
@@ -53,7 +54,9 @@ pub(super) fn check_crashed(site: &mut Deployment, faults: &Faults) -> Result<()
     Ok(())
 }
 
-/// GFS-7: every chunk has exactly its replicas on the reachable servers that stay, in two racks if there are two.
+/// GFS-7: checks that every chunk has exactly the required number of replicas, counting only
+/// servers that are reachable and not draining. The replicas must span at least two racks if
+/// possible.
 pub(super) fn replication(site: &Deployment, observer: NodeId) -> Result<(), String> {
     let health = site.namespace().and(site.health(observer)).ok_or("no master is up to date")?;
     let is_reachable = |node: &NodeId| !site.hosts[node].is_isolated;

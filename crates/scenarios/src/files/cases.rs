@@ -1,4 +1,4 @@
-//! Single behaviours of the file system, each on an otherwise healthy cluster.
+//! Tests individual behaviours of the file system, each on an otherwise healthy cluster.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ struct Case {
 }
 
 impl Case {
-    /// One node for each number of disks.
+    /// Creates a cluster with one node per element of `disks`. Each element is that node's number
+    /// of disks.
     fn with(disks: &[u64], config: &Config) -> Self {
         let hosts = disks.iter().map(|disks| Host::new(config.clone(), *disks)).collect();
         let mut case =
@@ -122,10 +123,11 @@ impl Case {
     }
 }
 
-/// GFS-2, GFS-6, GFS-9, GFS-11: a sample of seeds. The command line runs thousands.
+/// GFS-2, GFS-6, GFS-9, GFS-11: runs a sample of seeds. The command line can run thousands.
 #[test]
 fn files_stay_consistent_and_durable_through_storms() {
-    // In seed 27 a master places a chunk while it restarts. In 58 and 1183 a failing disk leaves a copy behind.
+    // With seed 27, a master places a chunk during its restart. With seeds 58 and 1183, a failing
+    // disk leaves a copy behind.
     for seed in [1, 2, 3, 27, 58, 1183] {
         super::run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }
@@ -143,7 +145,8 @@ fn a_file_is_split_into_chunks_with_three_replicas_or_one_per_server() {
     }
 }
 
-/// GFS-3: the positions cover the identity, padding, both slots, a used and an unused sum, a full and a partial block.
+/// GFS-3: bits are flipped in the chunk's identity, the padding and both slots. The test also
+/// covers used and unused checksums, and full and partial blocks.
 #[test]
 fn a_flipped_bit_anywhere_is_found_and_repaired() {
     let mut case = Case::new(3);
@@ -188,7 +191,8 @@ fn a_stalled_replica_holds_back_the_client_until_it_is_replaced() {
     }
 }
 
-/// GFS-4: the primary is paused for longer than its lease, at each point of a write.
+/// GFS-4: the primary is paused for longer than its lease. The test repeats this at each stage of a
+/// write.
 #[test]
 fn a_primary_that_lost_its_lease_cannot_extend_its_chunk() {
     let mut rewrites = 0;
@@ -272,7 +276,7 @@ fn repair_starts_with_last_replicas_and_keeps_to_its_rate() {
         let seconds = case.site.world.now().since(began).as_secs() + 1;
         assert!(seconds < 20 && case.total(|it| it.copied_bytes) - before <= seconds * 3 * 200_000);
     }
-    // A server takes other work when it already has all the urgent chunks.
+    // A server that already holds all the urgent chunks copies less urgent ones instead.
     let (others_done, others) = (case.chunks_with(3) - complete, 40 - urgent - complete);
     assert!(others_done < others / 2, "{others_done} of {others} came before {urgent} urgent ones");
     assert!(case.health().repair_estimate.is_some());
@@ -281,7 +285,7 @@ fn repair_starts_with_last_replicas_and_keeps_to_its_rate() {
     assert!(case.has("/a", 8_000_000));
 }
 
-/// GFS-7: 300 chunks also take a sweep past its first slice.
+/// GFS-7: the test uses 300 chunks, so that a sweep also needs more than one slice.
 #[test]
 fn a_restart_starts_no_copies() {
     let mut case = Case::with(&[0, 1, 1, 1, 1], &Config { chunk_bytes: 1_000, ..quick_config() });

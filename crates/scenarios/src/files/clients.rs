@@ -17,9 +17,9 @@ const CLIENTS_PER_NODE: usize = 3;
 enum Task {
     Read(File),
     CreateLog(File),
-    /// A create or a plain append, which is never repeated.
+    /// A create or a plain append, which is never retried.
     Write(usize),
-    /// A record, which is repeated at other nodes while its outcome is unknown.
+    /// A record append, which is retried on other nodes as long as its outcome is unknown.
     Record {
         number: usize,
         in_doubt: bool,

@@ -1,4 +1,5 @@
-//! Masters on simulated Raft, each beside a data node. The two share crashes, pauses and partitions.
+//! Runs the masters on simulated Raft, each on the same machine as a data node. Crashes, pauses and
+//! partitions affect both.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use quorate_sim::{World, WorldOptions};
 use super::host::Host;
 use crate::Failure;
 
-/// What a client hears about its operation.
+/// A response or progress notification for a client's operation.
 #[derive(Debug)]
 pub(super) enum News {
     More,
@@ -34,21 +35,22 @@ enum Event {
 pub(super) struct Deployment {
     pub(super) world: World<Master>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
-    /// The chance of each fault of a data message: loss, duplication, a long delay, a flipped bit.
+    /// The probability of each fault that can affect a data message: loss, duplication, a long
+    /// delay or a flipped bit.
     pub(super) mishap_ppm: u32,
-    /// By ticket or transfer.
+    /// Pending notifications for clients, each with its ticket or transfer id.
     pub(super) news: Vec<(u64, News)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
     random: Random,
-    /// Each event names its node and that node's life.
+    /// Scheduled events, each with its target node and that node's process generation.
     events: BTreeMap<(Time, u64), (NodeId, u64, Event)>,
     serial: u64,
-    /// The latest arrival on each link, which keeps messages in order.
+    /// The latest scheduled arrival time on each link, used to keep messages in order.
     arrivals: BTreeMap<(NodeId, NodeId), Time>,
 }
 
-/// Sizes and timers that let a short run see many chunks and repairs.
+/// Returns small sizes and short timers, so that even a short run involves many chunks and repairs.
 pub(super) fn quick_config() -> Config {
     let ms = Duration::from_millis;
     Config {
@@ -94,7 +96,8 @@ impl Deployment {
         self.hosts.get_mut(&node).expect("every node has a host")
     }
 
-    /// The namespace with every committed entry, if a running master has it.
+    /// Returns the namespace of a running master that has applied every committed entry, if there
+    /// is one.
     pub(super) fn namespace(&self) -> Option<&Namespace> {
         let committed = self.world.safety().committed();
         let current = self.world.up().find(|replica| replica.applied().index >= committed);
@@ -119,7 +122,7 @@ impl Deployment {
         self.events.insert((at, self.serial), (node, self.hosts[&node].life, event));
     }
 
-    /// Runs until `end`, or until there is news for a client.
+    /// Runs until `end`, or until a client has a notification to handle.
     pub(super) fn run_until(&mut self, end: Time) -> Result<(), Failure> {
         loop {
             self.follow_masters();
@@ -137,7 +140,8 @@ impl Deployment {
         }
     }
 
-    /// Takes the masters' replies, and crashes or starts each data node with its master.
+    /// Collects the masters' replies. When a master has crashed or started, does the same to its
+    /// data node.
     pub(super) fn follow_masters(&mut self) {
         for (node, reply) in self.world.take_replies() {
             match reply {

@@ -1,4 +1,5 @@
-//! Faults of the data path, on top of Raft's. They never destroy as many replicas of a chunk as a write needs.
+//! Faults in the data path, injected in addition to the Raft faults. They always destroy fewer
+//! replicas of a chunk than a write requires.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ enum Fault {
     Drain,
 }
 
-/// Each fault with its highest chance per tick, in parts per million.
+/// The fault types, each with its maximum probability per tick in parts per million.
 const FAULTS: [(Fault, u64); 9] = [
     (Fault::Rot, 100_000),
     (Fault::Wipe, 4_000),

@@ -15,12 +15,14 @@ pub(super) struct Host {
     /// The generation of the process that `data` belongs to.
     pub(super) life: u64,
     pub(super) volumes: Vec<SimVolume>,
-    /// Submitted jobs. Each takes effect when it completes, or partly in a crash.
+    /// The submitted disk jobs. A job takes effect when it completes, but a crash may apply part of
+    /// it.
     pub(super) jobs: BTreeMap<u64, DiskJob>,
     pub(super) wake_at: Option<Time>,
     pub(super) paused_until: Time,
     pub(super) disks_stalled_until: Time,
-    /// Whether the data path is cut off from all others, while the master is not.
+    /// Whether the data node is cut off from all other nodes. The master on this machine stays
+    /// connected.
     pub(super) is_isolated: bool,
 }
 
@@ -53,7 +55,8 @@ impl Host {
         self.volumes.iter().any(|volume| volume.durable_size(&name) >= size)
     }
 
-    /// The ranges that a freshly started chunkserver cannot read from any one of these disks.
+    /// Returns the ranges that a freshly started chunkserver could not read from any of this
+    /// machine's disks.
     pub(super) fn unreadable(&mut self, mut ranges: Vec<Extent>) -> Vec<Extent> {
         for volume in &mut self.volumes {
             let fuse = volume.fuse.replace(0);

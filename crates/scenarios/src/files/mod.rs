@@ -1,4 +1,5 @@
-//! The file system under all faults: Raft's, and torn, rotten, full, failing and wiped chunk disks.
+//! Tests the file system under all faults. In addition to the Raft faults, chunk disks suffer torn
+//! writes and bit rot, fill up, fail or are wiped.
 //!
 //! | file | what is in it |
 //! | --- | --- |

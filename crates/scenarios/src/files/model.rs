@@ -1,4 +1,5 @@
-//! The consistency table as checks (GFS-9). Every write has a unique body, so a read shows which writes it contains.
+//! Checks the guarantees in the GFS consistency table (GFS-9). Every write has a unique body, so a
+//! read shows which writes it contains.
 //!
 //! | after | GFS promises | checked here |
 //! | --- | --- | --- |
@@ -16,7 +17,7 @@ use crate::Failure;
 
 pub(super) const BODY_BYTES_MAX: u64 = 250_000;
 
-/// Bytes without a pattern.
+/// Returns pseudorandom bytes.
 pub(super) fn noise(length: usize) -> Bytes {
     let (mut random, mut bytes) = (Random::new(0), Vec::new());
     while bytes.len() < length {
@@ -46,7 +47,7 @@ pub(super) struct Write {
     pub(super) file: File,
     pub(super) body: Bytes,
     began: Time,
-    /// When it was first acknowledged or read, and at which offset.
+    /// The time at which the write was first acknowledged or read, and its offset in the file.
     seen: Option<(Time, u64)>,
     is_refused: bool,
 }
@@ -75,7 +76,7 @@ impl Model {
         Self { noise: noise(BODY_BYTES_MAX as usize + 1_000), writes: Vec::new() }
     }
 
-    /// Returns the number of a new write, which is also the start of its body.
+    /// Records a new write and returns its number. The write's body starts with that number.
     pub(super) fn begin(&mut self, began: Time, file: File, length: u64) -> usize {
         let number = self.writes.len();
         let filler = &self.noise[number % 1_000..][..length as usize];
@@ -96,7 +97,7 @@ impl Model {
         })
     }
 
-    /// Records an acknowledgement or a sighting.
+    /// Records that a write was acknowledged, or that a read returned it.
     pub(super) fn see(&mut self, now: Time, number: usize, offset: u64) -> Result<(), Failure> {
         let (_, first) = *self.writes[number].seen.get_or_insert((now, offset));
         require(first == offset, "exactly once", || {
@@ -130,7 +131,7 @@ impl Model {
         Ok(())
     }
 
-    /// Splits a file into whole writes, by offset.
+    /// Splits a file's content into complete writes, keyed by offset.
     fn parse(&self, file: File, content: &[u8]) -> Result<BTreeMap<u64, usize>, Failure> {
         let (mut found, mut offset) = (BTreeMap::new(), 0);
         while let rest @ [_, ..] = &content[offset..] {

@@ -1,4 +1,4 @@
-//! One read or write, carried out the way the HTTP front does it.
+//! A single read or write, which follows the same steps as the HTTP front end.
 
 use bytes::Bytes;
 use quorate_contracts::NodeId;
@@ -17,7 +17,7 @@ pub(super) fn create(overwrite: bool) -> Change {
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Ending {
     Written(Outcome),
-    /// The content, which is empty for a missing file.
+    /// The content that was read. It is empty if the file does not exist.
     Read(Vec<u8>),
     Failed(Error),
 }
@@ -25,7 +25,7 @@ pub(super) enum Ending {
 pub(super) struct Operation {
     pub(super) id: u64,
     pub(super) node: NodeId,
-    /// The edit of a write, until it is committed.
+    /// The write's namespace edit, if it has not been committed yet.
     pub(super) edit: Option<Box<Edit>>,
     pub(super) unsent: Bytes,
     received: Vec<u8>,

@@ -18,7 +18,7 @@ use crate::{Failure, Report, Summary};
 
 /// How long each step of recovery may take.
 const CALM_MAX: Duration = Duration::from_secs(150);
-/// The master whose view of health is checked.
+/// The master that provides the health report for the checks.
 const OBSERVER: NodeId = NodeId(1);
 /// The chunkserver that fails after recovery.
 const VICTIM: NodeId = NodeId(3);
@@ -31,7 +31,8 @@ pub(super) struct Run {
     ticks: u32,
 }
 
-/// Leases are short enough to end at any point of a write during a fault.
+/// Draws a random configuration. Leases are short, so that a fault can make one expire at any stage
+/// of a write.
 fn draw_config(random: &mut Random) -> Config {
     Config {
         chunk_bytes: [30_000, 131_072, 200_000][random.below(3) as usize],
@@ -52,7 +53,8 @@ impl Run {
             Host::new(config, if index < chunkservers { 1 + random.below(2) } else { 0 })
         });
         let mut options = script.weather.world(keep.trace);
-        // The ledger's tiny pieces would take too long for a namespace.
+        // The ledger scenario's snapshot pieces are so small that sending a namespace would take
+        // too long.
         options.limits.snapshot_piece_bytes *= 16;
         let mut site = Deployment::new(script.seed, options, hosts.collect());
         site.mishap_ppm = (random.below(2) * random.below(30_000)) as u32;
@@ -89,7 +91,7 @@ impl Run {
             let (end, host) = (self.now() + duration, self.site.host(node));
             host.paused_until = host.paused_until.max(end);
         }
-        // `roster` tests changes of the Raft membership.
+        // Skip Raft membership changes, which the `roster` scenario tests.
         if !matches!(deed, Deed::Members { .. } | Deed::Shrink { .. }) {
             deed.harm(&mut self.site.world, &self.script.weather)?;
         }
@@ -144,8 +146,9 @@ impl Run {
         is_well.then_some(()).ok_or(format!("{node} has not recovered"))
     }
 
-    /// GFS-4: a chunkserver goes silent under load, and no client of the others notices. The leader is spared, because
-    /// a leader that hears no heartbeats ends all leases.
+    /// GFS-4: a chunkserver stops responding under load, and clients of the other nodes must see no
+    /// errors. The victim is never the leader, because a leader that receives no heartbeats expires
+    /// all leases.
     fn lose_a_chunkserver(&mut self) -> Result<(), Failure> {
         let victim = if self.site.world.leader() == Some(VICTIM) { NodeId(2) } else { VICTIM };
         self.clients.gateways.retain(|node| *node != victim);

@@ -1,4 +1,5 @@
-//! A simulated directory of chunk files. A power failure keeps any subset of the unsynced sectors and names.
+//! A simulated directory of chunk files. Any subset of the unsynced sectors and directory entries
+//! may survive a power failure.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -37,7 +38,7 @@ pub(super) struct SimVolume {
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
     pub(super) is_full: bool,
-    /// If set, changes fail after this many more.
+    /// If set, the number of modifications that will still succeed before the disk starts to fail.
     pub(super) fuse: Option<u64>,
 }
 
@@ -46,7 +47,7 @@ impl SimVolume {
         self.names.keys()
     }
 
-    /// The size that a file is sure to have after a power failure.
+    /// The size that a file is guaranteed to have after a power failure.
     pub(super) fn durable_size(&self, name: &str) -> u64 {
         let size = |file: Option<&usize>| file.map_or(0, |at| self.files[*at].durable.len() as u64);
         size(self.names.get(name)).min(size(self.durable_names.get(name)))

@@ -1,5 +1,5 @@
-//! What the server's worker thread and the task processes do, in virtual time. A paused node's processes go on, so an
-//! attempt that counts as lost can still write files.
+//! Simulates the server's worker thread and the task processes in virtual time. Task processes keep
+//! running while their node is paused, so an attempt that is considered lost can still write files.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,14 +13,14 @@ use super::program::{Pairs, Program};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What a node loses when it crashes.
+/// A node's volatile state, which is lost in a crash.
 #[derive(Default)]
 pub(super) struct Host {
     /// The events that the node has yet to receive.
     pub(super) events: VecDeque<(AttemptId, Event)>,
     processes: BTreeMap<AttemptId, Process>,
     fetches: Vec<Fetch>,
-    /// The map attempts whose output each reduce has fetched.
+    /// For each reduce attempt, the map attempts that it has fetched output from.
     inputs: BTreeMap<AttemptId, Vec<AttemptId>>,
     pub(super) outputs: BTreeSet<AttemptId>,
 }
@@ -46,7 +46,7 @@ struct Fetch {
     maps: Vec<AttemptId>,
 }
 
-/// A job's part of the file system.
+/// The files that belong to one job.
 #[derive(Default)]
 pub(super) struct Folder {
     pub(super) temporary: BTreeMap<AttemptId, Pairs>,
@@ -61,10 +61,10 @@ pub(super) struct Hosts {
     pub(super) slow: Option<u64>,
     /// A node on which all tasks fail.
     pub(super) broken: Option<u64>,
-    /// A node that cannot fetch from others.
+    /// A node that cannot fetch map output from other nodes.
     pub(super) walled: Option<u64>,
     pub(super) fetch_failure_ppm: u32,
-    /// The most processes of each kind that ran at once.
+    /// The peak number of concurrent processes of each kind.
     pub(super) peaks: BTreeMap<Kind, usize>,
     slots: Vec<u32>,
     started: BTreeSet<AttemptId>,
@@ -131,7 +131,7 @@ impl Hosts {
             }
             Action::Release(job) => host.outputs.retain(|map| map.job != job),
             Action::Stop(id) => match host.processes.get_mut(&id) {
-                // It finishes before the signal arrives.
+                // The process finishes before the signal arrives.
                 Some(process) if process.ends <= soon => {}
                 Some(process) => (process.ends, process.is_stopped) = (soon, true),
                 None => {
@@ -170,7 +170,7 @@ impl Hosts {
         Duration::from_millis(hang + ms * if self.slow == Some(node) { 10 } else { 1 })
     }
 
-    /// Does what is due on a node.
+    /// Runs the work that is due on a node.
     pub(super) fn advance(&mut self, now: Time, node: u64) {
         let host = self.host(node);
         let fetches: Vec<_> = host.fetches.extract_if(.., |it| it.ends <= now).collect();

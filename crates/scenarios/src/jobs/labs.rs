@@ -1,5 +1,6 @@
-//! The tests of MIT 6.824 lab 1 under their own names, and the experiments of the MapReduce paper (section 5) in virtual
-//! time. `rig` checks the output and the counters of every job. A trace shows the measured figures.
+//! The tests of MIT 6.824 lab 1 with their original names, and the experiments of the MapReduce
+//! paper (section 5) in virtual time. `rig` checks the output and the counters of every job. A
+//! trace shows the measurements.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ pub const NAME: &str = "jobs-lab";
 
 type Outcome = Result<(), Failure>;
 
-/// A test: its name, the slots of each node, and its steps. Node 1 leads at the start.
+/// A test: its name, the number of task slots on each node, and its body. Node 1 is the initial
+/// leader.
 pub struct Lab(&'static str, &'static [u32], fn(&mut Rig) -> Outcome);
 
 const TWO: &[u32] = &[0, 1, 1];
@@ -102,13 +104,13 @@ impl Rig {
         self.attempts(job.id).into_iter().filter(counts).count() as u64
     }
 
-    /// Notes a figure in the trace, and fails unless the property holds.
+    /// Records a measurement in the trace, and fails if the property does not hold.
     fn expect(&mut self, property: &str, holds: bool, figure: String) -> Outcome {
         self.world.say(None, || format!("{property}: {figure}"));
         if holds { Ok(()) } else { Err(Failure::safety(property, figure)) }
     }
 
-    /// Checks how much longer than `base_ms` a job took, in percent.
+    /// Checks the percentage by which a job's duration exceeded `base_ms`.
     fn expect_cost(
         &mut self,
         property: &str,
@@ -135,7 +137,8 @@ fn lab(task_ms: (u64, u64)) -> Program {
     Program { is_silent: true, ..Program::new(8, 10, task_ms) }
 }
 
-/// Like the paper's sort, it has about eight maps for each worker, and spends most of its time on reduces.
+/// A job modelled on the paper's sort benchmark. It has about eight map tasks per worker and spends
+/// most of its time in reduce tasks.
 fn sort() -> Program {
     Program::new(72, 108, (800, 1_200))
 }
@@ -156,7 +159,8 @@ fn job_count(rig: &mut Rig) -> Outcome {
     rig.expect_single_attempts(&job)
 }
 
-/// The output is complete when the client hears of the end, and does not change afterwards.
+/// The output must be complete when the client learns that the job has finished, and must not
+/// change afterwards.
 fn early_exit(rig: &mut Rig) -> Outcome {
     rig.begin(lab((10, 3_000)));
     rig.wait("every job ends", |rig| rig.is_done())?;
@@ -183,7 +187,8 @@ fn locality(rig: &mut Rig) -> Outcome {
     rig.expect("maps run near their input", local >= 180, format!("{local} of 200"))
 }
 
-/// As in the paper, the worker's process is killed and started again. The seed chooses the moment.
+/// As in the paper, the worker's process is killed and restarted. The seed determines when this
+/// happens.
 fn killed_worker(rig: &mut Rig) -> Outcome {
     let base_ms = rig.job(sort())?.elapsed_ms;
     rig.begin(sort());
@@ -194,7 +199,8 @@ fn killed_worker(rig: &mut Rig) -> Outcome {
     rig.expect_cost("a killed worker costs little", &job, base_ms, |cost| cost <= 10.0)
 }
 
-/// The slow worker starts a task shortly before each phase would end. That is the case which backups are for.
+/// The slow worker starts a task shortly before each phase would end. Backup tasks are designed for
+/// this case.
 fn slow_worker(rig: &mut Rig) -> Outcome {
     let mut program = Program::new(96, 96, (1_000, 1_000));
     let base_ms = rig.job(program.clone())?.elapsed_ms;
@@ -217,7 +223,8 @@ fn killed_leader(rig: &mut Rig) -> Outcome {
         rig.run_for(moment)?;
         rig.world.crash(NodeId(1), true);
         rig.wait("every job ends", |rig| rig.world.up().all(|it| it.machine().unfinished() == 0))?;
-        // The leaders' clocks differ, so the job's own time is of no use.
+        // Use simulation time. The job's reported duration is unreliable, because the leaders'
+        // clocks differ.
         let lost = (rig.world.now().since(began).as_millis() as u64).saturating_sub(base_ms);
         rig.world.restart(NodeId(1));
         let job = rig.finish()?;
@@ -232,7 +239,8 @@ fn killed_leader(rig: &mut Rig) -> Outcome {
     Ok(())
 }
 
-/// The job ends without the worker, whose attempt finishes unseen and is reported too late.
+/// The job completes while a worker is paused. That worker's attempt finishes during the pause and
+/// is reported too late.
 fn paused_worker(rig: &mut Rig) -> Outcome {
     rig.begin(lab((300, 600)));
     rig.run_for(800)?;
@@ -241,7 +249,7 @@ fn paused_worker(rig: &mut Rig) -> Outcome {
     rig.expect("silent workers are replaced", ms < 15_000, format!("the job took {ms} ms"))
 }
 
-/// A slow map and its backup finish in the same instant.
+/// A slow map task and its backup finish at the same instant.
 fn photo_finish(rig: &mut Rig) -> Outcome {
     rig.hosts.slow = Some(2);
     rig.begin(Program::new(3, 1, (1_000, 1_000)));
@@ -253,7 +261,7 @@ fn photo_finish(rig: &mut Rig) -> Outcome {
     rig.expect("one winner per task", losers == 1, format!("{losers} attempts lost the race"))
 }
 
-/// A live worker loses its files while reduces hold all slots.
+/// A running worker loses its map output while reduce tasks occupy all slots.
 fn lost_map_output(rig: &mut Rig) -> Outcome {
     rig.begin(lab((300, 300)));
     rig.reach(Kind::Reduce)?;
@@ -270,7 +278,8 @@ fn failing_node(rig: &mut Rig) -> Outcome {
     rig.expect("a failing node is left out", failed == 3, format!("{failed} failures"))
 }
 
-/// One node's reduces blame the map output of all others.
+/// One node cannot fetch map output, so its reduce tasks wrongly report every other node's output
+/// as faulty.
 fn blocked_shuffle(rig: &mut Rig) -> Outcome {
     rig.hosts.walled = Some(2);
     rig.job(lab((50, 300))).map(drop)
@@ -283,7 +292,7 @@ fn fair_share(rig: &mut Rig) -> Outcome {
     rig.expect("a small job does not wait for a large one", ms < 2_000, format!("it took {ms} ms"))
 }
 
-/// Compares with workers that never wait for the coordinator.
+/// Compares the job with an ideal run in which workers never wait for the coordinator.
 fn ten_thousand_maps(rig: &mut Rig) -> Outcome {
     let job = rig.job(Program { is_silent: true, ..Program::new(10_000, 4, (800, 1_200)) })?;
     let ideal_ms = 10_000 * 1_000 / 96 + 1_000;

@@ -1,4 +1,5 @@
-//! What a simulated job computes, and how its tasks misbehave. A split is a few words, and each word is a record.
+//! Defines the computation of a simulated job and the faults of its tasks. An input split consists
+//! of a few words, and each word is a record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,20 +16,21 @@ pub(super) type Pairs = Vec<(u32, u32)>;
 pub(super) struct Program {
     pub(super) maps: u32,
     pub(super) reduces: u32,
-    /// Lists the splits that contain each word, instead of counting it.
+    /// If true, the job lists the splits that contain each word instead of counting words.
     pub(super) is_indexer: bool,
     pub(super) policy: Policy,
-    /// The shortest and the longest time of a task.
+    /// The minimum and maximum duration of a task.
     pub(super) task_ms: (u64, u64),
-    /// Tasks report no progress.
+    /// If true, tasks do not report their progress.
     pub(super) is_silent: bool,
-    /// An attempt's chances to crash, to hang for up to ten seconds, and to write damaged map output.
+    /// The probability that an attempt crashes. The next two fields give the probabilities that it
+    /// hangs for up to ten seconds and that it writes damaged map output.
     pub(super) crash_ppm: u32,
     pub(super) hang_ppm: u32,
     pub(super) damage_ppm: u32,
     /// The chance that a commit fails, before or after its rename.
     pub(super) commit_failure_ppm: u32,
-    /// The maps and records on which the mapper always crashes.
+    /// The records that always crash the mapper, as pairs of map task and record number.
     pub(super) bad_records: BTreeSet<(u32, u64)>,
 }
 
@@ -37,7 +39,7 @@ impl Program {
         Self { maps, reduces, task_ms, ..Self::default() }
     }
 
-    /// With tasks that crash and hang, and enough attempts to outlast that.
+    /// Makes tasks crash and hang, and allows enough attempts for the job to succeed anyway.
     pub(super) fn unreliable(mut self, ppm: u32) -> Self {
         (self.policy.map.failures_max, self.policy.reduce.failures_max) = (100, 100);
         Self { crash_ppm: ppm, hang_ppm: ppm, ..self }
@@ -47,7 +49,8 @@ impl Program {
         self.commit_failure_ppm > 0 || self.bad_records.len() > self.policy.map.skips_max as usize
     }
 
-    /// The submission of the program with this number. Each split has up to three replicas.
+    /// Builds the job specification for the program with this number. Each split has up to three
+    /// replicas.
     pub(super) fn spec(&self, number: usize, nodes: u64, random: &mut Random) -> JobSpec {
         let split = |map| Split {
             input: format!("/in/{map}"),

@@ -16,7 +16,7 @@ use crate::Failure;
 const TICK: Duration = Duration::from_millis(20);
 /// A client asks another node after this long, even if its last call is still pending.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// How long anything may take once faults have stopped.
+/// The time limit for any wait after faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(600);
 
 struct Client {
@@ -36,7 +36,7 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    /// A cluster with these slots on its nodes.
+    /// Creates a cluster with the given number of task slots on each node.
     pub(super) fn new(seed: u64, options: WorldOptions, slots: Vec<u32>) -> Self {
         let options = WorldOptions { nodes: slots.len() as u64, wall_clock: true, ..options };
         let random = Random::new(seed).derive("jobs");
@@ -102,7 +102,7 @@ impl Rig {
         Ok(self.clients.last().and_then(|client| client.result.clone()).unwrap_or_default())
     }
 
-    /// A job's attempts, as the most advanced replica knows them.
+    /// A job's attempts, according to the most up-to-date replica.
     pub(super) fn attempts(&self, job: JobId) -> Vec<AttemptStatus> {
         let newest = self.world.up().max_by_key(|replica| replica.applied().index);
         newest.and_then(|replica| replica.machine().attempts(job).ok()).unwrap_or_default()

@@ -1,5 +1,6 @@
-//! Several jobs at once, while nodes crash, pause and lose each other, tasks crash and hang, map output is damaged, and
-//! users kill jobs. Every job must end, with exactly the sequential output or with none.
+//! Runs several jobs at once under faults. Nodes crash, pause and are partitioned, tasks crash and
+//! hang, map output is damaged, and users kill jobs. Every job must end, and must produce either
+//! the same output as a sequential run or no output at all.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ struct Storm {
     rig: Rig,
 }
 
-/// `ppm` in one of three draws, and otherwise 0.
+/// Returns `ppm` with a probability of one in three, and 0 otherwise.
 fn sometimes(random: &mut Random, ppm: u32) -> u32 {
     if random.below(3) == 0 { ppm } else { 0 }
 }
@@ -113,7 +114,7 @@ impl Scripted for Storm {
 mod tests {
     use super::*;
 
-    /// MR-3, MR-4, MR-5, MR-7: a few seeds; the command line runs thousands.
+    /// MR-3, MR-4, MR-5, MR-7: runs a few seeds. The command line can run thousands.
     #[test]
     fn every_job_ends_with_exact_output_or_none() {
         for seed in 1..=10 {

@@ -1,9 +1,10 @@
 //! Records account operations for the checker (LIN-5, KV-4). Transfers and reads of all accounts must be strictly
 //! serializable.
 //!
-//! Balances can repeat, so each account version is identified by the number of the transfer that wrote it. A successful
-//! transfer has read the versions it compared; a failed one adds no constraint. A transfer with an unknown outcome
-//! counts as committed, at any time after its call, if its number was observed.
+//! Balances can repeat, so each account version is identified by the number of the transfer that
+//! wrote it. A successful transfer has read the versions it compared; a failed one adds no
+//! constraint. A transfer with an unknown outcome counts as committed if a client observed its
+//! number. It may have taken effect at any time after its call.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,7 +23,8 @@ use crate::{Failure, judged};
 pub(crate) struct Transfer {
     /// The transfer's number, starting at 1.
     pub(crate) number: i64,
-    /// Both accounts, each with the transfer that wrote it last; 0 if none did.
+    /// The two accounts, each with the number of the last transfer that wrote it, or 0 if there was
+    /// none.
     pub(crate) between: [(String, i64); 2],
 }
 
@@ -30,7 +32,7 @@ pub(crate) struct Transfer {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Holding {
     pub(crate) money: i64,
-    /// The transfer that wrote it.
+    /// The number of the transfer that wrote this value.
     pub(crate) transfer: i64,
 }
 

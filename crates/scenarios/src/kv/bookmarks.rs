@@ -1,4 +1,5 @@
-//! Low-traffic watchers of a few keys, which periodically request progress (KV-1).
+//! Low-traffic watchers that each watch a few keys and periodically request progress notifications
+//! (KV-1).
 //!
 //! A progress response is a bookmark: all events up to its revision have been delivered. No earlier event may arrive
 //! after it, and a watcher that resumes from it on any server must miss nothing.
@@ -25,7 +26,7 @@ const WATCHED: [(&str, bool); 4] =
 struct Reader {
     key: Vec<u8>,
     range_end: Vec<u8>,
-    /// Its stream, and the server at the other end.
+    /// The watcher's stream and the server that it is connected to.
     stream: Option<(StreamId, NodeId)>,
     /// The first revision not yet received.
     next: i64,

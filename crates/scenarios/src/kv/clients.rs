@@ -39,9 +39,9 @@ pub(crate) struct Clients {
     doubles: Random,
     /// The maximum delay in microseconds.
     pub(crate) delay_us: u64,
-    /// Clerks that cannot reach a server.
+    /// The pairs of Clerk and server that cannot reach each other.
     pub(crate) cut: BTreeSet<(Who, NodeId)>,
-    /// A planted bug: writes are repeated without their numbers.
+    /// A planted bug: writes are retried without their sequence numbers.
     pub(crate) untagged: bool,
     /// A planted bug: reads that may be stale are sent to arbitrary servers.
     pub(crate) scattered: bool,

@@ -23,7 +23,8 @@ const FIRST: u64 = 2 << 32;
 /// A timeout longer than any fault phase.
 const PATIENCE: Duration = Duration::from_secs(10_000);
 const TTL: i64 = 3;
-/// The TTL in true time if the leader's clock runs 5 % fast, the maximum that `Weather` allows.
+/// The shortest that the TTL can last in true time. It assumes that the leader's clock runs 5%
+/// fast, the maximum that `Weather` allows.
 const SURE: Duration = Duration::from_millis(2_850);
 
 /// An owner's current activity.
@@ -64,7 +65,7 @@ impl Keepers {
         Self { all, asked: BTreeMap::new(), random, nodes, next: FIRST, renews_ppm: 5_000 }
     }
 
-    /// Occasionally renews leases, and checks that guaranteed leases still exist.
+    /// Occasionally renews leases, and checks that no lease has expired early.
     pub(super) fn run(&mut self, world: &mut World<Server>) -> Result<(), Failure> {
         for at in 0..self.all.len() {
             let Doing::Keep(kept) = &self.all[at] else { continue };
@@ -137,7 +138,7 @@ impl Keepers {
 
     /// Handles a server's reply.
     pub(super) fn replied(&mut self, now: Time, reply: &ClientReply) -> Result<(), Failure> {
-        // A closed stream confirms no renewal.
+        // A closed stream does not count as a successful renewal.
         let ClientReply::KeepAlive { stream, response } = reply else { return Ok(()) };
         let Some((at, asked)) = self.asked.remove(stream) else { return Ok(()) };
         let Doing::Keep(kept) = &mut self.all[at] else { return Ok(()) };

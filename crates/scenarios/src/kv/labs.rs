@@ -29,12 +29,12 @@ type Checked = Result<(), Failure>;
 /// One test.
 #[derive(Clone, Copy)]
 pub struct Row {
-    /// Its name in the labs.
+    /// The test's name in the labs.
     pub name: &'static str,
     clients: usize,
     servers: u64,
     faults: Faults,
-    /// `maxraftstate`, if the log is to be kept small.
+    /// The log size limit (`maxraftstate`), if the test has one.
     log_bytes: Option<u64>,
     test: fn(&mut Lab) -> Checked,
 }
@@ -181,7 +181,7 @@ const TIMING: Timing = Timing {
 /// The clients' tick interval.
 const LOOK: Duration = Duration::from_millis(2);
 const PATIENCE: Duration = Duration::from_secs(10_000);
-/// One test may take this long, as in the labs.
+/// The time limit for one test, as in the labs.
 const TEST_MAX: Duration = Duration::from_secs(120);
 
 /// The tester.
@@ -197,7 +197,7 @@ struct Lab {
     partition_at: Time,
 }
 
-/// A generic test client's expectations for its own key.
+/// The state that a client in the generic test expects its own key to have.
 #[derive(Clone, Default)]
 struct Own {
     waits_for: Option<AskId>,
@@ -343,7 +343,7 @@ impl Lab {
         }
     }
 
-    /// Three rounds of clients that append to, put and get keys; then every key is read.
+    /// Runs three rounds of appends, puts and gets, and then reads every key.
     fn generic(&mut self) -> Checked {
         let mut own = vec![Own::default(); self.row.clients];
         for round in 0..3 {
@@ -507,7 +507,8 @@ impl Lab {
         self.must_read(0, "x", &wanted)
     }
 
-    /// Five clients each append ten times to one key. Every piece must appear once, in its client's order.
+    /// Five clients each append ten times to one key. Every appended value must appear once, in the
+    /// order in which its client sent it.
     fn one_key(&mut self) -> Checked {
         self.put_and_wait(0, "k", "")?;
         for number in 0..10 {
@@ -666,7 +667,8 @@ fn spell(key: &str, response: &Response) -> Result<String, Failure> {
 mod tests {
     use super::*;
 
-    /// KV-10: every public scenario of lab 3; `quorate sim kv-lab --seeds 100` runs more seeds of each.
+    /// KV-10: runs every public scenario of lab 3. `quorate sim kv-lab --seeds 100` runs more seeds
+    /// of each.
     #[test]
     fn the_whole_catalogue() {
         for row in CATALOGUE {

@@ -1,10 +1,11 @@
 //! The key/value service under all faults (KV-3 to KV-7, KV-10). Clerks append, read, compare-and-swap, transfer money
 //! and take leases, while watchers move between servers.
 //!
-//! Registers must be linearizable (`checker`), and transfers must be atomic and strictly serializable. Each client's
-//! appends must apply once and in order, and a successful call must never be reported as failed. All watchers must see
-//! the same complete revisions, once and in order, and bookmarks must be accurate. Renewed leases must survive, and the
-//! keys of ended leases must be deleted. All replicas must end in the same state.
+//! Registers must be linearizable (`checker`), and transfers must be atomic and strictly
+//! serializable. Each client's appends must apply once and in order, and a successful call must
+//! never be reported as failed. All watchers must see the same complete revisions, once and in
+//! order, and bookmarks must be accurate. Renewed leases must survive, and the keys of expired or
+//! revoked leases must be deleted. All replicas must end in the same state.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -47,7 +48,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Planted {
     Nothing,
-    /// Clerks repeat writes without their numbers.
+    /// Clerks retry writes without their sequence numbers.
     Unnumbered,
     /// Reads are served from the local state of any server.
     Stale,
@@ -111,9 +112,9 @@ mod tests {
         assert!(!small.trace.is_empty(), "what is left can be played");
     }
 
-    /// Regression seeds. In 1034, one leader's snapshot was continued with pieces from another leader, whose file
-    /// ordered its versions differently. In 34, 88 and 120, an observed transfer with an unknown outcome was treated as
-    /// never written.
+    /// Regression seeds. With seed 1034, one leader's snapshot was continued with pieces from
+    /// another leader's snapshot, which stored the versions in a different order. With seeds 34, 88
+    /// and 120, an observed transfer with an unknown outcome was treated as never written.
     #[test]
     fn seeds_that_found_something_once() {
         for seed in [1034, 34, 88, 120] {

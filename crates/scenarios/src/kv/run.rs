@@ -68,7 +68,7 @@ impl Run {
         Self::over(script, world)
     }
 
-    /// A run over servers that were made with [`service`].
+    /// Creates a run on servers that were built with [`service`].
     pub(crate) fn over(script: Script, world: World<Server>) -> Self {
         let (random, client_idle_ms) = (Random::new(script.seed), client_idle_ms(script.seed));
         let mut draws = random.derive("clients");
@@ -332,7 +332,7 @@ impl Scripted for Run {
     }
 }
 
-/// Versions and values in a range.
+/// Returns the version and value of each key in a range.
 fn read(store: &Store, key: &str, prefix: Option<&str>) -> Vec<(i64, String)> {
     let range_end = prefix.map_or(Vec::new(), |prefix| prefix_end(prefix.as_bytes())).into();
     let request = pb::RangeRequest { key: key.to_string().into(), range_end, ..Default::default() };

@@ -1,7 +1,7 @@
 //! Watchers of all keys. When a server crashes, its watchers resume elsewhere from their last revision.
 //!
-//! The watchers build a shared chronicle of each revision's events and must agree on it. Revisions must arrive once,
-//! complete and in order. A gap is allowed only after a compaction error.
+//! The watchers build a shared record of each revision's events and must agree on it. Revisions
+//! must arrive once, complete and in order. A gap is allowed only after a compaction error.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::Failure;
 pub(crate) type Deeds = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 struct Watcher {
-    /// Its stream, and the server at the other end.
+    /// The watcher's stream and the server that it is connected to.
     stream: Option<(StreamId, NodeId)>,
     /// The first revision not yet received.
     next: i64,
@@ -190,7 +190,7 @@ impl Watchers {
         }
     }
 
-    /// The watcher that is not up to date, if there is one.
+    /// Finds a watcher that has not reached this revision.
     pub(crate) fn behind(&self, revision: i64) -> Option<usize> {
         self.all.iter().position(|watcher| watcher.next != revision + 1)
     }

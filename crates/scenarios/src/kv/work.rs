@@ -41,7 +41,7 @@ impl Appended {
     }
 }
 
-/// `17 times, of which 2 may not have been`
+/// Formats the count as in `17 times, of which 2 may not have been`.
 impl fmt::Display for Appended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} times, of which {} may not have been", self.asked, self.unknown.len())
@@ -58,7 +58,7 @@ enum Doing {
     Other,
 }
 
-/// The work of all Clerks.
+/// The workload state of all Clerks.
 pub(crate) struct Work {
     random: Random,
     doing: BTreeMap<Who, Doing>,
@@ -103,7 +103,7 @@ impl Work {
         }
     }
 
-    /// Gives idle Clerks something to do.
+    /// Starts new requests on idle Clerks.
     pub(crate) fn begin(&mut self, now: Time, clients: &mut Clients) {
         for who in 0..clients.count() {
             if !self.doing.contains_key(&who) && self.random.chance_ppm(300_000) {

@@ -17,7 +17,7 @@ pub(super) fn basic_agree(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Each command is sent to each peer once (RAFT-14).
+/// Each command must be sent to each peer only once (RAFT-14).
 pub(super) fn rpc_bytes(lab: &mut Lab) -> Checked {
     const SIZE: usize = 5_000;
     lab.one(99, 3, false)?;

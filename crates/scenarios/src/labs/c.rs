@@ -73,7 +73,8 @@ pub(super) fn persist3(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// RAFT-11: entries from earlier terms reach a majority while leaders crash before committing their own.
+/// RAFT-11: entries from earlier terms reach a majority, but leaders crash before they commit an
+/// entry from their own term.
 pub(super) fn figure8(lab: &mut Lab) -> Checked {
     lab.one_any(1)?;
     let mut up = 5;
@@ -115,7 +116,7 @@ fn sleep_a_little(lab: &mut Lab) -> Checked {
 pub(super) fn unreliable_agree(lab: &mut Lab) -> Checked {
     let mut agreements = Vec::new();
     for i in 1..50 {
-        // Wait only for the last agreement while the others run concurrently.
+        // Wait only for the last agreement. The others run concurrently.
         for value in (0..4).map(|j| 100 * i + j).chain([i]) {
             agreements.push(One::new(lab, Command { value, padding: 0 }, 1, true));
         }

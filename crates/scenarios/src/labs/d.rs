@@ -1,4 +1,4 @@
-//! Lab 2D: snapshots after every tenth command, and a log that stays short.
+//! Lab 2D: servers take a snapshot after every tenth command, and the log must stay short.
 
 use quorate_contracts::NodeId;
 
@@ -15,7 +15,7 @@ enum Harm {
     Crash,
 }
 
-/// Must pass without any InstallSnapshot.
+/// This test must pass without any InstallSnapshot RPC.
 pub(super) fn snapshot_basic(lab: &mut Lab) -> Checked {
     snapshots(lab, Harm::None)?;
     let sent = lab.world.traffic().sent("InstallSnapshot");

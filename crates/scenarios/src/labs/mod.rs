@@ -25,10 +25,10 @@ use tester::{Checked, Lab, TEST_MAX};
 /// The scenario's name.
 pub const NAME: &str = "lab";
 
-/// One test under the labs' tester.
+/// A test that runs in the labs' test harness.
 #[derive(Clone, Copy)]
 pub struct Row {
-    /// Its name.
+    /// The test's name.
     pub name: &'static str,
     /// The command-line name of the test's catalogue.
     pub(crate) catalogue: &'static str,
@@ -166,7 +166,8 @@ impl Row {
 mod tests {
     use super::*;
 
-    /// RAFT-24: every public scenario of the labs; `quorate sim lab --seeds 100` runs more seeds of each.
+    /// RAFT-24: runs every public scenario of the labs. `quorate sim lab --seeds 100` runs more
+    /// seeds of each.
     #[test]
     fn the_whole_catalogue() {
         for row in CATALOGUE {

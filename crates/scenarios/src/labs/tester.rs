@@ -47,7 +47,7 @@ pub(crate) trait Actor {
     fn act(&mut self, lab: &mut Lab) -> Checked;
 }
 
-/// A cluster under the labs' tester.
+/// A cluster controlled by the labs' test harness.
 pub(crate) struct Lab {
     pub(crate) world: World<Starter>,
     /// The test's random stream.
@@ -181,7 +181,8 @@ impl Lab {
         failed("expected one leader, got none")
     }
 
-    /// Terms led by connected servers, with their leaders, in order.
+    /// Returns the term and id of each connected server that considers itself the leader, sorted by
+    /// term.
     fn leading(&self) -> Vec<(Term, NodeId)> {
         let up = self.world.up().map(|replica| replica.raft());
         let leading = up.filter(|raft| raft.is_leader() && self.is_connected(raft.node()));

@@ -93,7 +93,8 @@ pub(super) fn storage_error(lab: &mut Lab) -> Checked {
 
 /// A snapshot that became due during another snapshot was skipped, so the log grew without bound.
 pub(super) fn snapshot_due_again(lab: &mut Lab) -> Checked {
-    // Enough for about ten entries. Without a second snapshot, there would be about fifty.
+    // This limit allows about ten entries. Without a second snapshot, the log would have about
+    // fifty.
     const STATE_BYTES_MAX: usize = 1_500;
     for _ in 0..3 {
         let leader = lab.leader()?;

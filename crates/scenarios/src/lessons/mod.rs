@@ -208,8 +208,8 @@ fn lead_again(lab: &mut Lab, server: NodeId) -> Checked {
     failed(format!("{server} never leads again"))
 }
 
-/// Followers that still recognized a leader rejected its own pre-vote after it returned. Two of three servers were up,
-/// but no leader was elected.
+/// A former leader returned and requested pre-votes. Its followers rejected them, because they
+/// still considered it the leader. Two of three servers were up, but no leader was elected.
 fn former_leader(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(3)?;
@@ -338,7 +338,8 @@ fn leads(lab: &Lab, server: NodeId) -> bool {
     lab.world.replica(server).is_some_and(|replica| replica.raft().is_leader())
 }
 
-/// The candidate that has both other votes, even if it has not received them yet.
+/// Returns the candidate that both other servers voted for, even if it has not received their votes
+/// yet.
 fn elected(lab: &Lab, three: &[NodeId; 3]) -> Option<NodeId> {
     let state =
         |s: &NodeId| lab.world.replica(*s).map(|r| (r.raft().term(), r.raft().hard_state()));
@@ -411,7 +412,7 @@ fn fall_behind(lab: &mut Lab) -> Checked<NodeId> {
     Ok(behind)
 }
 
-/// A follower that crashed in the middle of its snapshot was never sent anything again.
+/// A follower that crashed while receiving a snapshot was never sent anything again.
 fn crash_in_snapshot(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..8 {
@@ -439,8 +440,8 @@ fn read(lab: &mut Lab, server: NodeId) -> Checked<Option<u64>> {
     failed(format!("a read at {server} was never answered"))
 }
 
-/// A sole voter never answered a learner's reads. Its own reads completed immediately, so it never ran the round that
-/// would answer others (also tikv/raft-rs 220).
+/// A sole voter never answered a learner's reads. Its own reads completed immediately, so it never
+/// ran the round needed to answer reads from other servers (also tikv/raft-rs 220).
 fn single_voter_reads(lab: &mut Lab) -> Checked {
     lab.one_any(2)?;
     let voter = lab.leader()?;
@@ -528,9 +529,9 @@ fn read_after_handing_over(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader with a lease loses its last follower, which notices immediately, while another server is already
-/// campaigning. As long as the lease is valid on any clock, no write may commit that the old leader's reads would miss
-/// (thesis, 6.4.1).
+/// A leader with a lease loses the connection to its last follower. The follower notices
+/// immediately, and another server is already campaigning. As long as the lease is valid on any
+/// clock, no write may commit that the old leader's reads would miss (thesis, 6.4.1).
 fn lease_outlives_the_link(lab: &mut Lab) -> Checked {
     for _ in 0..15 {
         lab.one_any(3)?;
@@ -634,8 +635,9 @@ fn snapshot_over_a_longer_log(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader crashes with unreplicated entries. After its restart, they are overwritten just as it reads its log to
-/// apply commits, while the disk still has the old entries.
+/// A leader crashes with unreplicated entries. After its restart, those entries are overwritten
+/// while it is reading its log to apply committed entries. At that point, the disk still has the
+/// old entries.
 fn replaced_while_read(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         for _ in 0..3 {

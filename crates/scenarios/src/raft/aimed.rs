@@ -48,7 +48,8 @@ impl<'a> Aim<'a> {
         with
     }
 
-    /// Partitions off the leader's side, then has it request successive memberships in which it would be a majority.
+    /// Partitions off the leader's side, then has the leader request a series of membership changes
+    /// that would give its side a majority.
     fn secede(&mut self, at: Time, plan: &mut Vec<Planned>) {
         let with = self.cut_off(at, plan);
         if !self.weather.members_change() {

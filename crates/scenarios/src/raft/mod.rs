@@ -61,8 +61,9 @@ mod tests {
         must_pass(1..=100);
     }
 
-    /// Regression seeds. In 3718, retries through a narrow window built a backlog that outlasted the recovery phase. In
-    /// 7978, entries were read from disk just after their predecessor was compacted, and were sent without one.
+    /// Regression seeds. With seed 3718, retries through a narrow window built a backlog that
+    /// outlasted the recovery phase. With seed 7978, entries were read from disk just after their
+    /// predecessor was compacted, and were sent without a predecessor.
     #[test]
     fn seeds_that_found_something_once() {
         must_pass([3718, 7978]);

@@ -12,7 +12,7 @@ use quorate_sim::{Cluster, Violation};
 use super::aimed::Aim;
 use super::weather::Weather;
 
-/// How often the nemesis and the writers act.
+/// How often the fault injector and the writers act.
 pub(crate) const TICK: Duration = Duration::from_millis(20);
 
 /// A client operation or a fault.
@@ -159,8 +159,8 @@ fn everybody_votes_in(group: GroupId, world: &mut Cluster) -> Result<bool, Viola
     Ok(false)
 }
 
-/// Crashes a server and damages its files if the others can repair them. During membership changes, a single server may
-/// be indispensable.
+/// Crashes a server and damages its files, provided that the other servers can repair them. During
+/// membership changes, a single server may be indispensable.
 fn harm_disk(
     world: &mut Cluster,
     weather: &Weather,
@@ -353,7 +353,7 @@ impl Nemesis<'_> {
     }
 }
 
-/// `n1 n2`
+/// Formats a list of nodes as in `n1 n2`.
 struct Nodes<'a>(&'a [NodeId]);
 
 impl fmt::Display for Nodes<'_> {
@@ -413,7 +413,7 @@ impl fmt::Display for Deed {
     }
 }
 
-/// `12.418003 crash n2, noticed`
+/// Formats the action as in `12.418003 crash n2, noticed`.
 impl fmt::Display for Planned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:>12} {}", self.at.to_string(), self.deed)

@@ -111,8 +111,9 @@ impl Run {
         Ok(())
     }
 
-    /// Checks a read for linearizability in O(1) (RAFT-21); `seen` checks the full history later. The ledger only
-    /// grows, so a read must see at least the length that any reply had reported when it began.
+    /// Checks a read for linearizability in O(1) (RAFT-21); `seen` checks the full history later.
+    /// The ledger only grows, so a read must see at least the greatest length that had been
+    /// reported before the read began.
     fn read_found(&mut self, node: NodeId, read: u64, length: usize) -> Result<(), Failure> {
         let floor = self.reads.remove(&read).unwrap_or(0);
         self.told_length = self.told_length.max(length);

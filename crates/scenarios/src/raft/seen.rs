@@ -55,7 +55,7 @@ impl Seen {
         }
     }
 
-    /// The history, as `quorate check` reads it.
+    /// The history, in the format that `quorate check` reads.
     pub(super) fn lines(&self) -> String {
         json_lines::write(&Register::default(), &self.history)
     }

@@ -1,6 +1,7 @@
-//! A run's fault types and rates. Each type is randomly enabled (swarm testing), because many runs with a few faults
-//! cover more than a run with all of them. The configuration is also randomized to reach rare paths, with tiny batches,
-//! windows and memory limits, early snapshots and short timers.
+//! A run's fault types and rates. Each type is randomly enabled (swarm testing), because many runs
+//! with a few fault types each give better coverage than runs with all of them. The configuration
+//! is also randomized to reach rare paths, with tiny batches, windows and memory limits, early
+//! snapshots and short timers.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,10 +17,10 @@ pub(crate) struct Weather {
     loss_ppm: u32,
     duplicate_ppm: u32,
     late_ppm: u32,
-    /// All disks are slow, all the time.
+    /// Whether all disks are slow for the whole run.
     slow_disks: bool,
     drift_ppm_max: u64,
-    /// Chances per tick, in millionths.
+    /// This and the following probabilities are per tick, in parts per million.
     pub(crate) crash_ppm: u32,
     pub(crate) stop_ppm: u32,
     pub(crate) partition_ppm: u32,
@@ -54,7 +55,7 @@ pub(crate) struct Weather {
     sync_failure_ppm: u32,
     /// The chance per tick of a bit flip in a log.
     rot_ppm: u32,
-    /// Chance per tick that a snapshot is lost.
+    /// The chance per tick that a snapshot is lost.
     loss_of_file_ppm: u32,
     /// The chance per tick that one disk or all disks fill up temporarily.
     full_ppm: u32,
@@ -62,7 +63,8 @@ pub(crate) struct Weather {
 
 impl Weather {
     pub(crate) fn draw(random: &mut Random) -> Self {
-        // These settings use separate streams, so they do not change a seed's other draws.
+        // These settings use separate random streams, so they do not affect the other values drawn
+        // from the seed.
         let [mut aimed, mut lateness, mut pieces, mut sleep, mut disks, mut files, mut room] =
             ["aimed", "lateness", "pieces", "sleep", "disks", "files", "room"]
                 .map(|part| random.derive(part));
@@ -198,7 +200,7 @@ impl Weather {
         if self.real_storage && self.nodes > 2 { self.loss_of_file_ppm } else { 0 }
     }
 
-    /// Chance per tick that a disk is full for a while.
+    /// The chance per tick that a disk fills up temporarily.
     pub(crate) fn full_ppm(&self) -> u32 {
         if self.real_storage { self.full_ppm } else { 0 }
     }
@@ -246,7 +248,7 @@ const SHORT: Timing = Timing {
     hibernate_after: None,
 };
 
-/// `5 nodes, loss 12 %, ...`
+/// Formats the settings as in `5 nodes, loss 12 %, ...`.
 impl fmt::Display for Weather {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = |ppm: u32| f64::from(ppm) / 10_000.0;

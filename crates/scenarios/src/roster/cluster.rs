@@ -59,7 +59,8 @@ impl Cluster {
         ledgers.flat_map(told).collect()
     }
 
-    /// A server's view of its groups' progress towards the member list, or `None` if it is down.
+    /// How far a server's groups have got in adopting the member list, or `None` if the server is
+    /// down.
     pub(super) fn standing(&self, node: NodeId) -> Option<Standing> {
         self.servers.standing(node)
     }
@@ -164,7 +165,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a ledger holds all of these values, each once.
+    /// Whether a ledger holds all of these values, each exactly once.
     pub(super) fn holds(
         &self,
         ledger: usize,

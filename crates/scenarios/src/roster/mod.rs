@@ -33,7 +33,7 @@ pub const NAME: &str = "roster";
 /// The name of the variant in which a rolling upgrade adds a group.
 pub const UPGRADE: &str = "upgrade";
 
-/// The number of servers. The first three found the cluster.
+/// The number of servers. The first three are the founding members.
 const SERVERS: u64 = 6;
 const FOUNDERS: u64 = 3;
 
@@ -80,7 +80,7 @@ struct Run {
     asked: Option<Asked>,
     /// The latest list version that has been acknowledged.
     acknowledged: RosterVersion,
-    /// Every list that was seen.
+    /// Every member list seen so far, keyed by version.
     lists: BTreeMap<RosterVersion, List>,
     written: Vec<BTreeSet<u64>>,
     /// Whether the run includes a rolling upgrade.
@@ -357,7 +357,7 @@ mod tests {
     /// RAFT-22: a group introduced by a new build starts once all current members have that build.
     #[test]
     fn a_younger_group_begins_at_the_end_of_an_upgrade() {
-        // The two regression seeds found that hibernating learners were not admitted.
+        // The two regression seeds exposed a bug in which hibernating learners were not admitted.
         for seed in (1..=20).chain([2708, 2966]) {
             if let Err(report) = run_upgrade(seed, &RunOptions::default()) {
                 panic!("\n{report}");

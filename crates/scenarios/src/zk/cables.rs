@@ -14,11 +14,11 @@ use super::history::ClientId;
 /// An event delivered to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Arrived {
-    /// The connection to this server is made.
+    /// A connection to this server was established.
     Made(NodeId),
-    /// A packet, without its length.
+    /// A packet, without its length prefix.
     Packet(Bytes),
-    /// The connection is gone.
+    /// The connection was closed.
     Gone,
     /// The reconnect delay has elapsed.
     Wanted,
@@ -56,7 +56,8 @@ pub(super) struct Cables {
     next: u64,
 }
 
-/// The retry interval for delivery to a paused server, whose kernel would buffer the data.
+/// The retry interval for delivery to a paused server. On a real machine, the kernel would buffer
+/// the data.
 const STOPPED_RETRY: Duration = Duration::from_millis(10);
 
 impl Cables {

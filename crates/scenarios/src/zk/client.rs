@@ -1,5 +1,5 @@
-//! A simulated client whose session moves between servers. It pipelines requests and checks each reply on arrival,
-//! without access to server state.
+//! A simulated client that moves its session between servers. It pipelines requests and checks each
+//! reply on arrival, without access to server state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::Failure;
 
 /// The requested session timeout.
 const TIMEOUT: Duration = Duration::from_secs(6);
-/// The client switches servers after this much silence.
+/// The client switches servers if it receives nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 const PING_EVERY: Duration = Duration::from_millis(700);
 /// The maximum number of requests in flight.
@@ -64,7 +64,7 @@ enum Asked {
     Sync,
     /// A step in publishing a new configuration.
     Configure,
-    /// A step of reading the configuration; the first one looks at the ready file.
+    /// A step in reading the configuration. The first step checks the ready file.
     Configuration {
         step: usize,
     },
@@ -112,8 +112,8 @@ struct Reading {
 pub(crate) enum Diet {
     /// All operations.
     All,
-    /// The ready-file protocol alone (section 2.3 of the paper): one client changes the configuration, the others read
-    /// it.
+    /// Only the ready-file protocol (section 2.3 of the paper): one client changes the
+    /// configuration, and the others read it.
     ReadyFile,
 }
 
@@ -122,7 +122,7 @@ pub(super) struct Client {
     pub(super) id: ClientId,
     diet: Diet,
     random: Random,
-    /// Whether its reads must see all previously acknowledged writes (ZK-8).
+    /// Whether the client's reads must see all previously acknowledged writes (ZK-8).
     linearizable: bool,
     phase: Phase,
     /// The current or most recent server.
@@ -146,7 +146,7 @@ pub(super) struct Client {
     counter: Option<i32>,
     /// The session's acknowledged ephemeral znodes.
     pub(super) ephemerals: BTreeSet<String>,
-    /// The ephemeral znodes of ended sessions.
+    /// The ephemeral znodes of sessions that have ended.
     pub(super) gone: BTreeSet<String>,
     /// If true, the client keeps its session alive but sends no new requests.
     pub(super) quiet: bool,

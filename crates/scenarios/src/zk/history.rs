@@ -23,7 +23,8 @@ struct Read {
     zxid: i64,
 }
 
-/// The zxid at which a watch was set, and the highest zxid that its client saw before it fired.
+/// The zxid at which a watch was set, and the highest zxid that its client saw before the watch
+/// fired.
 #[derive(Clone, Debug)]
 pub(super) struct Watch {
     pub(super) set_at: i64,
@@ -43,9 +44,9 @@ pub(super) struct History {
     watches: Vec<(ClientId, String, Watch)>,
     /// Znode timestamps, keyed by the zxid that set them.
     times: BTreeMap<i64, i64>,
-    /// Numbers of sequential znodes, with the transactions that made them.
+    /// The number of each sequential znode, with the zxid that created it.
     numbers: BTreeMap<u64, i64>,
-    /// The numbers of acknowledged increments and of those with an unknown outcome.
+    /// The number of acknowledged increments. The next field counts those with an unknown outcome.
     pub(super) incremented: i32,
     pub(super) perhaps_incremented: i32,
     /// The number of replies.
@@ -65,7 +66,7 @@ fn broken<T>(property: &str, what: String) -> Result<T, Failure> {
 }
 
 impl History {
-    /// The highest acknowledged zxid, which any new request must follow.
+    /// The highest acknowledged zxid. Any new request must be ordered after it.
     pub(super) fn floor(&self) -> i64 {
         self.acknowledged
     }
@@ -148,7 +149,7 @@ impl History {
         Ok(())
     }
 
-    /// Records the end of a watch, because it fired or its session or the run ended.
+    /// Records the end of a watch. A watch ends when it fires, or when its session or the run ends.
     pub(super) fn watch_ended(&mut self, client: ClientId, path: &str, watch: Watch) {
         self.watches.push((client, path.to_string(), watch));
     }

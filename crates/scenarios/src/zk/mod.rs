@@ -84,7 +84,7 @@ impl Run {
         Self::over(script, diet, world)
     }
 
-    /// A run over servers that were made with [`service`].
+    /// Creates a run on servers that were built with [`service`].
     pub(crate) fn over(script: Script, diet: Diet, world: World<Server>) -> Self {
         let random = Random::new(script.seed);
         let mut cables = Cables::new(random.derive("cables"));
@@ -242,7 +242,8 @@ impl Run {
         self.world.up().next().map(|replica| replica.machine())
     }
 
-    /// ZK-11: the acknowledged ephemeral znodes of live sessions exist, and those of ended sessions do not.
+    /// ZK-11: the acknowledged ephemeral znodes of live sessions exist, and none remain from
+    /// sessions that have ended.
     fn sessions_and_ephemerals(&self) -> Result<(), Failure> {
         let Some(tree) = self.tree() else { return Ok(()) };
         let broken = |what: String| {

@@ -1,4 +1,5 @@
-//! The disk of one of the [`Peers`](super::Peers): records in order, and snapshot files.
+//! The disk of one of the [`Peers`](super::Peers). It stores an ordered list of records and the
+//! snapshot files.
 
 use std::collections::VecDeque;
 use std::io::Cursor;
@@ -16,7 +17,7 @@ const WRITE_MAX: Duration = Duration::from_millis(4);
 /// The durable state that a process starts from.
 #[derive(Debug)]
 pub struct DiskContent<R> {
-    /// Identifies this disk among the server's successive disks.
+    /// Distinguishes this disk from the server's earlier and later disks.
     pub incarnation: Incarnation,
     /// Every durable record, oldest first.
     pub records: Vec<R>,

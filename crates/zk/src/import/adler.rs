@@ -1,7 +1,7 @@
 //! Adler-32 (RFC 1950), the checksum of ZooKeeper's files.
 
 const MODULUS: u32 = 65_521;
-/// The most bytes that can be summed between reductions without overflow.
+/// The maximum number of bytes that can be summed without overflow before taking the modulus.
 const RUN: usize = 5_552;
 
 /// A running checksum.

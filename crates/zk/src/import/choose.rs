@@ -12,7 +12,7 @@ use crate::command::Zxid;
 pub struct Files {
     /// Snapshots, newest first. Older ones are fallbacks in case of damage.
     pub snapshots: Vec<(Zxid, String)>,
-    /// Logs, the oldest first.
+    /// Transaction logs, oldest first.
     pub logs: Vec<(Zxid, String)>,
 }
 
@@ -38,8 +38,8 @@ fn numbered(name: &str, prefix: &str) -> Option<Zxid> {
 }
 
 impl Files {
-    /// The logs that may contain transactions after the snapshot. The first is the last log that starts at or before
-    /// the next zxid.
+    /// The logs that may contain transactions after the snapshot. The list begins with the newest
+    /// log that starts at or before the next zxid.
     pub fn logs_after(&self, snapshot: Zxid) -> &[(Zxid, String)] {
         let later = self.logs.partition_point(|(first, _)| first.0 <= snapshot.0.saturating_add(1));
         &self.logs[later.saturating_sub(1)..]

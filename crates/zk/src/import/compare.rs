@@ -11,7 +11,7 @@ use crate::command::{AclEntry, Zxid};
 use crate::path;
 use crate::tree::{anyone, perms};
 
-/// A znode that is not the same on both sides.
+/// A znode that differs between the two trees.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Difference {
     /// The znode.
@@ -60,7 +60,7 @@ fn is_compared(path: &str) -> bool {
         && !(path.starts_with("/zookeeper/quota/") && path.ends_with("/zookeeper_stats"))
 }
 
-/// The parents of ephemerals, which lose those children in an import.
+/// Returns the znodes that have ephemeral children. An import drops those children.
 fn disturbed_parents(tree: &ImportedTree) -> BTreeSet<&str> {
     let ephemerals = tree.znodes.iter().filter(|(_, znode)| is_ephemeral(znode));
     ephemerals.filter_map(|(path, _)| path::parent(path)).collect()

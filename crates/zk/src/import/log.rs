@@ -19,23 +19,23 @@ const VERSION: i32 = 2;
 const HEADER_BYTES: usize = 16;
 const FRAME_BYTES: usize = 12;
 const END_OF_RECORD: u8 = b'B';
-/// Session, cxid, zxid, time and type.
+/// The size of a transaction header: session, cxid, zxid, time and type.
 const RECORD_BYTES_MIN: usize = 32;
 
 /// The result of reading a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogRead {
-    /// Transactions replayed.
+    /// The number of transactions replayed.
     pub replayed: u64,
-    /// Transactions that the snapshot holds already.
+    /// The number of transactions skipped because the snapshot already contains them.
     pub skipped: u64,
-    /// The last transaction, replayed or not.
+    /// The last transaction in the log, whether or not it was replayed.
     pub last: Option<Zxid>,
     /// Where a torn record begins, if the log ends with one.
     pub torn_at: Option<u64>,
     /// The offset of a record cut off by the end of the file, which indicates an incomplete copy.
     pub cut_at: Option<u64>,
-    /// Two transactions between which others are missing.
+    /// If transactions are missing, the zxids just before and after the gap.
     pub gap: Option<(Zxid, Zxid)>,
 }
 
@@ -83,14 +83,14 @@ pub fn read_log(after: Zxid, bytes: &[u8], tree: &mut ImportedTree) -> Result<Lo
 
 /// The reason why a record cannot be read.
 enum Broken {
-    /// It was being written when the server died.
+    /// The server crashed while it was writing the record.
     Torn,
     /// The file ends in the middle of the record.
     Cut,
     Damaged(&'static str),
 }
 
-/// The next record, `None` at the end of the log.
+/// Returns the next record, or `None` at the end of the log.
 fn next_record(rest: &[u8]) -> Option<Result<&[u8], Broken>> {
     let frame = rest.get(..FRAME_BYTES).unwrap_or(rest);
     let is_end = frame.iter().all(|byte| *byte == 0);
@@ -133,7 +133,7 @@ fn hides_a_record(rest: &[u8]) -> bool {
     (1..written).any(is_record)
 }
 
-/// Replays the record's transaction, if it was after `after`.
+/// Replays the record's transaction if its zxid is greater than `after`.
 fn replay_record(
     after: Zxid,
     record: &[u8],

@@ -45,7 +45,7 @@ use crate::path;
 pub struct BadFile {
     /// The offset of the error in the uncompressed file.
     pub at: u64,
-    /// What is wrong.
+    /// A description of the error.
     pub what: String,
 }
 
@@ -79,7 +79,7 @@ impl Owner {
 /// An imported znode.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImportedZnode {
-    /// Its data; `None` is the protocol's null.
+    /// The znode's data. `None` represents the protocol's null.
     pub data: Option<Vec<u8>>,
     /// The ACL. `None` if a fuzzy snapshot refers to an ACL that it lacks; replaying the log fills it in.
     pub acl: Option<AclList>,
@@ -87,7 +87,7 @@ pub struct ImportedZnode {
     pub owner: Owner,
     /// Zxids, times and versions. `cversion`, lengths and counts are derived later and are 0 here.
     pub stat: Stat,
-    /// Children ever created: the next sequential suffix.
+    /// The number of children ever created, which is also the next sequential suffix.
     pub created: u64,
 }
 
@@ -98,7 +98,7 @@ pub struct ImportedTree {
     pub znodes: BTreeMap<String, ImportedZnode>,
     /// Sessions and their timeouts in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
-    /// The highest transaction seen.
+    /// The highest zxid seen.
     pub last_zxid: Zxid,
     /// The tree includes all transactions up to this one.
     replayed: Zxid,
@@ -175,7 +175,7 @@ const QUOTA_LEAF: &str = "/zookeeper_limits";
 pub struct Summary {
     /// The number of znodes, including system znodes.
     pub znodes: u64,
-    /// The total size of their data.
+    /// The total size of all znode data.
     pub data_bytes: u64,
     /// The number of ephemeral znodes.
     pub ephemerals: u64,
@@ -185,11 +185,11 @@ pub struct Summary {
     pub ttl: u64,
     /// The number of znodes whose ACL restricts access.
     pub restricted: u64,
-    /// Quotas set.
+    /// The number of quotas.
     pub quotas: u64,
-    /// Sessions.
+    /// The number of sessions.
     pub sessions: u64,
-    /// The highest transaction.
+    /// The highest zxid.
     pub last_zxid: Zxid,
 }
 

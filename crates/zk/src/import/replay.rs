@@ -108,7 +108,8 @@ impl ImportedTree {
         Ok(())
     }
 
-    /// Updates the parent of a new child. `created` is its new creation count, or -1 to increment the count.
+    /// Updates the parent of a new child. `created` is the new total of children ever created, or
+    /// -1 to increment the total.
     fn count_new_child(&mut self, header: Header, path: &str, created: i32) {
         let parent = path::parent(path).and_then(|parent| self.znodes.get_mut(parent));
         let Some(parent) = parent else { return };

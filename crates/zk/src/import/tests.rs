@@ -70,7 +70,7 @@ fn snapshot(znodes: impl FnOnce(&mut JuteWriter)) -> Vec<u8> {
     bytes
 }
 
-/// A log with these transactions: session, zxid, type, body.
+/// Builds a log from transactions, each given as session, zxid, type and body.
 fn log(transactions: &[(i64, i64, i32, Vec<u8>)]) -> Vec<u8> {
     let mut bytes = record(|out| {
         out.int(i32::from_be_bytes(*b"ZKLG"));

@@ -88,13 +88,14 @@ impl Server {
                 self.dismiss(connection, id, ErrorCode::SessionExpired, tree, out);
             }
             Outcome::Gap => self.fill_gap(now, connection, out),
-            // A duplicate is answered when its first copy is applied.
+            // Ignore a duplicate, because the client gets its reply when the original is applied.
             Outcome::Duplicate | Outcome::Expired(_) | Outcome::Reaped(_) | Outcome::Published => {}
         }
     }
 
-    /// Proposes all pending writes again, in order, after one was lost. None of the later writes took effect. Older
-    /// copies may report the same gap for a while and are ignored.
+    /// Proposes all pending writes again, in order, after one was lost. None of the later writes
+    /// took effect. Copies that were proposed earlier may report the same gap for a while, and
+    /// those reports are ignored.
     fn fill_gap(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         if let Some(known) = self.connections.get_mut(&connection)
             && !known.is_probing()
@@ -189,7 +190,7 @@ impl Server {
         self.take_waiting(connection, Connection::take_read)
     }
 
-    /// Fails a write and closes a connection whose session has moved or expired.
+    /// Fails a write and closes the connection, because the session has moved or expired.
     fn dismiss(
         &mut self,
         connection: ConnectionId,

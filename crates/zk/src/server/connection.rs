@@ -32,8 +32,9 @@ pub(super) enum Stage {
 
 /// A connection.
 ///
-/// Invariant: in [`Pipeline::Open`], an ungated read is queued only behind another request. In [`Pipeline::Stalled`],
-/// reads wait at the front of the queue, and later writes are not proposed until they are answered.
+/// Invariant: in [`Pipeline::Open`], a read with an open gate is queued only if another request is
+/// ahead of it. In [`Pipeline::Stalled`], reads wait at the front of the queue, and later writes
+/// are not proposed until those reads are answered.
 #[derive(Clone, Debug)]
 pub(super) struct Connection {
     pub(super) peer: IpAddr,
@@ -48,12 +49,12 @@ pub(super) struct Connection {
     pub(super) sasl: Option<Exchange>,
     /// Packets received before the session was established.
     pub(super) early: Vec<Bytes>,
-    /// Requests that are not answered yet, in order.
+    /// The unanswered requests, in order.
     waiting: VecDeque<Waiting>,
     /// The memory used by the queued requests.
     pub(super) waiting_bytes: usize,
     waiting_writes: usize,
-    /// Number of the next write of this attachment.
+    /// The sequence number of this attachment's next write.
     pub(super) next_sequence: u64,
     /// Whether the driver was told to stop reading from the socket.
     pub(super) paused: bool,
@@ -75,7 +76,7 @@ pub(super) struct Connection {
     proposing: Proposing,
     /// The number of retries since a proposal was last answered.
     retries: u32,
-    /// When all pending proposals were last repeated.
+    /// The last time that all pending proposals were resent.
     repeated: Option<Time>,
     pub(super) statistics: ConnectionStatistics,
 }
@@ -108,7 +109,8 @@ pub(super) struct PendingWrite {
     pub(super) opcodes: Vec<i32>,
     pub(super) proposal: Proposal,
     pub(super) proposed: Time,
-    /// Whether it was proposed more than once, in which case a refusal does not prove that it failed.
+    /// Whether the write was proposed more than once. If so, a refusal does not prove that it
+    /// failed.
     pub(super) again: bool,
     pub(super) arrived: Time,
 }
@@ -167,7 +169,7 @@ impl Connection {
         }
     }
 
-    /// Its session, if it has one.
+    /// The connection's session, if it has one.
     pub(super) fn session(&self) -> Option<SessionId> {
         match self.stage {
             Stage::Attached { session, .. } => Some(session),
@@ -186,7 +188,8 @@ impl Connection {
         self.heard + if self.has_come_in() { timeout + SILENCE_MARGIN } else { HELLO_MAX }
     }
 
-    /// Whether the server has paused a client that keeps up with its replies. Such a client must not time out.
+    /// Whether the server has stopped reading from a client that is still consuming its replies.
+    /// Such a client must not time out.
     pub(super) fn is_unheard(&self) -> bool {
         self.paused && !self.half_closed && self.asked_about.is_none()
     }
@@ -264,7 +267,7 @@ impl Connection {
         self.joining().into_iter().chain(self.waiting.iter().filter_map(Waiting::proposal))
     }
 
-    /// The proposals that no gate blocks, in order.
+    /// Returns the proposals that are not blocked by a gate, in order.
     fn sendable(&self) -> impl Iterator<Item = &Proposal> {
         let before = self.waiting.iter().take_while(|waiting| !waiting.is_gate());
         self.joining().into_iter().chain(before.filter_map(Waiting::proposal))
@@ -289,7 +292,7 @@ impl Connection {
         self.retries += 1;
     }
 
-    /// When its oldest unanswered proposal was last sent.
+    /// When the oldest unanswered proposal was last sent.
     fn oldest_proposed(&self) -> Option<Time> {
         match (&self.stage, self.waiting.front()) {
             (Stage::Joining { proposed, .. }, _) => Some(*proposed),
@@ -323,7 +326,8 @@ impl Connection {
         }
     }
 
-    /// Whether all proposals were repeated within the last `moment`. Older copies may still report a gap.
+    /// Whether all proposals were resent within the last `moment`. Copies that were sent earlier
+    /// may still report a gap.
     pub(super) fn was_repeated(&self, now: Time, moment: Duration) -> bool {
         self.repeated.is_some_and(|at| now < at + moment)
     }

@@ -19,16 +19,16 @@ pub(super) const VERSION: &str = concat!("3.9.3-quorate-", env!("CARGO_PKG_VERSI
 pub struct HostFacts {
     /// Milliseconds since the process started.
     pub uptime_ms: u64,
-    /// Open files.
+    /// The number of open files.
     pub open_files: u64,
     /// The limit on open files.
     pub open_files_max: u64,
     /// `key=value` pairs about the host, for `envi`.
     pub environment: Vec<(String, String)>,
-    /// Members that vote.
+    /// The number of voting members.
     pub voters: usize,
-    /// The local disk space. A leader that is low on space refuses writes. A server that is down to its reserve accepts
-    /// no entries or new clients.
+    /// The state of the local disk space. A leader that is low on space refuses writes. A server
+    /// that has only its reserved space left accepts no entries or new clients.
     pub room: Room,
     /// The size of the log in bytes.
     pub log_bytes: u64,
@@ -176,7 +176,7 @@ impl Server {
         text
     }
 
-    /// A line for each connection.
+    /// Formats one line for each connection.
     fn clients(&self, brief: bool) -> String {
         self.connections.values().map(|connection| client_line(connection, brief)).collect()
     }
@@ -268,7 +268,7 @@ fn client_line(connection: &Connection, brief: bool) -> String {
     text
 }
 
-/// A number as Java prints one: `0.0`, `8.625`; rounded to four places.
+/// Rounds a number to four decimal places and formats it as Java does, such as `0.0` or `8.625`.
 pub(super) fn decimal(number: f64) -> String {
     format!("{:?}", (number * 10_000.0).round() / 10_000.0)
 }

@@ -34,7 +34,8 @@ impl Server {
         }
     }
 
-    /// Admits waiting clients whose last seen zxid this server has reached.
+    /// Admits each waiting client once this server has caught up with the last zxid that the client
+    /// saw.
     pub(super) fn admit_late_comers(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
         let zxid = tree.last_zxid().0;
         while let Some((_, connection)) =
@@ -49,7 +50,8 @@ impl Server {
         }
     }
 
-    /// Closes the connections of clients that have waited too long for this server to catch up: another server may serve them.
+    /// Closes the connections of clients that have waited too long for this server to catch up, so
+    /// that they can try another server.
     pub(super) fn give_up_on_late_comers(&mut self, now: Time, out: &mut Outputs) {
         let is_late = |connection: &ConnectionId| {
             let stage = self.connections.get(connection).map(|known| &known.stage);

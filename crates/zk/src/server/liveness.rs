@@ -14,8 +14,8 @@ use super::{ConnectionId, Outputs, Server, ServerMessage};
 use crate::command::{Body, SessionId};
 use crate::tree::Tree;
 
-/// The most that the session clock advances per step. After a pause, queued pings are therefore processed before
-/// sessions expire.
+/// The maximum amount by which the session clock advances in one step. After a pause, this gives
+/// the server time to process queued pings before sessions expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
 /// A server's session tracking state.
@@ -76,7 +76,7 @@ impl Liveness {
         }
     }
 
-    /// Restarts a session's timeout. A shorter timeout can move its expiry forward.
+    /// Restarts a session's timeout. A shorter timeout can make the session expire earlier.
     fn grant(&mut self, session: SessionId, timeout_ms: u32) {
         let at = self.steady + Duration::from_millis(timeout_ms.into());
         match self.expires.get_mut(&session) {
@@ -140,7 +140,7 @@ impl Server {
         self.propose_all_again(now, out);
     }
 
-    /// A leader grants every session a full timeout; the others leave expiry to it.
+    /// On the leader, grants every session a full timeout. Other servers do not track expiry.
     pub(super) fn watch_over_sessions(&mut self, tree: &Tree) {
         self.liveness.forget_expiries();
         if self.leads() {
@@ -159,8 +159,8 @@ impl Server {
         self.liveness.remove(session);
     }
 
-    /// Reports active sessions to the leader. Even an empty report is sent, because this server needs the
-    /// acknowledgement to keep its clients.
+    /// Reports active sessions to the leader. Even an empty report is sent, because this server
+    /// disconnects its clients if it gets no acknowledgements.
     pub(super) fn report_touched(&mut self, out: &mut Outputs) {
         // A client that the server has paused counts as active.
         let paused = self.connections.values().filter(|c| c.is_unheard());

@@ -98,7 +98,7 @@ pub enum ClientRequest {
         /// The subject of the verified client certificate, in RFC 2253 format.
         certificate: Option<String>,
     },
-    /// A packet, without its length.
+    /// A packet, without its length prefix.
     Packet {
         /// The connection.
         connection: ConnectionId,
@@ -109,12 +109,13 @@ pub enum ClientRequest {
     FourLetterWord {
         /// The connection.
         connection: ConnectionId,
-        /// The word.
+        /// The command's four letters.
         word: Word,
         /// Whether the request came from the HTTP admin interface, where all commands are allowed.
         by_administrator: bool,
     },
-    /// Requests a reply on an unregistered connection once this server has applied all previously acknowledged writes.
+    /// Requests a reply once this server has applied all previously acknowledged writes. The
+    /// connection is not registered with the service.
     Barrier {
         /// The connection.
         connection: ConnectionId,
@@ -131,7 +132,7 @@ pub enum ClientRequest {
         /// The connection.
         connection: ConnectionId,
     },
-    /// The connection is gone.
+    /// The connection was closed.
     Closed {
         /// The connection.
         connection: ConnectionId,
@@ -152,7 +153,7 @@ pub enum ClientRequest {
     },
     /// The result of a [`ClientReply::Reconfigure`].
     Reconfigured {
-        /// Its id.
+        /// The id of the reconfig request.
         id: RequestId,
         /// The new configuration version, or an error.
         outcome: Result<i64, ErrorCode>,
@@ -162,7 +163,7 @@ pub enum ClientRequest {
 /// An instruction to the driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientReply {
-    /// Send these bytes, whole packets with their lengths.
+    /// Send these bytes, which consist of complete packets with their length prefixes.
     Write {
         /// The connection.
         connection: ConnectionId,
@@ -204,9 +205,9 @@ pub enum ClientReply {
 pub struct ServerConfig {
     /// This server.
     pub node: NodeId,
-    /// Shortest session timeout that is granted, in milliseconds.
+    /// The minimum session timeout, in milliseconds.
     pub session_timeout_min_ms: u32,
-    /// Longest session timeout that is granted, in milliseconds.
+    /// The maximum session timeout, in milliseconds.
     pub session_timeout_max_ms: u32,
     /// `user:hash` of the superuser, if there is one.
     pub super_digest: Option<String>,
@@ -214,7 +215,7 @@ pub struct ServerConfig {
     pub sasl_passwords: BTreeMap<String, String>,
     /// The SASL user with superuser rights, if any.
     pub sasl_super_user: Option<String>,
-    /// The subject of the certificate whose owner is the superuser, if there is one.
+    /// The subject of the superuser's certificate, if there is one.
     pub x509_super_user: Option<String>,
     /// The four-letter commands that clients may run.
     pub open_words: OpenWords,
@@ -226,19 +227,19 @@ pub struct ServerConfig {
     pub bytes_in_flight_max: usize,
     /// The total size of queued requests at which any connection with a backlog is paused.
     pub bytes_in_flight_total_max: usize,
-    /// The unsent reply bytes above which a slow client's reads are deferred.
+    /// A slow client's reads are deferred when its unsent replies exceed this many bytes.
     pub unread_bytes_quiet: usize,
-    /// The unsent reply bytes above which a slow client is disconnected.
+    /// A slow client is disconnected when its unsent replies exceed this many bytes.
     pub unread_bytes_max: usize,
-    /// The size limit for listing replies, including the length prefix. A reply larger than the client's buffer would
-    /// make it disconnect and retry forever. 0 means unlimited.
+    /// The size limit for listing replies, including the length prefix. A reply larger than the
+    /// client's buffer would make the client disconnect and retry forever. 0 means unlimited.
     pub listing_bytes_max: usize,
     /// Maximum memory for one connection's watches, in bytes. Further watches are refused.
     pub watch_bytes_max: usize,
     /// How often the leader checks for emptied containers and expired TTL znodes.
     pub reap_interval: Duration,
-    /// The content of `/zookeeper/config`, one line per server. Some clients connect only to these addresses, so it is
-    /// left empty if they may be unreachable.
+    /// The content of `/zookeeper/config`, one line per server. Some clients connect only to these
+    /// addresses, so the content is left empty if the addresses may be unreachable.
     pub ensemble: String,
     /// The server list for the `conf` command, set even if `ensemble` is empty.
     pub servers: String,
@@ -293,7 +294,7 @@ type Outputs = Vec<ServiceOutput<Server>>;
 pub struct Server {
     config: ServerConfig,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// Sessions attached here.
+    /// The sessions that are attached to this server.
     sessions: BTreeMap<SessionId, ConnectionId>,
     /// The connection waiting for each pending proposal.
     pending: BTreeMap<RequestId, ConnectionId>,
@@ -310,7 +311,7 @@ pub struct Server {
     leads_since: Option<Time>,
     /// Clients waiting for this server to catch up, ordered by their last seen zxid.
     ahead: BTreeSet<(i64, ConnectionId)>,
-    /// Connections from each address.
+    /// The number of connections from each address.
     per_address: BTreeMap<IpAddr, usize>,
     /// The total size of all queued requests.
     waiting_bytes: usize,
@@ -358,7 +359,7 @@ const HELLO_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MARGIN: Duration = Duration::from_secs(2);
 
 impl Server {
-    /// A server without clients.
+    /// Creates a server with no clients.
     pub fn new(config: ServerConfig) -> Self {
         let quorum = read_only::Quorum::new(config.read_only_mode);
         Self {
@@ -504,7 +505,8 @@ impl Server {
         all.into_iter().for_each(|connection| self.close(connection, out));
     }
 
-    /// Repeats all pending proposals, in order, for a new leader. Sequence numbers filter out those already applied.
+    /// Resends all pending proposals to a new leader, in order. Sequence numbers filter out those
+    /// already applied.
     fn propose_all_again(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.connections.values_mut() {
             connection.forget_retries();

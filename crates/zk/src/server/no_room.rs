@@ -4,12 +4,12 @@
 //! session. Reads continue. Sessions can still be created, moved, closed and expired while the leader has a little
 //! space left.
 //!
-//! A write that was already forwarded may or may not be in the log. If space does not return soon, its connection is
-//! closed, which clients correctly treat as an unknown outcome.
+//! A write that was already forwarded may or may not be in the log. If no space is freed soon, the
+//! write's connection is closed, which clients correctly treat as an unknown outcome.
 //!
-//! A server whose disk is down to its reserve accepts no entries and serves existing sessions from its stale state. A
-//! handshake could never complete there, so the server closes new and joining connections and their clients try another
-//! server.
+//! A server that has only its reserved disk space left accepts no entries and serves existing
+//! sessions from its stale state. A handshake could never complete there, so the server closes new
+//! and joining connections. Their clients then try another server.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ use crate::tree::Tree;
 /// How long a write with an unknown outcome waits for disk space.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Whether clients need this command in order to keep reading.
+/// Whether the command creates, attaches or ends a session. Clients need these commands even if
+/// they only read.
 pub(super) fn is_vital(command: &[u8]) -> bool {
     matches!(
         Command::decode(command).map(|command| command.body),

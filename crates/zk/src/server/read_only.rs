@@ -1,5 +1,6 @@
-//! Read-only mode: without a quorum, clients that opt in can read the local state. It may be stale, but is never older
-//! than what they have seen. Nothing is written, not even a session.
+//! Read-only mode: without a quorum, clients that opt in can read the local state. That state may
+//! be stale, but is never older than the state that the client has already seen. Nothing is
+//! written, not even a session.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::wire::{ConnectRequest, ConnectResponse, Request, opcode};
 /// The quorum counts as lost after this long without a leader. An election takes less time.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
-/// Whether there is a quorum to serve clients with.
+/// Tracks whether the cluster has a quorum and can serve clients.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quorum {
     /// Whether this server has caught up since startup.
@@ -25,7 +26,8 @@ pub(super) struct Quorum {
 }
 
 impl Quorum {
-    /// If clients are admitted `early` (`read_only_mode`), the driver reports later that the server has caught up.
+    /// `early` means that clients are admitted before the server has caught up (`read_only_mode`).
+    /// In that case, the driver reports when it has.
     pub(super) fn new(early: bool) -> Self {
         Self { serving: !early, lost: Some(Time::ZERO) }
     }

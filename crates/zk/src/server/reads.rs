@@ -197,7 +197,7 @@ impl Server {
 
     /// Returns one page of child names. The client continues from the last name.
     fn piece_of_listing(&self, znode: Znode<'_>, after: &str) -> Answer {
-        // The header, and the count before the names.
+        // Leave room for the header and for the count that precedes the names.
         let mut bytes = 64;
         let fits = |name: &&str| {
             bytes += 4 + name.len();
@@ -301,7 +301,7 @@ impl Server {
         }
     }
 
-    /// The ephemeral znodes of the client's own session below a prefix.
+    /// Lists the session's ephemeral znodes whose paths start with `prefix`.
     fn own_ephemerals(&self, connection: ConnectionId, prefix: &str, tree: &Tree) -> Answer {
         let session = self.connections.get(&connection).and_then(|c| c.session());
         let paths = session.map_or(Vec::new(), |id| tree.ephemerals_of(id, prefix));
@@ -312,7 +312,8 @@ impl Server {
         })
     }
 
-    /// Restores a reconnecting client's watches. Those whose znode has changed fire immediately (ZK-12).
+    /// Restores a reconnecting client's watches. A watch fires immediately if its znode has changed
+    /// (ZK-12).
     fn set_watches(
         &mut self,
         connection: ConnectionId,

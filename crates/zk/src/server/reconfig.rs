@@ -15,7 +15,8 @@ pub(super) struct Reconfiguring {
     id: RequestId,
     header: RequestHeader,
     arrived: Time,
-    /// The resulting configuration version, while it awaits publication.
+    /// The resulting configuration version. It is set while the reply waits for that version to be
+    /// published.
     version: Option<i64>,
 }
 

@@ -66,7 +66,7 @@ impl Sizes {
     }
 }
 
-/// `last/min/max`.
+/// Formats the sizes as `last/min/max`.
 impl fmt::Display for Sizes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}", self.last, self.least, self.greatest)

@@ -7,9 +7,9 @@
 //! time of the command before it  <=  time of a command  <=  the leader's own clock
 //! ```
 //!
-//! Timestamps therefore never decrease in zxid order, even across leaders. If the two bounds conflict, the lower bound
-//! wins, unless it is more than [`AHEAD_MAX_MS`] ahead. Otherwise one badly wrong clock could freeze all timestamps for
-//! years.
+//! Timestamps therefore never decrease in zxid order, even across leaders. If the two bounds
+//! conflict, the lower bound wins, unless it is more than [`AHEAD_MAX_MS`] ahead. Without this
+//! exception, one badly wrong clock could freeze all timestamps for years.
 //!
 //! Session timeouts use a separate clock (`liveness`).
 
@@ -18,14 +18,14 @@ use quorate_contracts::{PROPOSAL_HEADER_BYTES, Proposal, Time};
 
 use crate::codec::{TIME_BYTES, time_of};
 
-/// How far timestamps in the log may be ahead of the leader's clock. A greater lead is attributed to an earlier
-/// leader's wrong clock.
+/// How far timestamps in the log may be ahead of the leader's clock. If they are further ahead, an
+/// earlier leader's clock is assumed to have been wrong.
 const AHEAD_MAX_MS: i64 = 24 * 3_600 * 1_000;
 
 /// A wall clock that is set once a second and extrapolated in between.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TimeOfDay {
-    /// Milliseconds since 1970 when it was set; 0 until then.
+    /// The time to which the clock was last set, in Unix milliseconds, or 0 if it was never set.
     unix_ms: i64,
     set: Time,
 }
@@ -35,7 +35,7 @@ impl TimeOfDay {
         Self { unix_ms, set: now }
     }
 
-    /// Milliseconds since 1970; 0 if it was never set.
+    /// The current time in Unix milliseconds, or 0 if the clock was never set.
     pub(super) fn unix_ms(self, now: Time) -> i64 {
         if self.unix_ms == 0 { 0 } else { self.unix_ms + now.since(self.set).as_millis() as i64 }
     }

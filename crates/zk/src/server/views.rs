@@ -11,23 +11,23 @@ use crate::command::SessionId;
 /// A client that is connected to this server.
 #[derive(Clone, Debug)]
 pub struct ClientView {
-    /// Its address.
+    /// The client's address.
     pub peer: IpAddr,
-    /// Its port.
+    /// The client's port.
     pub port: u16,
-    /// Its session, once it has one.
+    /// The client's session, once it has one.
     pub session: Option<SessionId>,
     /// The session timeout in milliseconds.
     pub timeout_ms: u32,
     /// The time since the client was last active.
     pub idle: Duration,
-    /// Requests that are not answered yet.
+    /// The number of unanswered requests.
     pub outstanding: usize,
     /// Packets received from the client.
     pub received: u64,
     /// Packets sent to the client.
     pub sent: u64,
-    /// Watches that it has set here.
+    /// The number of watches that the client has set on this server.
     pub watches: usize,
     /// The last operation, abbreviated as in `cons`.
     pub last_operation: &'static str,

@@ -20,7 +20,7 @@ pub(super) enum Table {
     Recursive,
 }
 
-/// Kinds of events, by the protocol's numbers.
+/// Event types, numbered as in the protocol.
 const DELETED: i32 = 2;
 const CHILDREN_CHANGED: i32 = 4;
 
@@ -60,7 +60,7 @@ impl Watches {
         self.count
     }
 
-    /// The number of watching connections and of watched paths.
+    /// Returns the number of connections with watches and the number of watched paths.
     pub(super) fn summary(&self) -> (usize, usize) {
         (self.by_connection.len(), self.by_path.len())
     }

@@ -11,10 +11,11 @@ const ALL: [&Word; 15] = [
     b"ruok", b"srvr", b"stat", b"mntr", b"envi", b"conf", b"isro", b"cons", b"dump", b"dirs",
     b"wchs", b"srst", b"crst", b"wchc", b"wchp",
 ];
-/// Disabled by default, because they reveal watched paths and their cost grows with the number of watches.
+/// These commands are disabled by default, because they reveal watched paths and their cost grows
+/// with the number of watches.
 const CLOSED: [&Word; 2] = [b"wchc", b"wchp"];
 
-/// Always allowed, because ZooKeeper's `zkServer.sh status` uses it.
+/// This command is always allowed, because ZooKeeper's `zkServer.sh status` uses it.
 const ALWAYS_OPEN: Word = *b"srvr";
 
 /// The four-letter commands that clients may run.

@@ -26,19 +26,19 @@ pub fn anyone() -> Identity {
     Identity { scheme: "world".into(), id: "anyone".into() }
 }
 
-/// The id of an interned ACL. The digest covers ids, so the lowest free id is always assigned to keep replicas
-/// identical.
+/// The id of an interned ACL. Ids are part of the digest and must match on all replicas, so a new
+/// ACL always gets the lowest free id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(crate) struct AclId(pub(crate) u32);
 
-/// Interned ACLs. Most znodes in a tree share a few of them.
+/// Interned ACLs. Most znodes in a tree share the same few ACLs.
 ///
 /// Invariants: `ids` mirrors the occupied slots of `lists`, and `free` contains the other slots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AclTable {
     lists: Vec<Option<Shared>>,
     free: BTreeSet<AclId>,
-    /// Looked up only, never iterated over.
+    /// This map is used only for lookups and is never iterated over.
     ids: hashbrown::HashMap<AclList, AclId>,
     digest: u64,
 }
@@ -50,7 +50,7 @@ struct Shared {
 }
 
 impl AclTable {
-    /// The list with this number, which must be in use.
+    /// Returns the ACL with this id. The id must be in use.
     pub(crate) fn list(&self, id: AclId) -> &AclList {
         let shared = self.lists.get(id.0 as usize).and_then(Option::as_ref);
         &shared.unwrap_or_else(|| panic!("{id:?} is not in use")).list
@@ -100,7 +100,7 @@ impl AclTable {
         shared.map(|shared| shared.users += 1).is_some()
     }
 
-    /// All lists, by number.
+    /// All ACLs, ordered by id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (AclId, &AclList)> {
         let places = (0..).map(AclId).zip(&self.lists);
         places.filter_map(|(id, place)| Some((id, &place.as_ref()?.list)))
@@ -155,7 +155,8 @@ fn parse_range(range: &str) -> Option<(IpAddr, u32)> {
     (bits <= all).then_some((address, bits))
 }
 
-/// The maximum number of ACL entries, because every access scans the list. ZooKeeper limits only the packet size.
+/// The maximum number of ACL entries. A limit is needed because every access scans the list.
+/// ZooKeeper limits only the packet size.
 const ENTRIES_MAX: usize = 1_000;
 
 /// Normalizes an ACL: removes duplicates and expands `auth` to the caller's authenticated identities. Rejects a list

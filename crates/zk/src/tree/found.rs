@@ -21,8 +21,8 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// Starts at the epoch after that of `seen`. ZooKeeper keeps the leader's epoch in the upper half of a zxid, so
-    /// further writes in the old epoch stay below it.
+    /// Starts in the epoch that follows the epoch of `seen`. ZooKeeper keeps the leader's epoch in
+    /// the upper half of a zxid, so any further writes in the old epoch still have lower zxids.
     pub fn above(seen: Zxid) -> Self {
         Self { index: LogIndex(1), zxid: Zxid(((seen.0 >> 32) + 1) << 32) }
     }

@@ -75,7 +75,7 @@ fn text(path: &[u8], data: Option<&[u8]>) -> Box<[u8]> {
     }
 }
 
-/// Fields allocated only for znodes that have had children. Most never do.
+/// Fields allocated only for znodes that have had children. Most znodes never have any.
 #[derive(Clone, Debug)]
 struct Family {
     pzxid: Zxid,
@@ -156,7 +156,7 @@ impl Node {
         Kind::of_number(self.kind)
     }
 
-    /// Its data; `None` is the protocol's null.
+    /// The znode's data. `None` represents the protocol's null.
     pub(crate) fn data(&self) -> Option<&[u8]> {
         self.text.get(self.path_length as usize + CHECKSUM_BYTES..)
     }
@@ -170,17 +170,17 @@ impl Node {
         self.family.as_ref().map_or(self.czxid, |family| family.pzxid)
     }
 
-    /// Children ever created: the next sequential suffix.
+    /// The number of children ever created, which is also the next sequential suffix.
     pub(crate) fn created(&self) -> u64 {
         self.family.as_ref().map_or(0, |family| family.created)
     }
 
-    /// How many children it has.
+    /// The number of children.
     pub(crate) fn children(&self) -> u32 {
         self.family.as_ref().map_or(0, |family| family.children)
     }
 
-    /// How many znodes lie below it.
+    /// The number of descendants.
     pub(crate) fn descendants(&self) -> u32 {
         self.family.as_ref().map_or(0, |family| family.descendants)
     }
@@ -240,7 +240,7 @@ impl Node {
             Kind::Persistent => 0,
             Kind::Container => 1,
             Kind::Ephemeral(session) => session.0 as u64,
-            // Session ids are positive.
+            // Session ids are positive, so the top bit distinguishes a TTL from a session id.
             Kind::Ttl(ttl) => ttl as u64 | 1 << 63,
         };
         let mut hash = u64::from(crc32c::crc32c(self.path_bytes()));
@@ -262,7 +262,7 @@ impl Node {
         hash
     }
 
-    /// Bytes of path and data, as ZooKeeper counts its approximate data size.
+    /// The combined size of the path and data, which ZooKeeper uses for its approximate data size.
     pub(crate) fn bytes(&self) -> u64 {
         self.path_length as u64 + self.data().map_or(0, |data| data.len() as u64)
     }
@@ -297,7 +297,8 @@ impl Default for Nodes {
     }
 }
 
-/// The shard for a hash. It uses the middle bits, because the tables use the highest and lowest.
+/// The shard for a hash. It uses the middle bits, because the tables use the highest and lowest
+/// bits.
 fn part(hash: u64) -> usize {
     (hash >> 40 & (INDEX_PARTS - 1)) as usize
 }
@@ -311,7 +312,7 @@ impl Nodes {
         self.slots() as usize - self.free.len()
     }
 
-    /// How many slots there are, free or not.
+    /// The total number of slots, including free ones.
     pub(crate) fn slots(&self) -> u32 {
         let last = self.pieces.last().map_or(0, Vec::len);
         (self.pieces.len().saturating_sub(1) * PIECE_SLOTS + last) as u32
@@ -397,7 +398,7 @@ impl Nodes {
         }
     }
 
-    /// Removes a node without children.
+    /// Removes a node, which must have no children.
     pub(crate) fn remove(&mut self, slot: Slot) -> Node {
         let node = self.slot_mut(slot).take().expect("a node is removed once");
         assert_eq!(node.children(), 0, "{} has children", node.path());
@@ -421,7 +422,7 @@ impl Nodes {
         node
     }
 
-    /// The children of a node, the newest first.
+    /// The children of a node, newest first.
     pub(crate) fn children(&self, slot: Slot) -> impl Iterator<Item = &Node> {
         self.siblings_since(self.node(slot).first_child())
     }

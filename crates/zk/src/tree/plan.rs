@@ -39,11 +39,11 @@ pub(crate) struct Planner<'t> {
     tree: &'t Tree,
     session: SessionId,
     identities: &'t [Identity],
-    /// Znodes touched by earlier ops of the same multi; `None` is deleted.
+    /// Znodes modified by earlier operations of the same multi. `None` marks a deleted znode.
     overlay: BTreeMap<String, Option<Facts>>,
     /// The pending growth of each subtree that has a quota.
     growth: BTreeMap<String, Usage>,
-    /// There are later ops that must see the effects.
+    /// Whether to record each operation's effects, so that later operations can see them.
     keep: bool,
 }
 

@@ -15,17 +15,17 @@ pub struct Znode<'t> {
 }
 
 impl<'t> Znode<'t> {
-    /// Its data; `None` is the protocol's null.
+    /// The znode's data. `None` represents the protocol's null.
     pub fn data(&self) -> Option<&'t [u8]> {
         self.node.data()
     }
 
-    /// Its Stat.
+    /// The znode's Stat.
     pub fn stat(&self) -> Stat {
         self.node.stat()
     }
 
-    /// Its access control list.
+    /// The znode's access control list.
     pub fn acl(&self) -> &'t [AclEntry] {
         self.tree.acl(self.node.acl)
     }
@@ -41,7 +41,7 @@ impl<'t> Znode<'t> {
         }
     }
 
-    /// The names of its children, the newest first.
+    /// The names of the znode's children, newest first.
     pub fn children(&self) -> impl Iterator<Item = &'t str> + use<'t> {
         let tree = self.tree;
         let slot = tree.slot(self.node.path());
@@ -60,7 +60,7 @@ impl<'t> Znode<'t> {
         Some(older.map(|child| crate::path::name(child.path())))
     }
 
-    /// How many znodes lie below it.
+    /// The number of descendants.
     pub fn descendants(&self) -> usize {
         self.node.descendants() as usize
     }
@@ -99,7 +99,7 @@ impl Tree {
         Zxid(index.0 as i64 + self.zxid_offset)
     }
 
-    /// A session.
+    /// Looks up a session by id.
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.get(&id)
     }
@@ -109,7 +109,7 @@ impl Tree {
         self.sessions.iter().map(|(id, session)| (*id, session))
     }
 
-    /// The ephemeral znodes of a session below a prefix.
+    /// Returns the paths of a session's ephemeral znodes that start with `prefix`.
     pub fn ephemerals_of(&self, id: SessionId, prefix: &str) -> Vec<&str> {
         let from = (Bound::Included(prefix), Bound::Unbounded);
         self.sessions.get(&id).map_or(Vec::new(), |session| {
@@ -128,7 +128,7 @@ impl Tree {
         self.ephemerals
     }
 
-    /// Bytes of all paths and data.
+    /// The total size of all paths and data, in bytes.
     pub fn data_bytes(&self) -> u64 {
         self.bytes
     }

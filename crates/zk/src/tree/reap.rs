@@ -1,7 +1,8 @@
 //! Automatic deletion of emptied containers and expired TTL znodes (ZK-2).
 //!
-//! The tree tracks the candidates, the leader proposes their deletion, and the condition is checked again on apply. A
-//! child created in between therefore keeps its parent, and all servers delete the same znodes.
+//! The tree tracks the candidates, the leader proposes their deletion, and the condition is checked
+//! again on apply. A znode therefore survives if it gains a child in the meantime, and all servers
+//! delete the same znodes.
 
 use std::collections::BTreeSet;
 

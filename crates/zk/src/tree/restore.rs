@@ -17,7 +17,7 @@ use crate::path;
 /// The highest ACL id accepted. It far exceeds the number of lists that fit in memory.
 const LISTS_MAX: u32 = 1 << 28;
 
-/// A tree that is being read.
+/// The state of a restore in progress.
 #[derive(Debug)]
 pub(super) struct Restoring {
     items: Items,

@@ -18,7 +18,7 @@ pub struct Session {
     pub attachment: Attachment,
     /// The sequence number of this attachment's next write.
     pub next_sequence: u64,
-    /// The server that it is attached to.
+    /// The server that the session is attached to.
     pub server: NodeId,
     /// The server and proposal that created the session, for duplicate detection.
     pub(crate) creation: (NodeId, RequestId),

@@ -29,9 +29,9 @@ pub(super) const VERSION: u32 = 1;
 /// A snapshot being taken.
 #[derive(Debug)]
 pub(super) struct Snapshotting {
-    /// The header, until it is written.
+    /// The header, if it has not been written yet.
     head: Vec<u8>,
-    /// The lists that are not written yet.
+    /// The ACLs that have not been written yet.
     lists: std::vec::IntoIter<(AclId, AclList)>,
     pub(super) sessions: SessionsLeft,
     /// The next slot to write.
@@ -42,15 +42,16 @@ pub(super) struct Snapshotting {
     pub(super) aside: BTreeMap<Slot, Vec<u8>>,
 }
 
-/// The sessions that are not written yet.
+/// The sessions that have not been written yet.
 #[derive(Debug)]
 pub(super) struct SessionsLeft {
-    /// The initial number of sessions, until it is written.
+    /// The number of sessions when the snapshot began, or `None` once that number has been written.
     count: Option<u32>,
-    /// The last one that was written.
+    /// The last session that was written.
     last: Option<SessionId>,
     all_written: bool,
-    /// The original content of changed sessions, `None` for new ones.
+    /// The original content of changed sessions, or `None` for sessions created since the snapshot
+    /// began.
     pub(super) aside: BTreeMap<SessionId, Option<Vec<u8>>>,
 }
 
@@ -115,7 +116,7 @@ impl Tree {
 }
 
 impl Snapshotting {
-    /// Writes the next list, if one is left.
+    /// Writes the next ACL, if one is left.
     fn write_list(&mut self, out: &mut Vec<u8>) -> bool {
         let Some((id, list)) = self.lists.next() else { return false };
         let mut encoded = WireWriter::default();
@@ -125,7 +126,7 @@ impl Snapshotting {
         true
     }
 
-    /// Writes the next node, if there was one in its slot.
+    /// Writes the node that occupied the next slot when the snapshot began, if any.
     fn write_slot(&mut self, nodes: &Nodes, out: &mut Vec<u8>) {
         let slot = Slot(self.cursor);
         self.cursor += 1;

@@ -73,12 +73,12 @@ impl Driver {
         }
     }
 
-    /// How many sessions are set aside for the snapshot that is being taken.
+    /// The number of sessions that have been copied for the snapshot in progress.
     fn sessions_aside(&self) -> usize {
         self.tree.snapshotting.as_ref().map_or(0, |taking| taking.sessions.aside.len())
     }
 
-    /// The most znodes and bytes that one write sets aside while a snapshot is taken.
+    /// The maximum number of znodes and bytes that a single write copies during a snapshot.
     fn most_work(&mut self) -> (usize, usize) {
         self.tree.begin_snapshot();
         assert_eq!(self.aside(), (0, 0), "to begin one costs nothing");

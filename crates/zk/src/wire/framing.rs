@@ -9,9 +9,9 @@ pub const PACKET_BYTES_MAX: usize = 0xf_ffff;
 /// A unit of client input.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Frame {
-    /// One packet, without its length.
+    /// One packet, without its length prefix.
     Packet(Bytes),
-    /// An administrator's command: the first four bytes of a connection.
+    /// A four-letter admin command, sent as the first four bytes of a connection.
     FourLetterWord([u8; 4]),
 }
 
@@ -31,7 +31,7 @@ pub enum BadFrame {
     },
 }
 
-/// Cuts one connection's bytes into frames.
+/// Splits a connection's byte stream into frames.
 #[derive(Debug)]
 pub struct Framer {
     limit: usize,
@@ -40,7 +40,7 @@ pub struct Framer {
 }
 
 impl Framer {
-    /// A framer that refuses packets above `limit` bytes.
+    /// Creates a framer that rejects packets larger than `limit` bytes.
     pub fn new(limit: usize) -> Self {
         Self { limit, fresh: true }
     }

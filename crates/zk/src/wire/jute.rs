@@ -10,14 +10,14 @@ use crate::command::{AclEntry, Identity, Stat};
 #[error("malformed packet: {0}")]
 pub struct BadPacket(pub &'static str);
 
-/// Takes values from the front of a packet.
+/// Decodes the values in a packet, one after another.
 #[derive(Clone, Debug)]
 pub struct JuteReader<'a> {
     input: &'a [u8],
 }
 
 impl<'a> JuteReader<'a> {
-    /// Reads a packet from its start.
+    /// Creates a reader positioned at the start of a packet.
     pub fn new(input: &'a [u8]) -> Self {
         Self { input }
     }
@@ -34,22 +34,22 @@ impl<'a> JuteReader<'a> {
         Ok(array)
     }
 
-    /// One byte; anything but 0 is true.
+    /// Reads a one-byte boolean. Any nonzero value is true.
     pub fn bool(&mut self) -> Result<bool, BadPacket> {
         Ok(self.array::<1>()?[0] != 0)
     }
 
-    /// Four bytes.
+    /// Reads a 32-bit integer.
     pub fn int(&mut self) -> Result<i32, BadPacket> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// Eight bytes.
+    /// Reads a 64-bit integer.
     pub fn long(&mut self) -> Result<i64, BadPacket> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// A byte string, or null.
+    /// Reads a byte string, which may be null.
     pub fn buffer(&mut self) -> Result<Option<&'a [u8]>, BadPacket> {
         match self.int()? {
             -1 => Ok(None),
@@ -60,7 +60,7 @@ impl<'a> JuteReader<'a> {
         }
     }
 
-    /// Text, or null.
+    /// Reads a string, which may be null.
     pub fn nullable_str(&mut self) -> Result<Option<&'a str>, BadPacket> {
         self.buffer()?
             .map(std::str::from_utf8)
@@ -68,7 +68,7 @@ impl<'a> JuteReader<'a> {
             .map_err(|_| BadPacket("text that is not UTF-8"))
     }
 
-    /// Text; null is read as empty.
+    /// Reads a string, treating null as empty.
     pub fn str(&mut self) -> Result<&'a str, BadPacket> {
         Ok(self.nullable_str()?.unwrap_or_default())
     }
@@ -83,12 +83,12 @@ impl<'a> JuteReader<'a> {
         Ok(count)
     }
 
-    /// A list of strings.
+    /// Reads a list of strings.
     pub fn strs(&mut self) -> Result<Vec<&'a str>, BadPacket> {
         (0..self.count(4)?).map(|_| self.str()).collect()
     }
 
-    /// An access control list.
+    /// Reads an access control list.
     pub fn acl(&mut self) -> Result<Vec<AclEntry>, BadPacket> {
         let entry = |input: &mut Self| {
             let perms = input.int()?;
@@ -98,7 +98,7 @@ impl<'a> JuteReader<'a> {
         (0..self.count(12)?).map(|_| entry(self)).collect()
     }
 
-    /// A Stat.
+    /// Reads a Stat.
     pub fn stat(&mut self) -> Result<Stat, BadPacket> {
         use crate::command::Zxid;
         Ok(Stat {
@@ -121,7 +121,7 @@ impl<'a> JuteReader<'a> {
         self.input.len()
     }
 
-    /// Whether everything was read.
+    /// Whether the whole packet has been read.
     pub fn is_empty(&self) -> bool {
         self.input.is_empty()
     }
@@ -134,29 +134,29 @@ pub struct JuteWriter {
 }
 
 impl JuteWriter {
-    /// An empty packet with room for `bytes`.
+    /// Creates an empty packet with the given capacity in bytes.
     pub fn with_capacity(bytes: usize) -> Self {
         let mut out = BytesMut::with_capacity(bytes + 4);
         out.put_i32(0);
         Self { out }
     }
 
-    /// One byte.
+    /// Writes a one-byte boolean.
     pub fn bool(&mut self, value: bool) {
         self.out.put_u8(u8::from(value));
     }
 
-    /// Four bytes.
+    /// Writes a 32-bit integer.
     pub fn int(&mut self, value: i32) {
         self.out.put_i32(value);
     }
 
-    /// Eight bytes.
+    /// Writes a 64-bit integer.
     pub fn long(&mut self, value: i64) {
         self.out.put_i64(value);
     }
 
-    /// A byte string, or null.
+    /// Writes a byte string, or null for `None`.
     pub fn buffer(&mut self, value: Option<&[u8]>) {
         match value {
             None => self.int(-1),
@@ -167,17 +167,17 @@ impl JuteWriter {
         }
     }
 
-    /// Text.
+    /// Writes a string.
     pub fn str(&mut self, value: &str) {
         self.buffer(Some(value.as_bytes()));
     }
 
-    /// How many items follow.
+    /// Writes the number of items that follow.
     pub fn count(&mut self, count: usize) {
         self.int(i32::try_from(count).expect("a packet holds far fewer items"));
     }
 
-    /// An access control list.
+    /// Writes an access control list.
     pub fn acl(&mut self, acl: &[AclEntry]) {
         self.count(acl.len());
         for entry in acl {
@@ -187,7 +187,7 @@ impl JuteWriter {
         }
     }
 
-    /// A Stat.
+    /// Writes a Stat.
     pub fn stat(&mut self, stat: &Stat) {
         self.long(stat.czxid.0);
         self.long(stat.mzxid.0);

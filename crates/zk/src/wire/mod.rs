@@ -1,8 +1,9 @@
 //! The ZooKeeper client protocol, version 0.
 //!
-//! A packet is an i32 length and that many bytes; a request begins with an xid and an opcode, a reply with an
-//! xid, a zxid and an error. Records are in the "jute" encoding: big-endian numbers, strings and
-//! buffers with an i32 length where -1 means null.
+//! A packet is an i32 length followed by that many bytes. A request begins with an xid and an
+//! opcode. A reply begins with an xid, a zxid and an error code. Records use the "jute" encoding,
+//! in which numbers are big-endian. Strings and buffers have an i32 length prefix, where -1 means
+//! null.
 
 pub mod framing;
 mod jute;

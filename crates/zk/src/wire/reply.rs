@@ -5,12 +5,12 @@ use bytes::Bytes;
 use super::{BadPacket, JuteReader, JuteWriter, opcode, xid};
 use crate::command::{MultiFailure, OpReply, Zxid};
 
-/// Answer to the first packet of a connection.
+/// The response to the first packet of a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectResponse {
     /// Negotiated session timeout in milliseconds; 0 if the session is refused.
     pub timeout_ms: i32,
-    /// The session; 0 if it is refused.
+    /// The session id, or 0 if the session is refused.
     pub session: i64,
     /// The password required to reattach.
     pub password: [u8; 16],
@@ -32,7 +32,7 @@ impl ConnectResponse {
         out.finish()
     }
 
-    /// Reads the packet, without its length.
+    /// Decodes a packet without its length prefix.
     pub fn decode(packet: &[u8]) -> Result<Self, BadPacket> {
         let mut input = JuteReader::new(packet);
         let _version = input.int()?;
@@ -67,7 +67,7 @@ impl ReplyHeader {
         out.int(self.error);
     }
 
-    /// Reads it from the front of a packet.
+    /// Decodes the header at the start of a packet.
     pub fn decode(input: &mut JuteReader<'_>) -> Result<Self, BadPacket> {
         Ok(Self { xid: input.int()?, zxid: Zxid(input.long()?), error: input.int()? })
     }
@@ -94,7 +94,7 @@ pub fn notification(kind: i32, path: &str, zxid: Zxid) -> Bytes {
     })
 }
 
-/// The record of a multi's reply; `opcodes` are those of the request.
+/// Writes the body of a multi's reply. `opcodes` lists the operations in the request.
 pub fn multi_reply(
     result: &Result<Vec<OpReply>, MultiFailure>,
     opcodes: &[i32],
@@ -132,7 +132,7 @@ fn result_opcode(opcode: i32) -> i32 {
     }
 }
 
-/// The end of a multi's reply.
+/// Writes the end marker of a multi's reply.
 pub(crate) fn multi_end(out: &mut JuteWriter) {
     out.int(opcode::ERROR);
     out.bool(true);
@@ -151,7 +151,7 @@ pub(crate) fn multi_header(out: &mut JuteWriter, opcode: i32, error: i32) {
     out.int(error);
 }
 
-/// The record of a write's reply.
+/// Encodes the body of the reply to a single write.
 pub(crate) fn single_reply(reply: &OpReply, opcode: i32, out: &mut JuteWriter) {
     match reply {
         OpReply::Created { path, stat } => {
@@ -173,7 +173,8 @@ mod tests {
     use super::*;
     use crate::command::ErrorCode;
 
-    /// The bytes that ZooKeeper 3.8.0 and 3.9.3 send for create, check, delete where the second fails.
+    /// The reply matches the bytes that ZooKeeper 3.8.0 and 3.9.3 send for a multi with a create, a
+    /// failing check and a delete.
     #[test]
     fn a_failed_multi_tells_what_zookeeper_tells() {
         let failure = MultiFailure { at: 1, ops: 3, error: ErrorCode::NoNode };

@@ -48,7 +48,7 @@ pub mod xid {
     pub const PING: i32 = -2;
     /// An auth packet and its answer.
     pub const AUTH: i32 = -4;
-    /// A setWatches and its answer.
+    /// A setWatches request and its reply.
     pub const SET_WATCHES: i32 = -8;
 }
 
@@ -59,9 +59,9 @@ pub struct ConnectRequest {
     pub last_zxid_seen: i64,
     /// The requested session timeout in milliseconds.
     pub timeout_ms: i32,
-    /// 0 for a new session.
+    /// The session id, or 0 to create a new session.
     pub session: i64,
-    /// Sixteen bytes, for an existing session.
+    /// The 16-byte password of an existing session.
     pub password: Vec<u8>,
     /// Whether the client accepts a read-only server. Old clients omit it.
     pub read_only: Option<bool>,
@@ -81,7 +81,7 @@ impl ConnectRequest {
         })
     }
 
-    /// The packet, with its length.
+    /// Encodes the packet, including its length prefix.
     pub fn encode(&self) -> bytes::Bytes {
         let mut out = JuteWriter::with_capacity(48);
         out.int(0);
@@ -105,7 +105,7 @@ pub struct RequestHeader {
     pub opcode: i32,
 }
 
-/// An operation of a multi, with the opcode that decides what its result looks like.
+/// An operation of a multi, with the opcode that determines the format of its result.
 pub type MultiOp<'a> = (i32, Op<'a>);
 
 /// Watches that a client had on another server.
@@ -175,17 +175,18 @@ pub enum Request<'a> {
         path: &'a str,
     },
     WhoAmI,
-    /// Mode 0 is persistent, 1 persistent and recursive.
+    /// Mode 0 adds a persistent watch, and mode 1 adds a persistent recursive watch.
     AddWatch {
         path: &'a str,
         mode: i32,
     },
-    /// Kind 1 is children, 2 data, 3 any.
+    /// Kind 1 removes child watches, kind 2 removes data watches, and kind 3 removes watches of any
+    /// type.
     RemoveWatches {
         path: &'a str,
         kind: i32,
     },
-    /// Asks whether there is such a watch.
+    /// Checks whether a watch of the given kind exists.
     CheckWatches {
         path: &'a str,
         kind: i32,
@@ -356,7 +357,7 @@ fn create_mode(flags: i32, ttl: Option<i64>) -> Option<CreateMode> {
     })
 }
 
-/// The flags of a kind of znode.
+/// Returns the protocol flags for a create mode.
 pub(crate) fn create_flags(mode: CreateMode) -> i32 {
     match mode {
         CreateMode::Persistent => 0,

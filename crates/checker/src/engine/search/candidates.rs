@@ -7,11 +7,12 @@ use crate::model::Model;
 
 /// The operations that can be linearized next.
 pub(super) struct Candidates {
-    /// Indexes into `done`, with the state they lead to.
+    /// Indexes into `done`, each with the state that the operation leads to.
     pub(super) done: Vec<(u32, StateId)>,
     /// Indexes into `done` of operations that the current state does not allow.
     pub(super) blocked: Vec<u32>,
-    /// Indexes into `open`, with the state they lead to, and how many were used.
+    /// Indexes into `open`, each with the resulting state and the number of operations already used
+    /// from that class.
     pub(super) open: Vec<(u32, StateId, usize)>,
     pub(super) deadline: Moment,
 }
@@ -58,7 +59,8 @@ impl<M: Model> Search<'_, M> {
         found
     }
 
-    /// The state that an unanswered operation leads to, if it has been called and changes the state.
+    /// Returns the state after an unanswered operation, provided that the operation has been called
+    /// and changes the state.
     fn after_open(
         &mut self,
         state: StateId,

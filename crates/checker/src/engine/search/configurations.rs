@@ -1,4 +1,4 @@
-//! Creating, deduplicating and storing configurations and the paths that lead to them.
+//! Creates, deduplicates and stores configurations and the paths that lead to them.
 
 use std::hash::{Hash, Hasher};
 

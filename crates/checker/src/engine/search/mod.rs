@@ -1,8 +1,9 @@
 //! A complete search that works for any model (Wing & Gong 1993, with memoization from Lowe 2017).
 //!
-//! A *configuration* is a set of linearized operations and the resulting state. The search extends it with each
-//! eligible operation: one called before the earliest return of those not yet linearized. It succeeds once all
-//! completed operations are linearized. These rules prune the search without changing the answer:
+//! A *configuration* is a set of linearized operations and the resulting state. The search extends
+//! it with each eligible operation. An operation is eligible if it was called before any of the
+//! remaining operations returned. The search succeeds once all completed operations are linearized.
+//! The following rules prune the search without changing the answer:
 //!
 //! - **Eligible observers go first.** An observer never changes the state, so moving it to the front keeps a valid
 //!   order valid. Reads therefore never cause branching.
@@ -15,8 +16,9 @@
 //!   answered operations but uses fewer unanswered ones. With *k* timeouts, this refinement of Lowe's memoization
 //!   reduces 2^k configurations to a few.
 //!
-//! Sets are stored compactly as a *frontier*, after which nothing is linearized, and *holes*, the operations before it
-//! that are not linearized. There are never more holes than clients.
+//! A set of linearized operations is stored compactly as a *frontier* and a list of *holes*.
+//! Nothing after the frontier is linearized, and everything before it is, except for the holes.
+//! There are never more holes than clients.
 //!
 //! Hash matches are always confirmed by a full comparison.
 
@@ -33,7 +35,7 @@ use crate::history::Moment;
 use crate::limits::Limits;
 use crate::model::Model;
 
-/// A completed operation. These are indexed in call order.
+/// A completed operation. Completed operations are indexed in call order.
 #[derive(Clone, Copy, Debug)]
 struct Done {
     call: Moment,
@@ -54,7 +56,8 @@ struct Open {
 struct Configuration {
     frontier: u32,
     state: StateId,
-    /// The offset of its holes, which are followed by the open classes it used.
+    /// The offset of this configuration's lists: first the holes, then the open classes that it
+    /// used.
     lists: u32,
     holes: u32,
     used: u32,
@@ -102,7 +105,7 @@ pub(crate) struct Search<'h, M: Model> {
     steps: u64,
 }
 
-/// The path that got farthest, which linearizes every operation that returned before `deadline`.
+/// The path that got farthest. It linearizes every operation that returned before `deadline`.
 #[derive(Clone, Copy, Debug)]
 struct Farthest {
     deadline: Moment,
@@ -217,7 +220,7 @@ impl<'h, M: Model> Search<'h, M> {
                 None => self.path.truncate(mark),
             }
         }
-        // Push the operation that returns first last, so that it is tried first.
+        // Push the operations in reverse order of return, so that the earliest one is tried first.
         candidates.done.sort_unstable_by_key(|(i, _)| Reverse(self.done[*i as usize].ret));
         for (i, state) in candidates.done {
             let mark = self.path.len();

@@ -1,4 +1,5 @@
-//! Tests of newcomers that cannot simply copy the state and follow (CR-4).
+//! Tests the cases in which a joining node cannot simply copy the state and start replicating
+//! (CR-4).
 
 use quorate_chain::{Body, ChainRequest, Config, Message, Outlook, Replica};
 use quorate_contracts::{Incarnation, Input, LogIndex, Output, Process};
@@ -60,7 +61,7 @@ fn a_newcomer_gets_entries_that_have_left_memory() {
     assert_eq!(scene.list(newcomer), (1..=6_001).collect::<Vec<_>>());
 }
 
-/// A replica of an empty chain that n1 has founded and n2 is joining, in epoch 3.
+/// Creates a replica of an empty chain in epoch 3. Node n1 founded the chain, and n2 is joining it.
 fn replica(node: NodeId) -> Replica<Front> {
     let life = Incarnation::FOUNDER;
     let members = [(1, Role::Serving), (2, Role::Joining)].map(|(id, role)| Member {

@@ -18,20 +18,22 @@ pub(super) enum Command {
     PushOnce(Key),
     Watch(Key),
     Multi,
-    /// The `SET` inside a transaction. It writes the number of the `EXEC` that follows.
+    /// The `SET` inside a transaction. The value that it writes is the call number of the `EXEC`
+    /// that follows.
     Queued(Key),
-    /// Ends a compare-and-set that expects this value.
+    /// The `EXEC` that completes a compare-and-set, with the expected value.
     Exec(Key, Value),
     Produce,
     Consume,
     Publish,
     Subscribe,
-    /// Depends on time or chance, so only the replicas' digests check it.
+    /// A command that depends on time or randomness. It is checked only by comparing the replicas'
+    /// digests.
     Unpredictable(String),
 }
 
 impl Command {
-    /// Draws a pipeline. A command that needs a follow-up comes last.
+    /// Generates a random pipeline. If a command needs a follow-up, it is the last in the pipeline.
     pub(super) fn draw_pipeline(random: &mut Random) -> Vec<Self> {
         let mut commands: Vec<_> = (0..random.below(4)).map(|_| Self::draw(random)).collect();
         match random.below(6) {

@@ -1,4 +1,5 @@
-//! One client connection: it sends pipelines in arbitrary pieces, and matches replies to calls.
+//! A client connection that sends pipelined commands in arbitrary fragments and matches replies to
+//! calls.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,10 +18,10 @@ pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) node: NodeId,
     pub(super) calls: VecDeque<Call>,
-    /// The second half of a compare-and-set, until it is sent.
+    /// The commands that still have to be sent to complete a compare-and-set.
     pub(super) follow_up: Vec<Command>,
     pub(super) is_broken: bool,
-    /// Messages with this number or a higher one must arrive.
+    /// Once subscribed, the connection must receive every message from this number on.
     pub(super) subscribed_from: Option<i64>,
     pub(super) sent_at: Time,
     pub(super) patience: Duration,
@@ -60,7 +61,8 @@ impl Connection {
         self.calls.push_back(call);
     }
 
-    /// The next bytes to arrive at the server. One piece in three ends at a random byte.
+    /// Takes the next bytes to deliver to the server. One time in three, the data is split at a
+    /// random position.
     pub(super) fn take_piece(&mut self, random: &mut Random) -> Option<Bytes> {
         let length = Some(self.unsent.len()).filter(|length| *length > 0)?;
         let end = 1 + random.below(3 * length as u64) as usize;
@@ -109,7 +111,8 @@ impl Connection {
         }
     }
 
-    /// A read sees this connection's earlier pushes in order, and none of its later ones.
+    /// Checks that a read sees this connection's earlier pushes in order, and none of its later
+    /// ones.
     fn check_order(&self, key: Key, list: &Value) -> Result<(), Failure> {
         let seen: Vec<_> = numbers(list).filter(|it| self.sent_pushes.contains(it)).collect();
         let pushed: Vec<_> =

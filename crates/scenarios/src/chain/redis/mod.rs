@@ -1,8 +1,9 @@
 //! The Redis server under the chain's faults, with RESP clients at every node (CR-8, CR-9).
 //!
-//! Strings, lists and `WATCH` transactions must be linearizable, and a refused command must have no effect. A
-//! connection's commands run in order. Each job reaches one `BLPOP`, and subscribers see one sequence of messages.
-//! Expiry and `SPOP` must leave all replicas with the same digest.
+//! Strings, lists and `WATCH` transactions must be linearizable, and a refused command must have no
+//! effect. A connection's commands run in order. Each job is delivered to a single `BLPOP`, and all
+//! subscribers see the same sequence of messages. Expiry and `SPOP` must leave all replicas with
+//! the same digest.
 
 mod calls;
 mod connection;
@@ -27,9 +28,9 @@ use record::{Call, Record};
 /// The scenario's name.
 pub const NAME: &str = "redis";
 
-/// How long a worker waits for replies. The longest outlasts the server's own timeouts.
+/// The possible reply timeouts of a worker. The longest one exceeds the server's own timeouts.
 const PATIENCE_MS: [u64; 4] = [100, 700, 700, 12_000];
-/// More calls than a pipeline has.
+/// The number of caller ids reserved for each client. It exceeds the length of any pipeline.
 const CALLERS_PER_CLIENT: usize = 10;
 
 /// Runs one seed. With even seeds, writes need two replicas. Failures are not shrunk.
@@ -56,7 +57,8 @@ struct Clients {
 }
 
 impl Clients {
-    /// Once faults have stopped, workers wait forever, so that a hang is noticed.
+    /// Whether the client keeps this connection open. Once faults have stopped, workers never time
+    /// out, so that a hang is detected.
     fn keeps(&self, now: Time, role: Role, connection: &Connection) -> bool {
         let is_late = now.since(connection.sent_at) > connection.patience;
         let gives_up = role == Role::Worker && is_late && !self.is_stopping;
@@ -86,7 +88,7 @@ impl Clients {
         Some(new)
     }
 
-    /// Returns the call to retry.
+    /// Closes a connection and returns the call to retry, if any.
     fn close(&mut self, now: Time, mut connection: Connection) -> Option<Call> {
         self.submit(connection.node, Request::Closed(connection.id));
         let tagged =
@@ -126,7 +128,8 @@ impl Clients {
         Some(connection)
     }
 
-    /// A node gets the requests of one tick together, as from its real driver.
+    /// Queues a request. A node receives each tick's requests as one batch, as it would from the
+    /// real driver.
     fn submit(&mut self, node: NodeId, request: Request) {
         match self.requests.iter_mut().find(|(to, _)| *to == node) {
             Some((_, round)) => round.push(request),

@@ -1,4 +1,4 @@
-//! What all clients have seen, and the checks that compare them.
+//! Records the observations of all clients and checks that they are consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,16 +23,18 @@ pub(super) struct Record {
     pub(super) last_number: i64,
     pub(super) writes: u64,
     pub(super) published: BTreeSet<i64>,
-    /// The message that followed each message.
+    /// Maps each published message to the one that was received after it.
     successors: BTreeMap<i64, i64>,
     produced: BTreeSet<i64>,
     consumed: BTreeSet<i64>,
-    /// Each `BLPOP` whose connection broke may have taken a job.
+    /// The number of `BLPOP` calls that lost their connection. Each of them may have consumed a
+    /// job.
     broken_pops: usize,
 }
 
 impl Record {
-    /// Pipelined calls overlap, so the checker sees each as a client of its own.
+    /// Records the start of a call. Pipelined calls overlap, so the checker treats each one as a
+    /// separate client.
     pub(super) fn begin(&mut self, now: Time, caller: ClientId, command: Command) -> Call {
         self.last_number += 1;
         let (number, at) = (self.last_number, Nanos(now.as_nanos()));
@@ -40,13 +42,13 @@ impl Record {
         Call { command, number, op }
     }
 
-    /// The call may or may not take effect.
+    /// Records that the call's outcome is unknown.
     pub(super) fn abandon(&mut self, now: Time, call: &Call) {
         self.broken_pops += usize::from(call.command == Command::Consume);
         call.op.into_iter().for_each(|op| self.history.unknown(op, Nanos(now.as_nanos())));
     }
 
-    /// The call must never take effect.
+    /// Records that the call was refused and must never take effect.
     pub(super) fn refuse(&mut self, now: Time, call: &Call) {
         call.op.into_iter().for_each(|op| self.history.refused(op, Nanos(now.as_nanos())));
     }
@@ -87,7 +89,8 @@ impl Record {
         Ok(())
     }
 
-    /// All subscribers get the same sequence, without gaps or repeats.
+    /// Checks that all subscribers receive the same sequence of messages, without gaps or
+    /// duplicates.
     pub(super) fn check_message(&mut self, earlier: &[i64], message: i64) -> Result<(), Failure> {
         let Some(last) = earlier.last() else { return Ok(()) };
         if *self.successors.entry(*last).or_insert(message) == message

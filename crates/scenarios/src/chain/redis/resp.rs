@@ -9,7 +9,8 @@ pub(super) fn encode(command: &str) -> String {
     format!("*{}\r\n{}", args.len(), args.concat())
 }
 
-/// Decodes whole replies that have no line breaks in their strings. A status or an error keeps its sign.
+/// Decodes complete replies. Their strings must not contain line breaks. Status and error replies
+/// keep their leading `+` or `-`.
 pub(super) fn decode(bytes: &[u8]) -> Vec<Value> {
     let mut lines = str::from_utf8(bytes).expect("the clients store only text").lines();
     std::iter::from_fn(|| decode_one(&mut lines)).collect()
