@@ -27,7 +27,7 @@ pub(crate) struct WatchRequest {
     pub(crate) path: String,
     /// True for a child watch, false for a data or existence watch.
     pub(crate) children: bool,
-    /// Whether it is also set on a znode that does not exist.
+    /// Whether to set the watch even if the znode does not exist.
     pub(crate) on_absence: bool,
 }
 
@@ -172,7 +172,7 @@ impl Multi {
     }
 }
 
-/// The opcode that creates a znode of this kind; `plain` for those that have no opcode of their own.
+/// Returns the opcode for this create mode, or `plain` if the mode has no opcode of its own.
 pub(crate) fn create_opcode(mode: CreateMode, plain: i32) -> i32 {
     match mode {
         CreateMode::Container => opcode::CREATE_CONTAINER,

@@ -54,8 +54,8 @@ impl Default for Options {
 /// The state of the session.
 pub type SessionState = State;
 
-/// A session with a cluster. Clones share it. It ends with [`Client::close`]; if all clones are dropped it is closed
-/// in the background.
+/// A session with a cluster. Clones share it. Call [`Client::close`] to end it. If all clones are
+/// dropped, it is closed in the background.
 #[derive(Clone, Debug)]
 pub struct Client {
     commands: mpsc::Sender<Command>,

@@ -83,7 +83,7 @@ impl Connection {
         Ok(Self { stream, socket, next_xid: 1, session_timeout, events: Vec::new() })
     }
 
-    /// Data and Stat of a znode; `None` is the protocol's null.
+    /// Returns a znode's data and Stat. The data is `None` if the server sent null.
     pub fn get(&mut self, path: &str, watch: bool) -> Result<(Option<Vec<u8>>, Stat), ClientError> {
         let reply = self.call(opcode::GET_DATA, |out| {
             out.str(path);
@@ -94,7 +94,7 @@ impl Connection {
         Ok((data, input.stat().map_err(malformed)?))
     }
 
-    /// Stat of a znode, or `None` if there is none. The watch is set either way.
+    /// Returns a znode's Stat, or `None` if the znode does not exist. The watch is set either way.
     pub fn exists(&mut self, path: &str, watch: bool) -> Result<Option<Stat>, ClientError> {
         let reply = self.call(opcode::EXISTS, |out| {
             out.str(path);

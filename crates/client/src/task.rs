@@ -326,5 +326,5 @@ impl Link {
     }
 }
 
-/// How long a handle waits for the end of its session; the session itself gives up a little earlier.
+/// How long a handle waits for its session to close. The session's own timeout is slightly shorter.
 pub(crate) const LINGER: Duration = Duration::from_secs(3);

@@ -48,7 +48,7 @@ pub enum EventKind {
     Created,
     /// The znode was deleted.
     Deleted,
-    /// Its data was set.
+    /// The znode's data was set.
     DataChanged,
     /// A child was created or deleted.
     ChildrenChanged,

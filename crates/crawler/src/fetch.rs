@@ -1,4 +1,4 @@
-//! Fetches one URL, within limits of address, size and time.
+//! Fetches one URL, with address checks, a size limit and a timeout.
 
 use std::future::poll_fn;
 use std::io;
@@ -34,21 +34,22 @@ pub(crate) struct Response {
     pub(crate) status: StatusCode,
     pub(crate) redirect: Option<Url>,
     pub(crate) retry_after: Option<Duration>,
-    /// In lower case.
+    /// The content type, in lower case.
     pub(crate) content_type: String,
     pub(crate) body: String,
-    /// The body is longer than the limit, and has been cut there.
+    /// Whether the body was truncated at the size limit.
     pub(crate) is_cut: bool,
 }
 
 impl Response {
-    /// Whether the server could not answer at the moment.
+    /// Whether the server is temporarily unavailable.
     pub(crate) fn is_unavailable(&self) -> bool {
         self.status.is_server_error() || self.status == StatusCode::TOO_MANY_REQUESTS
     }
 }
 
-/// Sends a GET request. A private address that the scope does not allow gives `PermissionDenied`.
+/// Sends a GET request. Fails with `PermissionDenied` if the address is private and the scope does
+/// not allow it.
 pub(crate) async fn fetch(scope: &Scope, url: &Url, bytes_max: usize) -> io::Result<Response> {
     let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
         .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
@@ -65,7 +66,7 @@ pub(crate) async fn fetch(scope: &Scope, url: &Url, bytes_max: usize) -> io::Res
     timeout(REQUEST_TIMEOUT, exchange).await?.map_err(io::Error::other)
 }
 
-/// Dials the address that was checked, so that a second name lookup cannot lead elsewhere.
+/// Dials the address that was checked, so that a second name lookup cannot return a different one.
 async fn connect(scope: &Scope, url: &Url) -> io::Result<Stream> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let tls = (url.scheme() == "https")

@@ -8,7 +8,8 @@
 //! | `claims/DEPTH-NUMBER` | ephemeral: a worker is visiting it |
 //! | `hosts/HASH` | when the host may get its next request |
 //!
-//! A worker loses a claim only with its session, and can then change nothing here. Every request is safe to repeat.
+//! A worker loses a claim only when its session ends, and after that it cannot change this state.
+//! Every request is idempotent.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -26,7 +27,7 @@ const CRAWLS: &str = "/crawls";
 pub struct RecordId {
     /// The writer's random id.
     pub writer: u64,
-    /// Counts the writer's records from 1.
+    /// The record's sequence number. Each writer starts at 1.
     pub sequence: u64,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct Place {
 /// A URL in the queue.
 pub(crate) struct Visit {
     pub(crate) url: Url,
-    /// How many redirects in a row led to it.
+    /// The number of consecutive redirects that led to this URL.
     pub(crate) redirects: u8,
     /// The id under which a worker has begun to store the page.
     pub(crate) record: Option<RecordId>,
@@ -115,8 +116,9 @@ impl Frontier {
         Ok(stat.num_children.cast_unsigned())
     }
 
-    /// The unclaimed places of the least depth, or `None` if the crawl is finished. One depth is finished before the
-    /// next begins, so that the depth of a page does not depend on timing.
+    /// Returns the unclaimed queue entries at the lowest depth, or `None` if the crawl is finished.
+    /// One depth is finished before the next begins, so that the depth of a page does not depend on
+    /// timing.
     pub(crate) async fn unclaimed(&self) -> Result<Option<Vec<Place>>, Failure> {
         let (queue, claims) = (self.places("queue").await?, self.places("claims").await?);
         Ok(queue.first().map(|first| {
@@ -133,12 +135,12 @@ impl Frontier {
         Ok(names.iter().filter_map(place).collect())
     }
 
-    /// Claims a place. Returns `None` if another worker has claimed or finished it.
+    /// Claims a queue entry. Returns `None` if another worker has claimed or finished it.
     pub(crate) async fn claim(&self, place: Place) -> Result<Option<Visit>, Failure> {
         let (queued, claim) = (self.path("queue", place), self.path("claims", place));
         let multi =
             || Multi::new().check(&queued, -1).create(&claim, &self.worker, Ephemeral, Acl::open());
-        // If a reply was lost, the claim that is in the way may be this worker's own.
+        // If a reply was lost, the conflicting claim may be this worker's own.
         if !self.commit(multi).await?
             && self.read(&claim).await?.is_none_or(|(owner, _)| owner != self.worker)
         {
@@ -159,7 +161,7 @@ impl Frontier {
         self.commit(|| Multi::new().delete(&queued, -1).delete(&claim, -1)).await.map(drop)
     }
 
-    /// Reserves the next time for a request to this host, and sleeps until then.
+    /// Reserves the host's next request slot, and sleeps until it is due.
     pub(crate) async fn wait_for_turn(
         &self,
         host: &str,
@@ -192,7 +194,8 @@ impl Frontier {
         }
     }
 
-    /// Runs a transaction. Returns false if another one came first, which may have been an earlier try.
+    /// Runs a transaction. Returns false on a conflict, which may be with an earlier attempt at the
+    /// same transaction.
     async fn commit(&self, multi: impl Fn() -> Multi) -> Result<bool, Failure> {
         let Err(refused) = repeat(|| self.client.multi(multi())).await? else { return Ok(true) };
         let failure = Failure::Refused(Refusal::Answered(refused.error));

@@ -9,11 +9,11 @@ use url::Url;
 use crate::AGENT;
 use crate::scope::canonical;
 
-/// Tags that can stand inside a word. All others separate words.
+/// Tags that can appear inside a word. All others separate words.
 const INLINE: [&str; 11] =
     ["a", "b", "code", "em", "i", "mark", "small", "span", "strong", "u", "wbr"];
 
-/// What a reader sees of a page. The title and the text have no tabs or line breaks.
+/// The visible content of a page. The title and the text have no tabs or line breaks.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     pub(crate) title: String,
@@ -114,7 +114,8 @@ fn on_one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Decodes a body by its byte order mark, its content type or its meta tag, in this order.
+/// Decodes a body. The encoding comes from the byte order mark, the content type or the meta tag,
+/// in that order of priority.
 pub(crate) fn decode(content_type: &str, body: &[u8]) -> String {
     let declared = |text: &str| {
         let label = text.split_once("charset=")?.1.trim_start_matches(['"', '\'']);

@@ -12,13 +12,13 @@ const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The rules of one site that apply to this crawler.
 #[derive(Debug, Default)]
 pub(crate) struct Robots {
-    /// Each pattern, and whether it allows.
+    /// Each pattern, with `true` for `Allow` and `false` for `Disallow`.
     rules: Vec<(String, bool)>,
     pub(crate) delay: Duration,
 }
 
 impl Robots {
-    /// Takes the groups that name this crawler or, if there are none, the groups for all crawlers.
+    /// Parses the groups that name this crawler or, if there are none, the groups for all crawlers.
     pub(crate) fn parse(text: &str) -> Self {
         Self::for_agent(text, AGENT).or_else(|| Self::for_agent(text, "*")).unwrap_or_default()
     }
@@ -51,7 +51,7 @@ impl Robots {
         }
     }
 
-    /// The longest pattern that matches decides. In a tie, `Allow` wins.
+    /// Whether the URL may be fetched. The longest matching pattern wins, and `Allow` wins a tie.
     pub(crate) fn allows(&self, url: &Url) -> bool {
         let path = normalize_escapes(&url[Position::BeforePath..Position::AfterQuery]);
         let matching = self.rules.iter().filter(|(pattern, _)| matches(pattern, &path));

@@ -19,7 +19,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The host and port of this URL, and nothing else.
+    /// Creates a scope that covers only this URL's host and port.
     pub fn of(start: Url) -> Self {
         Self { start: canonical(start), hosts: Vec::new(), any_host: false }
     }
@@ -33,7 +33,7 @@ impl Scope {
             && (self.any_host || self.was_given(url))
     }
 
-    /// Whether the URL may be fetched from this address, which its host has resolved to.
+    /// Whether the URL may be fetched, given that its host resolved to `address`.
     pub(crate) fn allows(&self, url: &Url, address: IpAddr) -> bool {
         self.was_given(url) || is_public(address)
     }
@@ -45,7 +45,7 @@ impl Scope {
     }
 }
 
-/// The one spelling under which a URL is queued.
+/// Returns the canonical form of a URL, which is used in the queue.
 pub(crate) fn canonical(mut url: Url) -> Url {
     url.set_fragment(None);
     if url.path().contains('%') {
@@ -96,7 +96,7 @@ fn is_public_v6(address: Ipv6Addr) -> bool {
     match address.segments() {
         // NAT64 leads to the IPv4 address in the last four bytes.
         [0x64, 0xff9b, 0, 0, 0, 0, ..] => is_public_v4(Ipv4Addr::from(address.to_bits() as u32)),
-        // Tunnels to IPv4 addresses, and documentation.
+        // IPv4 tunnels and the range reserved for documentation.
         [0x2001, ..0x200 | 0xdb8, ..] | [0x2002, ..] => false,
         [first, ..] => (0x2000..0x3fff).contains(&first),
     }

@@ -1,28 +1,28 @@
-//! What to crawl, and within which limits.
+//! The scope and limits of a crawl.
 
 use std::time::Duration;
 
 use crate::Scope;
 
-/// The settings of a crawl. All its workers must have the same.
+/// The settings of a crawl. They must be identical for all workers.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Where the crawl starts and where it may go.
     pub scope: Scope,
-    /// The most links to follow from the start page. Redirects do not count.
+    /// The maximum number of links to follow from the start page. Redirects do not count.
     pub depth_max: u16,
-    /// The most URLs to visit.
+    /// The maximum number of URLs to visit.
     pub urls_max: u32,
     /// Larger pages are skipped.
     pub page_bytes_max: usize,
-    /// The least time between two requests to one host, over all workers.
+    /// The minimum interval between two requests to one host, across all workers.
     pub interval: Duration,
     /// Whether to store each page's title and text instead of its source.
     pub stores_text: bool,
 }
 
 impl Settings {
-    /// The settings that decide the result, as a command line.
+    /// Formats the settings that affect the result as a command line.
     pub(crate) fn describe(&self) -> String {
         let Self { scope, depth_max, urls_max, page_bytes_max, .. } = self;
         let hosts: String = scope.hosts.iter().map(|host| format!(" --host {host}")).collect();

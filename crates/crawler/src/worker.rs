@@ -44,7 +44,7 @@ pub trait Output: Send + Sync {
 pub enum Outcome {
     /// The page is in the output.
     Stored,
-    /// The URL leads to another one, which has been queued.
+    /// The URL redirects to another one, which has been queued.
     Redirected,
     /// A rule or a limit excludes the page, for this reason.
     Skipped(String),
@@ -52,7 +52,7 @@ pub enum Outcome {
     Failed(String),
 }
 
-/// Why a process has left a crawl. Other processes go on, and it can join again.
+/// Why a process has left a crawl. The other processes continue, and this one can rejoin.
 #[derive(Debug, Error)]
 pub enum CrawlError {
     /// No coordination server answers.
@@ -64,22 +64,24 @@ pub enum CrawlError {
     /// A page cannot be stored.
     #[error(transparent)]
     Output(#[from] io::Error),
-    /// The crawl exists with these other settings.
+    /// The crawl already exists with different settings, which are given here.
     #[error("the crawl into this file was started as: {0}")]
     OtherSettings(String),
 }
 
 /// One process's part in a crawl.
 pub struct Crawl {
-    /// Processes with the same name share the work. It must be a valid name for a znode.
+    /// The crawl's name, which must be a valid znode name. Processes that use the same name share
+    /// the work.
     pub name: String,
     /// What to crawl.
     pub settings: Settings,
     /// The coordination servers.
     pub servers: Vec<String>,
-    /// How to connect to them. A dead worker's claim ends after the session timeout.
+    /// The client settings for the coordination servers. A dead worker's claim expires after the
+    /// session timeout.
     pub options: Options,
-    /// Where pages go.
+    /// The destination for fetched pages.
     pub output: Arc<dyn Output>,
 }
 
@@ -107,7 +109,7 @@ type Rules = io::Result<Robots>;
 
 struct Shared {
     crawl: Crawl,
-    /// By the URL of `robots.txt`.
+    /// Each site's rules, keyed by the URL of its `robots.txt`.
     robots: RefCell<BTreeMap<Url, Rc<OnceCell<Rules>>>>,
     /// URLs that are known to have been queued. Most links lead to one of them.
     queued: RefCell<BTreeSet<Url>>,
@@ -121,7 +123,7 @@ async fn work(shared: Rc<Shared>) -> Result<(), CrawlError> {
         let frontier = Frontier::new(client.clone(), name, writer);
         let last_record = RecordId { writer, sequence: 0 };
         let ended = Worker { shared: &shared, settings, frontier, last_record }.run().await;
-        // A session that cannot be closed expires.
+        // If closing fails, the session will expire instead.
         let _ = client.close().await;
         if !matches!(
             ended,
@@ -155,7 +157,8 @@ impl Worker<'_> {
                 sleep(POLL).await;
                 continue;
             };
-            // Workers start at random places and go on until they meet, so they seldom list the queue.
+            // Each worker starts at a random entry and continues until a claim fails, so it rarely
+            // needs to list the queue.
             for &place in &places[from..] {
                 let Some(mut visit) = self.frontier.claim(place).await? else { break };
                 let outcome = self.visit(place, &mut visit).await?;
@@ -196,7 +199,8 @@ impl Worker<'_> {
         Ok(Outcome::Stored)
     }
 
-    /// Saves the record's id before the append. A worker that takes over uses the same id, so one append counts.
+    /// Saves the record's id before the append. A worker that takes over uses the same id, so only
+    /// one append takes effect.
     async fn store(
         &mut self,
         place: Place,
@@ -230,7 +234,8 @@ impl Worker<'_> {
         let is_new =
             |url: &Url| self.settings.scope.contains(url) && !queued.borrow().contains(url);
         for url in links.into_iter().filter(is_new) {
-            // Concurrent workers can pass the limit by one URL each. `visit` skips those.
+            // Concurrent workers can exceed the limit by one URL each. `visit` skips the extra
+            // URLs.
             if self.frontier.seen().await? >= self.settings.urls_max {
                 break;
             }

@@ -15,14 +15,14 @@ pub trait Codec: Sized {
     /// Reads one value.
     fn get(input: &mut WireReader<'_>) -> Result<Self, Malformed>;
 
-    /// Encodes the value alone.
+    /// Encodes the value into a new buffer.
     fn encoded(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.put(&mut out);
         out
     }
 
-    /// Decodes a value that fills `bytes`.
+    /// Decodes a value that must span all of `bytes`.
     fn parse(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut input = WireReader::from_slice(bytes);
         let value = Self::get(&mut input)?;
@@ -30,7 +30,8 @@ pub trait Codec: Sized {
     }
 }
 
-/// Implements [`Codec`] from a list of fields, or of tags and variants. The list is the format.
+/// Implements [`Codec`] from a list of fields, or of tags and variants. The list defines the
+/// format.
 #[macro_export]
 macro_rules! codec {
     (struct $name:ident { $($field:tt),* $(,)? }) => {
@@ -165,7 +166,7 @@ impl<A: Codec, B: Codec> Codec for (A, B) {
     }
 }
 
-/// The vector grows as items are decoded, so a false length takes no memory.
+/// The vector grows as items are decoded, so a bogus length cannot cause a large allocation.
 impl<T: Codec> Codec for Vec<T> {
     fn put(&self, out: &mut Vec<u8>) {
         put_number(self.len() as u64, out);

@@ -13,10 +13,10 @@ use crate::registry::Action;
 
 /// The version of these messages. A node passes it on the command line.
 pub const CONTROL_VERSION: u32 = 1;
-/// The largest packet.
+/// The maximum packet size.
 pub const CONTROL_BYTES_MAX: usize = 96 << 10;
 
-/// From a node to a process.
+/// A message from a node to a process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Order {
     /// The guest's record and the cluster's members. This is the first order, and it is repeated after each change.
@@ -30,9 +30,9 @@ codec!(enum Order { 1 => Update(record, nodes), 2 => Link(peer) });
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Peer {
-    /// The replica on this node, in answer to [`Report::Dial`].
+    /// The replica on the given node, connected in response to [`Report::Dial`].
     Dialled(NodeId),
-    /// A process of this member.
+    /// A process on the given member.
     Member(NodeId),
     /// An edge outside the cluster. It has no more rights than a client.
     Remote,
@@ -40,12 +40,12 @@ pub enum Peer {
 
 codec!(enum Peer { 1 => Dialled(node), 2 => Member(node), 3 => Remote });
 
-/// From a process to its node.
+/// A message from a process to its node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Report {
-    /// Asks for a connection to the guest's replica on a node. A failure is not answered.
+    /// Asks for a connection to the guest's replica on a node. There is no reply if dialling fails.
     Dial(NodeId),
-    /// Asks for a change to the record. It may be lost.
+    /// Asks for a change to the record. The proposal may be lost.
     Propose(Action),
     /// The replica's statistics.
     Figures(Figures),
@@ -64,13 +64,13 @@ codec!(enum Report { 1 => Dial(node), 2 => Propose(action), 3 => Figures(figures
 pub struct Figures {
     /// `compiling`, `spare`, `joining`, `backup` or `primary`.
     pub role: String,
-    /// The turns that the guest has run.
+    /// The number of turns that the guest has run.
     pub turns: u64,
-    /// Its open connections.
+    /// The number of connections that the guest has open.
     pub connections: u64,
     /// How far the backup's execution is behind.
     pub lag_us: u64,
-    /// Output that waits for the backup's acknowledgement.
+    /// The size of the output that is waiting for the backup's acknowledgement.
     pub gate_bytes: u64,
     /// The size of the entries that this process has sent to backups.
     pub log_bytes: u64,
@@ -80,7 +80,7 @@ pub struct Figures {
 
 codec!(struct Figures { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
 
-/// The first bytes on a connection to a node, which say what it is for.
+/// The first bytes on a connection to a node, which state the connection's purpose.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Greeting {
     /// A link to the replica of the guest with this name.
@@ -94,7 +94,7 @@ codec!(enum Greeting { 1 => Replica(name), 2 => Module(hash) });
 impl Greeting {
     /// The size is fixed, so that the node reads nothing that is meant for the replica.
     pub const BYTES: usize = NAME_BYTES_MAX + 16;
-    /// Ends with the version of the protocol between replicas and edges.
+    /// The last byte is the version of the protocol between replicas and edges.
     const MAGIC: &[u8] = b"QRTG\x01";
 
     /// The bytes to send.

@@ -1,10 +1,11 @@
-//! What a node knows about fault-tolerant guests. The guests themselves run in `quorate-guest` (see `guest/`).
+//! The node's side of fault-tolerant guests. The guests themselves run in `quorate-guest` (see
+//! `guest/`).
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `record` | a guest's settings, and the view that names its primary and backup |
 //! | `registry` | the replicated state machine, which arbitrates between replicas |
-//! | `registrar` | the service in front of it |
+//! | `registrar` | the service in front of the registry |
 //! | `control` | messages between a node and a guest's processes |
 //! | `codec` | the encoding of all these, and of the replicas' protocol |
 

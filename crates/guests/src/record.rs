@@ -6,9 +6,9 @@ use quorate_views::{Epoch, Member, View};
 use crate::codec;
 use crate::codec::Codec;
 
-/// The largest module.
+/// The maximum size of a module.
 pub const MODULE_BYTES_MAX: usize = 64 << 20;
-/// The reason in the record of a guest that has ended without an error.
+/// The reason that is recorded when a guest exits successfully.
 pub const EXITED_WELL: &str = "it exited with code 0";
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 const SPEC_BYTES_MAX: usize = 16 << 10;
@@ -16,21 +16,21 @@ const SPEC_BYTES_MAX: usize = 16 << 10;
 /// The settings that `quorate guest run` gives a guest.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Spec {
-    /// Chosen at random by the client, which makes retries harmless.
+    /// A random id chosen by the client. It makes retries idempotent.
     pub id: u64,
     /// The SHA-256 of the module.
     pub module: [u8; 32],
-    /// The port on which nodes accept its clients.
+    /// The port on which nodes accept the guest's clients.
     pub port: u16,
-    /// The limit of its memory.
+    /// The guest's memory limit.
     pub memory_mib: u64,
-    /// The most CPU time that it may use without waiting for input.
+    /// The maximum CPU time that the guest may use without waiting for input.
     pub cpu_seconds: u64,
-    /// Its arguments, without the program's name.
+    /// The guest's arguments, without the program's name.
     pub arguments: Vec<String>,
-    /// Its environment, as `NAME=value`.
+    /// The guest's environment, as `NAME=value`.
     pub environment: Vec<String>,
-    /// The addresses of the one server that it may connect to.
+    /// The addresses of the only server that the guest may connect to.
     pub upstream: Vec<String>,
     /// Whether replicas write recordings.
     pub is_recorded: bool,
@@ -39,7 +39,7 @@ pub struct Spec {
 codec!(struct Spec { id, module, port, memory_mib, cpu_seconds, arguments, environment, upstream, is_recorded });
 
 impl Spec {
-    /// Says what is wrong with the settings, if anything.
+    /// Validates the settings.
     pub fn check(&self) -> Result<(), &'static str> {
         let has_port = |address: &String| {
             address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
@@ -65,18 +65,18 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
     is_valid.then_some(()).ok_or(rule)
 }
 
-/// The replicated facts about one guest.
+/// The replicated metadata of one guest.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Record {
-    /// Its settings.
+    /// The guest's settings.
     pub spec: Spec,
     /// The primary, then the backup. A member's `life` identifies one process, because replicas live in memory.
     pub view: View,
-    /// The epoch in which the guest last started from its beginning.
+    /// The epoch in which the guest last started from scratch.
     pub run: Epoch,
-    /// How often a backup has taken over.
+    /// The number of times a backup has taken over.
     pub failovers: u64,
-    /// How often all replicas were lost.
+    /// The number of times all replicas were lost.
     pub restarts: u64,
     /// The node that an operator wants to be the primary.
     pub target: Option<NodeId>,
@@ -87,12 +87,12 @@ pub struct Record {
 codec!(struct Record { spec, view, run, failovers, restarts, target, ended });
 
 impl Record {
-    /// The replica whose output counts.
+    /// The replica that produces the output for clients.
     pub fn primary(&self) -> Option<Member> {
         self.view.members.first().copied()
     }
 
-    /// The replica that holds the log of all released output.
+    /// The replica that holds the log entries for all released output.
     pub fn backup(&self) -> Option<Member> {
         self.view.members.get(1).copied()
     }

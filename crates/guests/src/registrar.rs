@@ -12,7 +12,7 @@ use crate::registry::{Command, Registry, Rejection};
 /// A command to propose once. If no outcome follows, it may or may not take effect.
 pub type Request = (RequestId, Command);
 
-/// What the service tells its node.
+/// A notification from the service to its node.
 #[derive(Debug)]
 pub enum Notice {
     /// All guests, after a change.
@@ -21,7 +21,7 @@ pub enum Notice {
     Outcome(RequestId, Result<(), Rejection>),
 }
 
-/// The service of this node.
+/// This node's registry service.
 #[derive(Debug)]
 pub struct Registrar(pub NodeId);
 

@@ -22,7 +22,7 @@ const SNAPSHOT_VERSION: u8 = 1;
 pub struct Command {
     /// The guest's name.
     pub name: String,
-    /// What happens to it.
+    /// The change to apply to the guest.
     pub action: Action,
 }
 
@@ -33,7 +33,7 @@ codec!(struct Command { name, action });
 pub enum Action {
     /// Adds the guest, or replaces one that has ended.
     Create(Spec),
-    /// Stops and forgets the guest.
+    /// Stops the guest and deletes its record.
     Remove,
     /// Asks the primary to move to a node, or withdraws that request.
     Move(Option<NodeId>),

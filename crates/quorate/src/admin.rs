@@ -34,7 +34,7 @@ const KEY: &str = "QUORATE_ADMIN_KEY";
 const NAME: &str = "QUORATE_ADMIN_NAME";
 const TOKEN_FILE: &str = "QUORATE_ADMIN_TOKEN_FILE";
 
-/// The part of `--help` about these variables.
+/// The `--help` section about the environment variables.
 pub(crate) const HELP: &str = "Environment variables for TLS and authentication on the admin port:
   QUORATE_ADMIN_CA            CA certificate used to verify the nodes (enables TLS)
   QUORATE_ADMIN_TOKEN_FILE    file containing an access token (see `quorate token`)

@@ -64,7 +64,7 @@ pub(crate) struct Restore {
     json: bool,
 }
 
-/// A node takes its snapshot before it sends anything.
+/// The timeout is long because a node takes its snapshot before it sends anything.
 const PATIENCE: Duration = Duration::from_secs(620);
 
 impl Backup {
@@ -120,10 +120,10 @@ fn reason(text: &str) -> String {
     error.unwrap_or(text).to_string()
 }
 
-/// What a backup holds.
+/// The contents of a backup.
 pub(crate) struct Contents {
     tree: Tree,
-    /// `None` in files of builds that left the keys out.
+    /// `None` if the backup was written by an older build that did not save keys.
     store: Option<Store>,
     /// `None` if no Redis client has used the cluster.
     pub(crate) redis: Option<quorate_redis::Store>,
@@ -206,7 +206,7 @@ fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
     }
 }
 
-/// Restores a state and reads on to the end of its snapshot, which proves that it is complete.
+/// Restores a state and reads to the end of its snapshot, to verify that the snapshot is complete.
 fn whole<S: StateMachine>(mut content: impl Read) -> io::Result<S> {
     let state = S::restore(&mut content).map_err(io::Error::other)?;
     io::copy(&mut content, &mut io::sink())?;

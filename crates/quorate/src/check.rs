@@ -64,7 +64,7 @@ pub(crate) struct Check {
     json: bool,
 }
 
-/// What `--promise` asks for.
+/// A guarantee selected with `--promise`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Required {
     Linearizable,
@@ -310,7 +310,7 @@ fn in_words(broken: &Broken) -> String {
     format!("{}{key}: {}", broken.kind, broken.why)
 }
 
-/// A verdict with what is needed to print it.
+/// A verdict and the context needed to print it.
 struct Report<'r, M: Spoken> {
     file: &'r Path,
     name: &'r str,
@@ -405,7 +405,7 @@ pub(crate) fn breach_lines<M: Model>(
     lines
 }
 
-/// More operations do not fit on a terminal.
+/// A diagram with more operations would not fit on a terminal.
 const OPERATIONS_DRAWN: usize = 12;
 
 fn of_key(part: &Part) -> String {

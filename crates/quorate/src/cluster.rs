@@ -21,7 +21,7 @@ pub(crate) const DEFAULT_DIRECTORY: &str = "quorate-data";
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClusterFile {
     pub(crate) nodes: Vec<NodeEntry>,
-    /// The process of `quorate up`, while it runs.
+    /// The pid of `quorate up`, while it runs.
     #[serde(default)]
     pub(crate) up_pid: Option<u32>,
 }

@@ -44,7 +44,7 @@ pub(crate) struct Crawl {
     #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = value_parser!(u32).range(1..=PAGES_MAX))]
     pages: u32,
 
-    /// Skip larger pages
+    /// Skip pages larger than this
     #[arg(long, default_value_t = PAGE_BYTES_MAX, value_name = "BYTES", value_parser = value_parser!(u32).range(1..=PAGE_BYTES_MAX.into()))]
     page_bytes: u32,
 
@@ -52,7 +52,7 @@ pub(crate) struct Crawl {
     #[arg(long = "rate", default_value = "5", value_name = "N", value_parser = interval)]
     interval: Duration,
 
-    /// Requests at a time in this process
+    /// Number of concurrent requests in this process
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = value_parser!(u8).range(1..=50))]
     workers: u8,
 

@@ -70,7 +70,7 @@ fn the_summary_names_every_page() {
     }
 }
 
-/// `docs/wire.md` lists the messages as the code numbers them.
+/// `docs/wire.md` lists every message with the same number as the code.
 #[test]
 fn every_raft_message_is_documented() {
     let code = std::fs::read_to_string(root().join("crates/raft/src/wire.rs")).unwrap();

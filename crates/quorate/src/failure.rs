@@ -14,12 +14,12 @@ pub(crate) const EXIT_CODES: &str = "Exit codes:
   74  a file is damaged, or cannot be read or written
   78  invalid configuration";
 
-/// The result of a command that ran to its end.
+/// The result of a command that ran to completion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Done {
-    /// Yes, or done.
+    /// The command succeeded, or the answer is yes.
     Yes,
-    /// No: unhealthy, a property violated.
+    /// The answer is no, for example because the cluster is unhealthy or a property was violated.
     No,
     /// A limit was reached before the answer was known.
     Undecided,

@@ -81,7 +81,7 @@ impl Inspected {
     }
 }
 
-/// The Raft groups' log comes first.
+/// Reads all logs in a directory, starting with the Raft log.
 fn read(dir: &Path) -> Result<Vec<Inspected>, Failure> {
     let what = format!("inspect {}", dir.display());
     let node = DataDir::identity_of(dir).map_err(|error| explain(dir, &what, error))?;
@@ -186,7 +186,7 @@ fn as_text(log: &Inspected) -> String {
     lines.join("\n")
 }
 
-/// What would happen at the next start, and what to do.
+/// Describes what would happen at the next start, and what the operator should do.
 fn describe_start(start: &Start) -> String {
     match start {
         Start::Whole => "nothing is lost: the damaged data has been replaced since, or exists elsewhere in the log; the node can start".to_string(),

@@ -226,7 +226,7 @@ where
         .with_env_filter(filter)
         .with_writer(to)
         .with_target(false)
-        // Reporting a failed write panics if stderr is on the same full disk.
+        // Reporting a failed log write would panic if stderr were on the same full disk.
         .log_internal_errors(false)
         .with_ansi(terminal::shows_colours(&to()));
     match format {

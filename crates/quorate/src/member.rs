@@ -81,7 +81,7 @@ impl Act {
         Ok(Done::Yes)
     }
 
-    /// Completes "cannot ...".
+    /// The words that follow "cannot" in an error message.
     fn what(&self) -> String {
         match self {
             Self::List => "list the members".to_string(),
@@ -134,7 +134,8 @@ impl Act {
     }
 }
 
-/// The API requires a scheme. It has no effect: the members' configuration decides about TLS.
+/// The API requires a URL scheme. The scheme is ignored, because TLS depends on the members'
+/// configuration.
 fn url(address: &str) -> String {
     if address.contains("://") { address.to_string() } else { format!("http://{address}") }
 }

@@ -1,4 +1,4 @@
-//! `quorate node`: single nodes of a local cluster.
+//! `quorate node`: manages individual nodes of a local cluster.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_admin, ask_status, is_a
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::up::{NotStarted, did_not_start, start};
 
-/// Work on single nodes of a cluster that `quorate up` made
+/// Manage individual nodes of a cluster created by `quorate up`
 #[derive(Subcommand)]
 pub(crate) enum Node {
     /// Restart a stopped node in the background and wait until it is ready
@@ -122,7 +122,7 @@ impl Start {
         }
         entry.pid = pid;
         tell(&format!("node {} serves {}, as process {pid}", self.id, entry.zookeeper));
-        // Another node may have been started meanwhile: only this entry is replaced.
+        // Another node may have been started in the meantime, so replace only this entry.
         let mut newest = ClusterFile::read(&directory)?;
         newest.nodes.iter_mut().filter(|node| node.id == self.id).for_each(|node| node.pid = pid);
         newest.write(&directory)?;

@@ -1,4 +1,4 @@
-//! A small client of Redis' protocol (RESP2), for `bench`, `verify` and `import`.
+//! A small client for Redis' protocol (RESP2), for `bench`, `verify` and `import`.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read};
@@ -23,7 +23,8 @@ pub(crate) enum Token<'a> {
     Array(usize),
 }
 
-/// The values of a reply in order, with arrays flattened; or its first error.
+/// The values of a reply in order, with arrays flattened. If the reply contains errors, this holds
+/// the first one.
 pub(crate) type Reply = Result<Vec<Option<String>>, String>;
 
 pub(crate) fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
@@ -82,8 +83,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends requests until some input arrives. It reads while it writes, so backpressure cannot cause a deadlock.
-    /// Cancelling it loses nothing.
+    /// Sends requests until some input arrives. It reads while it writes, so backpressure cannot
+    /// cause a deadlock. This method is cancel-safe.
     pub(crate) async fn exchange(&mut self) -> io::Result<()> {
         self.input.advance(std::mem::take(&mut self.parsed));
         self.input.reserve(READ_BYTES);

@@ -135,8 +135,8 @@ pub(crate) fn read_config(path: &Path) -> Result<ServeConfig, Failure> {
     })
 }
 
-/// Has the kernel kill this process when its parent dies, even by SIGKILL. If `parent` is not the actual parent, as
-/// after `quorate node start`, `stop` polls for it instead.
+/// Asks the kernel to kill this process when its parent dies, even by SIGKILL. If `parent` is not
+/// the actual parent, as after `quorate node start`, `stop` polls for it instead.
 fn end_with(parent: u32) {
     if rustix::process::getppid()
         .is_none_or(|pid| pid.as_raw_nonzero().get().unsigned_abs() != parent)

@@ -61,7 +61,7 @@ fn write_pages(directory: &Path) -> io::Result<usize> {
     write_page(directory, &command, "quorate")
 }
 
-/// Writes the pages of a command and its subcommands, named as git does it: `quorate-log`.
+/// Writes the pages of a command and its subcommands, with git-style names such as `quorate-log`.
 fn write_page(directory: &Path, command: &Command, name: &str) -> io::Result<usize> {
     let page = clap_mangen::Man::new(command.clone().display_name(name.to_string()));
     page.render(&mut File::create(directory.join(format!("{name}.1")))?)?;

@@ -1,4 +1,4 @@
-//! `quorate sim`: scenarios in the simulator.
+//! `quorate sim`: runs scenarios in the simulator.
 
 mod campaign;
 mod catalogue;

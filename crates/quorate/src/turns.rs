@@ -1,4 +1,5 @@
-//! `quorate zk lock` and `quorate zk elect`: a command that runs while a lock is held, or while this client leads.
+//! `quorate zk lock` and `quorate zk elect`: run a command while this client holds a lock or is the
+//! leader.
 
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
@@ -49,7 +50,7 @@ pub(crate) struct Elect {
     command: Vec<String>,
 }
 
-/// How long a command may take to end once its lock is lost, before it is killed.
+/// After the lock is lost, the command has this long to exit before it is killed.
 const GRACE: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
@@ -157,7 +158,7 @@ impl Running {
     /// Starts a command with these variables in its environment.
     ///
     /// # Panics
-    /// If it is empty.
+    /// Panics if `command` is empty.
     pub(crate) fn start(command: &[String], variables: &[(&str, &str)]) -> Result<Self, Failure> {
         let (program, arguments) = command.split_first().expect("the command is missing");
         let child = Command::new(program).args(arguments).envs(variables.iter().copied()).spawn();

@@ -46,7 +46,8 @@ pub(crate) struct Up {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     nodes: u16,
 
-    /// Add this to every port. Without it, ports that are in use move to free ones; with it, those of ZooKeeper, etcd, members and admins stay
+    /// Add this offset to every port. By default, ports that are in use are replaced by free ones.
+    /// With an offset, the ZooKeeper, etcd, member and admin ports are fixed
     #[arg(long, value_name = "K")]
     port_offset: Option<u16>,
 
@@ -258,8 +259,8 @@ fn lock(directory: &Path) -> Result<File, Failure> {
     })
 }
 
-/// Starts a node's process, which logs to a file in its data directory. It exits with the process `lives_for`: by
-/// default this one, and none if that is 0.
+/// Starts a node's process, which logs to a file in its data directory. The node exits when the
+/// process `lives_for` does, which defaults to the current process. A value of 0 disables this.
 pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result<Child, Failure> {
     let what = format!("start node {id}");
     let failed = |error: io::Error| {
@@ -286,7 +287,7 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
         .stdin(Stdio::null())
         .stdout(log.try_clone().map_err(failed)?)
         .stderr(log);
-    // A node that `up` did not start outlives the shell that did.
+    // A node started outside `up` outlives the shell that started it.
     match lives_for {
         Some(0) => {}
         _ => {
@@ -376,7 +377,7 @@ impl Children {
     }
 }
 
-/// Stops the nodes however `up` exits, and kills those that take too long.
+/// Stops the nodes no matter how `up` exits, and kills those that take too long.
 impl Drop for Children {
     fn drop(&mut self) {
         for (_, child) in &self.0 {
@@ -432,9 +433,9 @@ fn send(pid: u32, signal: Signal) {
 
 /// Why a node did not come up.
 pub(crate) enum NotStarted {
-    /// Its process ended.
+    /// The node's process exited.
     Ended(ExitStatus),
-    /// It does not serve.
+    /// The node did not start serving in time.
     Late,
 }
 

@@ -57,7 +57,7 @@ impl View {
     }
 }
 
-/// Each view as the most up-to-date node knows it.
+/// Returns the newest version of each view that any node reports.
 fn newest_views(nodes: &Nodes) -> Result<Vec<ViewStatus>, Failure> {
     let answers: Vec<_> = nodes.ask(PATIENCE)?.into_iter().filter_map(|row| row.status).collect();
     if answers.is_empty() {

@@ -14,7 +14,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 const FILES_MAX: usize = 64;
 const EXTENSION: &str = "cwasm";
 
-/// A cache that cannot be read or written costs only time.
+/// Loads a module from the cache, or compiles it. Cache errors are ignored, because they only cause
+/// a recompilation.
 pub(crate) fn compile(
     engine: &Engine,
     wasm: &[u8],
@@ -31,7 +32,7 @@ pub(crate) fn compile(
     Ok(module)
 }
 
-/// Waits while another process compiles the same module.
+/// Locks a cache entry. Blocks while another process is compiling the same module.
 fn lock_entry(engine: &Engine, wasm: &[u8], directory: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     let mut settings = Xxh3::new();

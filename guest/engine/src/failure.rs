@@ -10,10 +10,10 @@ const RUNTIME: [&str; 4] = ["abort", "core::", "std::", "__rust"];
 /// A guest ended without a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Exit {
-    /// It exited, or returned from `main`.
+    /// The guest exited, or returned from `main`.
     #[error("the guest exited with code {0}")]
     Code(u32),
-    /// The hypervisor halted it.
+    /// The hypervisor halted the guest.
     #[error("the guest was halted")]
     Halted,
 }
@@ -32,17 +32,17 @@ pub enum Failure {
     /// The guest's memory would exceed its limit.
     #[error("the guest asked for {} MiB of memory, and its limit is {} MiB. Raise --memory if it needs more", wanted.div_ceil(1 << 20), limit >> 20)]
     Memory {
-        /// The size that it asked for, in bytes.
+        /// The requested size, in bytes.
         wanted: u64,
-        /// Its limit, in bytes.
+        /// The memory limit, in bytes.
         limit: u64,
     },
-    /// The guest does not follow the log.
+    /// The guest's execution diverged from the log.
     #[error(
         "replay diverged: the log continues at host call {logged}, but the guest is at {reached}"
     )]
     Diverged {
-        /// The host call of the next turn.
+        /// The host call at which the log's next turn begins.
         logged: u64,
         /// The host call at which the guest paused.
         reached: u64,

@@ -112,7 +112,8 @@ impl Guest {
         for (index, (page, saved)) in memory.zip(pages).enumerate() {
             match saved {
                 Some(saved) => page.copy_from_slice(saved),
-                // The guest has cleared a page that a data segment fills.
+                // A data segment initialized this page, but the guest had zeroed it before the
+                // capture.
                 None if index < initial && !is_zero(page) => page.fill(0),
                 None => {}
             }

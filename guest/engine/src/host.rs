@@ -58,7 +58,8 @@ pub(crate) fn host_call(
     }
 }
 
-/// Looked up on first use, because a start section makes host calls before the instance exists.
+/// The memory is looked up on first use, because a start section makes host calls before the
+/// instance exists.
 fn memory_of(caller: &mut Caller<'_, Host>) -> Result<Memory, Failure> {
     if caller.data().memory.is_none() {
         caller.data_mut().memory = caller.get_export("memory").and_then(Extern::into_memory);
@@ -138,7 +139,7 @@ impl Host {
         self.hypervisor.capture_buffer()
     }
 
-    /// Passes a captured state to the part that asked for it.
+    /// Passes a captured state to the recorder or the hypervisor, whichever asked for it.
     pub(crate) fn deliver(&mut self, state: Bytes) {
         match (std::mem::replace(&mut self.phase, Phase::Rewinding), &mut self.recorder) {
             (Phase::UnwindingForRecorder, Some(recorder)) => recorder.restart(state),

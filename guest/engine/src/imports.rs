@@ -1,4 +1,5 @@
-//! Links a module to the kernel's calls. Nothing else can be imported, so a guest reaches nothing else.
+//! Links a module to the kernel's calls. Nothing else can be imported, so a guest has no other
+//! access to the host.
 
 use quorate_kernel::{CALLS, Call};
 use wasmtime::{Caller, InstancePre, Linker, Module, Result};
@@ -7,8 +8,8 @@ use crate::host::{Host, host_call};
 
 const WASI: &str = "wasi_snapshot_preview1";
 
-/// The calls in which a server waits. `fd_write` is left out: nearly every function can reach it through a panic or a
-/// log message, and would have to be instrumented.
+/// Whether this is a call in which a server waits for input. `fd_write` is left out: nearly every
+/// function can reach it through a panic or a log message, and would have to be instrumented.
 pub(crate) fn can_capture_in(call: &str) -> bool {
     matches!(
         call,

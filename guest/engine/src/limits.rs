@@ -1,4 +1,5 @@
-//! Limits a guest's memory and tables. A guest never sees a failure that depends on its host: it ends instead.
+//! Limits a guest's memory and tables. A failure that depends on the host terminates the guest, so
+//! the guest can never observe it.
 
 use wasmtime::{ResourceLimiter, Result};
 

@@ -22,16 +22,17 @@ const STACK_BYTES: usize = 1 << 20;
 pub struct Program {
     source: Bytes,
     linked: InstancePre<Host>,
-    /// Identifies the instrumented module. A captured state fits no other.
+    /// Identifies the instrumented module. A captured state can only be restored into the same
+    /// module.
     layout: u64,
     obstacle: Option<&'static str>,
 }
 
 /// A guest that has ended.
 pub struct Ending {
-    /// Its outputs since the last pause.
+    /// The guest's outputs since the last pause.
     pub outputs: Vec<Output>,
-    /// Why it ended.
+    /// Why the guest ended.
     pub result: Result<Exit, Failure>,
     guest: Option<Guest>,
 }
@@ -56,7 +57,7 @@ impl Program {
         }
     }
 
-    /// Compiles a module as its compiler made it. It cannot be captured.
+    /// Compiles a module without instrumentation. The resulting guest cannot be captured.
     pub fn compile_plain(module: &[u8], cache: Option<&Path>) -> Result<Self, Failure> {
         let source = binary(module)?;
         quorate_unwind::validate(&source).map_err(|error| rejected(&error))?;
@@ -85,7 +86,7 @@ impl Program {
         self.obstacle.is_none()
     }
 
-    /// What prevents a capture.
+    /// The reason why the guest cannot be captured, if any.
     pub fn capture_obstacle(&self) -> Option<&'static str> {
         self.obstacle
     }

@@ -1,5 +1,6 @@
-//! Writes a recording on a thread of its own. The guest never waits for the disk, and the turn that sends it into an
-//! endless loop still reaches the file. If writing fails, the recording ends and the guest continues.
+//! Writes a recording on a thread of its own. The guest never waits for the disk, and a turn is
+//! recorded even if it sends the guest into an endless loop. If writing fails, the recording ends
+//! and the guest continues.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,12 +17,13 @@ use quorate_machine::Turn;
 use crate::recording::{Start, write_frame, write_header};
 
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// When the turns exceed both this size and that of the last state, the file starts again from a new state.
+/// The file restarts from a new capture when the recorded turns exceed both this size and the size
+/// of the last capture.
 const TURN_BYTES_WANTED: usize = 64 << 20;
-/// Further turns are dropped until the guest can be captured.
+/// Beyond this size, turns are dropped until the guest can be captured.
 const TURN_BYTES_MAX: usize = 512 << 20;
 
-/// What the thread has yet to do.
+/// The work queued for the writer thread.
 #[derive(Default)]
 struct Pending {
     restart: Option<Start>,
@@ -106,7 +108,7 @@ fn write(path: &Path, module: &[u8], start: Start, pending: &Mutex<Pending>) -> 
     }
 }
 
-/// Only the owner may read the file, because it holds the seed and all that clients sent.
+/// Only the owner may read the file, because it holds the seed and everything that clients sent.
 fn replace_file(path: &Path, module: &[u8], start: Start) -> io::Result<File> {
     if path.exists() && !path.is_file() {
         return Err(io::Error::other("it is not a regular file"));

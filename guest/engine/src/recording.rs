@@ -1,5 +1,6 @@
-//! The format of a recording. After a magic number and a version come frames, each with a length and a checksum: the
-//! module, the start, and then batches of turns. A frame that a crash has cut short is ignored.
+//! The format of a recording. It starts with a magic number and a version, followed by frames that
+//! each have a length and a checksum. The frames hold the module, the start, and then batches of
+//! turns. A frame that a crash has cut short is ignored.
 
 use std::io::{self, Write};
 
@@ -12,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::failure::Failure;
 
 const MAGIC: &[u8] = b"QUORGREC";
-/// Also covers the kernel's behaviour, including where turns end.
+/// The format version. It also covers the kernel's behaviour, including where turns end.
 const VERSION: u8 = 1;
 
 /// Where a run begins.
@@ -24,18 +25,18 @@ pub enum Start {
     State(Bytes),
 }
 
-/// All that is needed to repeat a run.
+/// Everything needed to replay a run.
 pub struct Recording {
-    /// The module, as its compiler made it.
+    /// The original module, without instrumentation.
     pub module: Bytes,
     /// Where the recording begins.
     pub start: Start,
-    /// The turns from there on.
+    /// The turns that follow `start`.
     pub turns: Vec<Turn>,
 }
 
 impl Recording {
-    /// Reads the content of a file.
+    /// Parses a recording file.
     pub fn parse(file: &Bytes) -> Result<Self, Failure> {
         let (from_state, mut rest) = match file.strip_prefix(MAGIC) {
             Some([VERSION, from_state, rest @ ..]) => (*from_state == 1, file.slice_ref(rest)),

@@ -58,7 +58,7 @@ pub(crate) fn is_zero(page: &[u8]) -> bool {
     page.chunks(4096).all(|part| part == [0; 4096])
 }
 
-/// Asks for huge pages, because the faults of small ones would take most of the pause.
+/// Asks for huge pages, because page faults on small pages would dominate the pause.
 #[expect(unsafe_code)]
 fn reserve(buffer: &mut Vec<u8>, bytes: usize) {
     buffer.reserve(bytes + HUGE_PAGE_BYTES);

@@ -27,7 +27,7 @@ pub(crate) fn connect(poller: &Poller) -> io::Result<Update> {
     Ok((*record, nodes))
 }
 
-/// Takes the next order, if there is one. A connection goes to `links`.
+/// Takes the next order, if there is one. New connections are added to `links`.
 pub(crate) fn poll(links: &mut Links) -> Option<Update> {
     match receive(RecvFlags::DONTWAIT) {
         Ok((Order::Update(record, nodes), _)) => return Some((*record, nodes)),
@@ -38,7 +38,7 @@ pub(crate) fn poll(links: &mut Links) -> Option<Update> {
     None
 }
 
-/// Drops the report if the node is not reading. The protocol repeats what matters.
+/// Sends a report, or drops it if the node is not reading. The protocol resends important reports.
 pub(crate) fn report(report: &Report) {
     _ = send(io::stdin(), &report.encoded(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
 }

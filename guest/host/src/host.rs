@@ -19,11 +19,11 @@ use crate::control;
 use crate::station::{Launch, Station};
 use crate::system::{Poller, Ticker, now, random, read_clock};
 
-/// How often a primary that never waits looks for input.
+/// How often a busy primary polls for input.
 const BUSY_POLL: Duration = Duration::from_micros(200);
 /// How often the second thread checks on a primary.
 const STAND_IN: Duration = Duration::from_millis(25);
-/// A backup lets entries gather for this long, which saves a thread switch for each.
+/// A backup batches entries for this long, to avoid one thread switch per entry.
 const REPLAY_BATCH: Duration = Duration::from_millis(2);
 const NO_POISON: &str = "a panic ends the process";
 
@@ -35,7 +35,8 @@ pub struct Host {
 }
 
 impl Host {
-    /// Starts a spare for the node on standard input, and returns the guest's settings.
+    /// Starts a spare for the node that is connected to standard input, and returns the guest's
+    /// settings.
     pub fn connect(node: u64) -> io::Result<(Self, Spec)> {
         fail_stop();
         let poller = Poller::new()?;

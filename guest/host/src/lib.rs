@@ -1,9 +1,10 @@
-//! Drives `quorate_replication` with real sockets and time. It knows no WebAssembly engine.
+//! Drives `quorate_replication` with real sockets and time. It is independent of the WebAssembly
+//! engine.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `host` | a replica's two threads: the guest's, and one that serves the links while the guest is busy |
-//! | `station` | the state that they share |
+//! | `station` | the state that both threads share |
 //! | `reserve` | memory for a capture |
 //! | `edge/` | an edge's event loop |
 //! | `control` | the socket to the node |

@@ -1,4 +1,4 @@
-//! Links as sockets. Each message is preceded by its length.
+//! Implements links over sockets. Each message is preceded by its length.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
@@ -17,7 +17,7 @@ use crate::system::{Poller, Token};
 const HEADER_BYTES: usize = 4;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES: usize = 256 << 10;
-/// Messages that can wait are sent when they reach this size.
+/// Non-urgent messages are buffered until their total size reaches this limit.
 const DEFERRED_BYTES_MAX: usize = 16 << 10;
 /// The limits of a link's send buffer. A member's edge may carry all connections with full windows.
 const MEMBER_BACKLOG_BYTES_MAX: usize = 2 * CONNECTIONS_MAX * WINDOW_BYTES;
@@ -30,7 +30,7 @@ struct Link {
 }
 
 pub(crate) struct Links {
-    /// What the protocol must learn.
+    /// The link events that have not yet been passed to the protocol.
     pub(crate) events: VecDeque<(LinkId, LinkEvent)>,
     poller: Poller,
     links: BTreeMap<LinkId, Link>,

@@ -1,15 +1,16 @@
-//! Memory for a capture. Page faults would take most of the guest's pause, so another thread takes them beforehand.
+//! Memory for a capture. Page faults would dominate the guest's pause, so another thread prefaults
+//! the memory.
 
 use std::thread::{Builder, JoinHandle};
 
-/// A smaller process is captured at once.
+/// A process below this size is captured immediately, without prefaulting.
 const WORTHWHILE_BYTES: usize = 16 << 20;
 
 #[derive(Default)]
 pub(crate) struct Reserve(Option<JoinHandle<Vec<u8>>>);
 
 impl Reserve {
-    /// Starts the work if necessary, and returns whether it is done.
+    /// Starts prefaulting if necessary, and returns whether it is done.
     pub(crate) fn prepare(&mut self) -> bool {
         if self.0.is_none() {
             let bytes = private_bytes().filter(|bytes| *bytes >= WORTHWHILE_BYTES);

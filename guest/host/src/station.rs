@@ -17,7 +17,7 @@ use crate::system::{Event, Poller, Ticker, Token, now, read_clock};
 /// How a replica's guest starts.
 #[derive(Debug)]
 pub enum Launch {
-    /// From its beginning.
+    /// From scratch.
     Boot(Origin),
     /// From a captured state.
     Restore(Bytes),
@@ -30,7 +30,7 @@ pub(crate) struct Station {
     pub(crate) polled_at: Time,
     /// Counts the guest's waits and events, for the watchdog.
     pub(crate) progress: u64,
-    /// The guest's thread waits to be notified.
+    /// Whether the guest's thread is waiting for a notification.
     pub(crate) is_guest_asleep: bool,
     poller: Poller,
     ticker: Ticker,
@@ -60,7 +60,8 @@ impl Station {
         self.replica.update(record, nodes, read_clock(ClockId::Realtime).as_nanos());
     }
 
-    /// Decides how a paused guest continues. It runs on while the memory for its capture is being prepared.
+    /// Decides how a paused guest continues. The guest keeps running while the memory for its
+    /// capture is being prepared.
     pub(crate) fn pause(&mut self, time: Time, pause: &mut Pause<'_>, turn: &mut Turn) -> Poll {
         self.replica.set_time(time);
         let mut poll = self.replica.pause(pause, turn);
@@ -109,7 +110,8 @@ impl Station {
         self.act();
     }
 
-    /// Passes the links' events to the replica and carries out its effects, until neither has any.
+    /// Passes the links' events to the replica and carries out its effects, until no events or
+    /// effects remain.
     pub(crate) fn act(&mut self) {
         loop {
             while let Some((link, event)) = self.links.events.pop_front() {
@@ -135,7 +137,7 @@ impl Station {
     }
 }
 
-/// The node starts a new process, which is a spare.
+/// Exits the process. The node then starts a new one as a spare.
 fn halt(fault: Option<String>) -> ! {
     let code = i32::from(fault.is_some());
     fault.map(Report::Problem).iter().for_each(control::report);

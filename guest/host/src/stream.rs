@@ -38,7 +38,7 @@ impl Stream {
         self.output.len() - self.sent
     }
 
-    /// `None` if nothing has arrived, and no bytes at the end of the stream.
+    /// Returns `None` if no data is available, or an empty slice at the end of the stream.
     pub(crate) fn read<'b>(&self, buffer: &'b mut [u8]) -> io::Result<Option<&'b [u8]>> {
         match recv(&self.fd, &mut *buffer, RecvFlags::DONTWAIT) {
             Ok((count, _)) => Ok(Some(&buffer[..count])),
@@ -47,7 +47,7 @@ impl Stream {
         }
     }
 
-    /// Returns the number of bytes that the socket took.
+    /// Returns the number of bytes that the socket accepted.
     pub(crate) fn flush(&mut self) -> io::Result<usize> {
         if self.backlog() == 0 {
             return Ok(0);
@@ -75,7 +75,8 @@ impl Stream {
     }
 }
 
-/// Closing alone leaves the socket in epoll while the node still holds a copy of the descriptor.
+/// Deregisters the socket from epoll. Closing it is not enough while the node still holds a copy of
+/// the descriptor.
 impl Drop for Stream {
     fn drop(&mut self) {
         _ = self.watch(self.interest, false);

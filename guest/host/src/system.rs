@@ -19,7 +19,7 @@ const EVENTS_MAX: usize = 256;
 
 pub(crate) type Event = (Token, EventFlags);
 
-/// What a descriptor is.
+/// Identifies a descriptor in epoll events.
 #[derive(Clone, Copy)]
 pub(crate) enum Token {
     Control,
@@ -68,7 +68,8 @@ impl Poller {
         self.change(fd, token, EventFlags::empty(), EventFlags::IN)
     }
 
-    /// A descriptor without interest is removed, because epoll would still report its hang-up.
+    /// Changes a descriptor's interest set. If the set is empty, the descriptor is removed, because
+    /// epoll would still report hang-ups.
     pub(crate) fn change(
         &self,
         fd: impl AsFd,

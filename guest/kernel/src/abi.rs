@@ -1,4 +1,4 @@
-//! WASI's numbers, and checked access to a guest's memory and arguments.
+//! WASI's constants, and checked access to a guest's memory and arguments.
 
 use std::ops::Range;
 
@@ -91,13 +91,14 @@ impl Memory<'_> {
         self.put(at, &(value as u32).to_le_bytes())
     }
 
-    /// Writes a structure whose fields take eight bytes each, with their padding.
+    /// Writes a structure whose fields take eight bytes each, including padding.
     pub(crate) fn put_u64s<const N: usize>(&mut self, at: u64, fields: [u64; N]) -> Outcome {
         self.put(at, fields.map(u64::to_le_bytes).as_flattened())
     }
 
-    /// Passes the buffers of an `iovec` array to `transfer` until it leaves one incomplete, and returns the bytes moved.
-    /// An error after some progress is left for the next call to report.
+    /// Passes the buffers of an `iovec` array to `transfer` until a transfer is partial, and
+    /// returns the number of bytes transferred. An error after some progress is left for the next
+    /// call to report.
     pub(crate) fn vectored(
         &mut self,
         (vectors, count): (u64, u64),

@@ -14,7 +14,8 @@ pub(crate) const NON_BLOCKING: u64 = 4;
 pub(crate) const RIGHT_TO_READ: u64 = 1 << 1;
 pub(crate) const RIGHT_TO_WRITE: u64 = 1 << 6;
 pub(crate) const ALL_RIGHTS: u64 = (1 << 30) - 1;
-/// Without the rights to seek and tell, libc takes the console for a terminal and flushes each line.
+/// Without the rights to seek and tell, libc treats the console as a terminal and flushes each
+/// line.
 const STREAM_RIGHTS: u64 = ALL_RIGHTS & !(1 << 2 | 1 << 5);
 
 /// What a descriptor refers to.

@@ -9,7 +9,7 @@ pub(crate) const ROOT: u64 = 1;
 
 const NAME_BYTES_MAX: usize = 255;
 const PATH_BYTES_MAX: usize = 4096;
-/// What each name counts against the quota, so that empty files are limited too.
+/// The quota charge for each name, which also limits the number of empty files.
 const ENTRY_BYTES: u64 = 512;
 
 type Entries = BTreeMap<Vec<u8>, u64>;
@@ -18,7 +18,7 @@ type Listed<'a> = (u64, &'a [u8], u64);
 
 #[derive(Default)]
 pub(crate) struct Inode {
-    /// Present in a directory.
+    /// The directory's entries, or `None` for a file.
     entries: Option<Entries>,
     parent: u64,
     pub(crate) data: Vec<u8>,
@@ -39,7 +39,7 @@ impl Inode {
     }
 }
 
-/// A resolved path: a name in a directory, which may not exist yet.
+/// A resolved path, consisting of a directory and a name. The named entry may not exist yet.
 pub(crate) struct Place {
     directory: u64,
     name: Vec<u8>,

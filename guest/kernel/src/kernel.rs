@@ -14,7 +14,7 @@ use crate::saved::saved_fields;
 const TURN_BUDGET: u64 = 4096;
 /// The extra cost of a call that suggests a busy wait: reading the clock, or getting `EAGAIN`.
 const SPIN_COST: u64 = 16;
-/// Output costs 1 for this many bytes.
+/// The number of output bytes that cost one unit of work.
 const BYTES_PER_COST: u64 = 64;
 
 /// Everything that determines a run, besides the module and the turns.
@@ -24,11 +24,11 @@ pub struct Setup {
     pub args: Vec<String>,
     /// The environment, as `NAME=value`.
     pub env: Vec<String>,
-    /// The limit of the guest's memory. Its files may take as much again.
+    /// The guest's memory limit. Its files have a separate quota of the same size.
     pub memory_bytes: u64,
     /// Whether descriptor 4 leads to an upstream server.
     pub upstream: bool,
-    /// The seed and the time of the start.
+    /// The random seed and the start time.
     pub origin: Origin,
 }
 saved_fields!(Setup { args, env, memory_bytes, upstream, origin });
@@ -44,7 +44,7 @@ pub enum Step {
     Exit(u32),
 }
 
-/// What the current host call remembers between its attempts.
+/// The state that the current host call keeps between attempts.
 #[derive(Default)]
 pub(crate) struct Attempt {
     /// When the call first paused.
@@ -65,11 +65,11 @@ pub struct Kernel {
     pub(crate) attempt: Attempt,
     calls: u64,
     idle_until_ns: Option<u64>,
-    /// A running hash of all that the guest has written.
+    /// A running hash of everything that the guest has written.
     written: u64,
-    /// The work of this turn, against [`TURN_BUDGET`].
+    /// The work done in this turn, which counts against [`TURN_BUDGET`].
     work: u64,
-    /// The polls that have returned in this turn.
+    /// The number of polls that have returned in this turn.
     pub(crate) polls: u64,
     pub(crate) printed: Vec<u8>,
 }
@@ -79,7 +79,7 @@ saved_fields!(Kernel {
 });
 
 impl Kernel {
-    /// A kernel before the guest's first host call.
+    /// Creates the kernel for a guest that has not made any host calls yet.
     pub fn new(setup: Setup) -> Self {
         Self {
             descriptors: Descriptors::initial(),
@@ -98,7 +98,7 @@ impl Kernel {
         }
     }
 
-    /// What the run started from.
+    /// The setup that the run started with.
     pub fn setup(&self) -> &Setup {
         &self.setup
     }
@@ -118,7 +118,8 @@ impl Kernel {
         self.idle_until_ns
     }
 
-    /// Hashes the guest's progress and all that it has written to connections, files and the console.
+    /// Hashes the guest's progress and everything that it has written to connections, files and the
+    /// console.
     pub fn digest(&self) -> u64 {
         let parts = [self.calls, self.now_ns, self.random_blocks, self.written, self.files.used];
         xxh3_64(parts.map(u64::to_le_bytes).as_flattened())

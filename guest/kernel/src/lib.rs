@@ -1,7 +1,8 @@
 //! The virtual kernel of a guest: WASI preview 1 as a deterministic state machine (VM-2).
 //!
-//! Descriptors, connections, files, clocks and random numbers all live here. The only inputs are the [`Setup`] and the
-//! turns, so two kernels that get the same turns answer every host call alike, and pause at the same calls.
+//! Descriptors, connections, files, clocks and random numbers all live here. The only inputs are
+//! the [`Setup`] and the turns, so two kernels that get the same turns answer every host call
+//! identically, and pause at the same calls.
 //!
 //! A host call that cannot finish pauses the kernel, and is repeated from its start in the next turn. A paused kernel is
 //! therefore plain data, which [`Kernel::save`] copies.

@@ -1,4 +1,5 @@
-//! Connections and their buffers. What a guest sends on a connection during one turn becomes one output.
+//! Connections and their buffers. All data that a guest sends on a connection during one turn
+//! becomes one output.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::{replace, take};
@@ -8,10 +9,11 @@ use quorate_machine::{ConnectionId, Event, Output, WINDOW_BYTES};
 use crate::abi::{Errno, require};
 use crate::saved::saved_fields;
 
-/// Further clients are disconnected until the guest accepts some.
+/// The size of the accept backlog. New clients are disconnected while it is full.
 const BACKLOG_MAX: usize = 4096;
 
-/// Reading is reported in steps of this size. The peer keeps the rest of its window, so it cannot stall.
+/// Consumed bytes are reported in steps of this size. The peer keeps the rest of its window, so it
+/// cannot stall.
 const CONSUMED_STEP: u64 = WINDOW_BYTES as u64 / 4;
 
 #[derive(Default)]
@@ -27,7 +29,7 @@ pub(crate) struct Connection {
 }
 saved_fields!(Connection { received, consumed, room, input_ended, output_ended, reset; unsent });
 
-/// An operation would not block.
+/// The state of a descriptor that is ready for an operation.
 #[derive(Default)]
 pub(crate) struct Ready {
     pub(crate) bytes: u64,
@@ -74,7 +76,7 @@ impl Connection {
 #[derive(Default)]
 pub(crate) struct Network {
     connections: BTreeMap<u64, Connection>,
-    /// Clients that wait to be accepted, oldest first.
+    /// Clients waiting to be accepted, oldest first.
     backlog: Vec<u64>,
     listener_closed: bool,
     /// Whether an upstream connection was requested and has not been accepted yet.
@@ -126,7 +128,8 @@ impl Network {
         self.has_client().then(|| self.backlog.remove(0))
     }
 
-    /// Requests an upstream connection unless one is on its way. Returns whether it has arrived.
+    /// Requests an upstream connection unless a request is pending. Returns whether the connection
+    /// is ready.
     pub(crate) fn dial(&mut self) -> bool {
         if !replace(&mut self.dialling, true) {
             self.outputs.push(Output::Dial);

@@ -9,7 +9,7 @@ use quorate_machine::Origin;
 pub trait Saved: Sized {
     /// Appends the value.
     fn save(&self, out: &mut Vec<u8>);
-    /// Reads what [`save`](Self::save) wrote.
+    /// Reads a value that [`save`](Self::save) wrote.
     fn load(input: &mut WireReader<'_>) -> Result<Self, Malformed>;
 }
 

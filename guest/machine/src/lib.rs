@@ -1,19 +1,20 @@
 //! The interface between a guest and its hypervisor.
 //!
-//! A guest runs in *turns*. Between two turns it hands over its outputs and receives the time and the events of the next
-//! turn. Nothing else enters it, so the turns alone determine everything that it does, including where each turn ends.
+//! A guest runs in *turns*. Between two turns it hands over its outputs and receives the time and
+//! the events of the next turn. The guest has no other input, so the turns alone determine
+//! everything that it does, including where each turn ends.
 
 use bytes::Bytes;
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
-/// The most bytes of one connection that may be unconsumed, in each direction.
+/// The maximum number of unconsumed bytes per connection, in each direction.
 pub const WINDOW_BYTES: usize = 256 << 10;
 
 /// Identifies a connection within one run of a guest. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
-/// Something that happens to a guest. The guest ignores events of connections that it has closed.
+/// An input to a guest. The guest ignores events on connections that it has closed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// A client has connected. The guest may send [`WINDOW_BYTES`].
@@ -30,12 +31,12 @@ pub enum Event {
     Room(ConnectionId, u32),
 }
 
-/// Something that a guest does.
+/// An output from a guest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Sends bytes, within the connection's room.
+    /// Sends bytes, within the connection's send window.
     Send(ConnectionId, Bytes),
-    /// The guest has read this many more bytes, so the peer may send as many.
+    /// The guest has read this many more bytes, so the peer may send the same amount again.
     Consumed(ConnectionId, u32),
     /// Closes the sending side.
     Finish(ConnectionId),
@@ -58,7 +59,7 @@ pub struct Turn {
     pub events: Vec<Event>,
 }
 
-/// What a run starts from, besides its module and arguments.
+/// The initial inputs of a run, besides its module and arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Origin {
     /// The seed of the guest's random numbers.
@@ -71,30 +72,31 @@ pub struct Origin {
 pub struct Pause<'a> {
     /// The ordinal of the current host call.
     pub call: u64,
-    /// The guest has nothing to do until this `time_ns`, unless an event arrives: 0 if it is busy, `u64::MAX` if it
-    /// has no timer.
+    /// The guest is idle until this `time_ns`, unless an event arrives. The value is 0 if the guest
+    /// is busy, and `u64::MAX` if it has no timer.
     pub idle_until_ns: u64,
     /// Whether the guest's state can be captured here.
     pub can_capture: bool,
     /// The outputs since the last pause. The hypervisor drains them.
     pub outputs: &'a mut Vec<Output>,
-    /// Hashes a bounded part of the guest's state. Consecutive arguments cover all of it in turn.
+    /// Hashes a bounded part of the guest's state. The argument selects the part, and consecutive
+    /// values cycle through the whole state.
     pub digest: &'a mut dyn FnMut(u64) -> u64,
 }
 
 /// How a guest continues after a pause.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Next {
-    /// It runs the turn.
+    /// The guest runs the turn.
     Run,
-    /// It passes its state to [`Hypervisor::captured`], and repeats the same pause without outputs. A guest that is
-    /// restored from this state begins with that repeated pause.
+    /// The guest passes its state to [`Hypervisor::captured`], and repeats the same pause without
+    /// outputs. A guest that is restored from this state begins with that repeated pause.
     Capture,
-    /// It ends here.
+    /// The guest stops.
     Halt,
 }
 
-/// Everything outside a guest. It is called on the guest's thread.
+/// A guest's interface to the outside world. Its methods are called on the guest's thread.
 pub trait Hypervisor {
     /// Takes the outputs, waits for the next turn, and writes it to `turn`.
     fn pause(&mut self, pause: Pause<'_>, turn: &mut Turn) -> Next;

@@ -1,4 +1,4 @@
-//! What the commands that run a guest without a node have in common.
+//! Code shared by the commands that run a guest without a node.
 
 use std::env::var_os;
 use std::path::{Path, PathBuf};

@@ -73,7 +73,7 @@ fn count_events(turns: &[Turn]) -> u64 {
     turns.iter().map(|turn| turn.events.len() as u64).sum()
 }
 
-/// Removes the turns from the first one that brings only later events.
+/// Drops the first turn that contains only events after `event`, and all turns that follow it.
 fn cut_after(turns: &mut Vec<Turn>, event: u64) {
     let mut seen = 0;
     let kept = turns.iter().take_while(|turn| {

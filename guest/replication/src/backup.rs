@@ -15,7 +15,7 @@ use crate::streams::Streams;
 pub(crate) struct Backup {
     link: LinkId,
     transfer: Transfer,
-    /// The chunks so far, until the transfer is complete.
+    /// The chunks received so far, or `None` once the state transfer is complete.
     image: Option<Vec<u8>>,
     /// Entries to execute, with their times of arrival.
     log: VecDeque<(Time, Entry)>,
@@ -30,12 +30,13 @@ impl Backup {
         Box::new(Self { link, transfer, image: Some(Vec::new()), log: VecDeque::new(), ack })
     }
 
-    /// Whether the guest has reached its first pause here.
+    /// Whether the guest has reached its first pause on this replica.
     pub(crate) fn is_running(&self) -> bool {
         self.ack.lag_us.is_some()
     }
 
-    /// A running backup must outlive its link, because the view that admits it may be on its way.
+    /// Whether this backup is no longer needed. A running backup must survive the loss of its link,
+    /// because a view that includes it may still arrive.
     pub(crate) fn is_discarded(&self, cx: &Context) -> bool {
         let is_member =
             cx.record.view.members.contains(&cx.own) && cx.record.run == self.transfer.run;

@@ -1,4 +1,4 @@
-//! What all roles of a replica share.
+//! State shared by all roles of a replica.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::streams::Streams;
 /// A guest that cannot be captured gets no new backup once its log exceeds this size.
 const HISTORY_BYTES_MAX: usize = 256 << 20;
 
-/// What the driver must do for a replica.
+/// An action that the driver must perform for a replica.
 #[derive(Debug)]
 pub enum Effect {
     /// Send a message.
@@ -25,24 +25,24 @@ pub enum Effect {
     Close(LinkId),
     /// Try to open a link to the replica on a node.
     Dial(NodeId),
-    /// Propose a change to the registry. It may be lost.
+    /// Propose a change to the registry. The proposal may be lost.
     Propose(Action),
-    /// Start the guest from its beginning.
+    /// Start the guest from scratch.
     Boot(Origin),
     /// Start the guest from a captured state.
     Restore(Bytes),
     /// Tell the operator why there is no backup.
     Warn(String),
-    /// End the process, and give the reason if it is a fault.
+    /// End the process. A reason is given if a fault caused this.
     Halt(Option<String>),
 }
 
-/// What a paused guest must do.
+/// The next step for a paused guest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Poll {
     /// Run the turn.
     Run,
-    /// Capture its state.
+    /// Capture the guest's state.
     Capture,
     /// Ask again after the replica's next input, or at this time.
     Wait(Option<Time>),
@@ -62,13 +62,13 @@ pub(crate) struct Context {
     /// The hash of the machine code, once the module is compiled.
     pub(crate) code: Option<u64>,
     pub(crate) origin: Origin,
-    /// A local time, and the guest's time then.
+    /// A local time and the corresponding guest time.
     pub(crate) clock: (Time, u64),
     pub(crate) streams: Streams,
-    /// All entries since the start, until the guest shows that it can be captured.
+    /// All log entries since the start. They are kept until the guest is known to support capture.
     pub(crate) history: Option<Vec<u8>>,
     pub(crate) links: BTreeMap<LinkId, Link>,
-    /// Repeated until the epoch changes.
+    /// The pending proposal, which is resent until the epoch changes.
     pub(crate) proposal: Option<Action>,
     pub(crate) effects: Vec<Effect>,
 }

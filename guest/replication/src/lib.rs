@@ -7,13 +7,16 @@
 //! ```
 //!
 //! 1. The log has one entry for each turn of the guest. The entries up to a turn determine its output.
-//! 2. Output reaches an edge only after the backup holds those entries (the Output Rule). Either it waits in the gate for
-//!    an acknowledgement, or it travels behind the entry and the backup relays it.
+//! 2. Output reaches an edge only after the backup holds those entries (the Output Rule). Either it
+//!    waits in the gate for an acknowledgement, or it is sent after the entry and the backup relays
+//!    it.
 //! 3. A replica goes live alone only when the registry's view says so. A backup first executes its whole log.
-//! 4. A new backup enters the view only when it holds the entries of all output that was released without it.
-//! 5. Both ends keep a stream's bytes until the other end has confirmed them. In each epoch they resume by byte offsets.
+//! 4. A new backup joins the view only when it holds the entries for all output that was released
+//!    without its acknowledgement.
+//! 5. Both ends keep a stream's bytes until the other end has confirmed them. In each epoch they
+//!    resume from a byte offset.
 //!
-//! Safety depends on no clock. Timeouts only decide when a replica asks for a new view.
+//! Safety does not depend on clocks. Timeouts only decide when a replica asks for a new view.
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -10,17 +10,17 @@ use crate::message::Message;
 /// up on them.
 pub const TICK: Duration = Duration::from_millis(100);
 
-/// A link that is silent for more ticks is closed.
+/// A link is closed if it is silent for more than this many ticks.
 const SILENCE_TICKS: u32 = 10;
 
 /// The driver's name for a link. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LinkId(pub u64);
 
-/// What happens on a link.
+/// An event on a link.
 #[derive(Clone, Debug)]
 pub enum LinkEvent {
-    /// The link is new.
+    /// The link has been opened.
     Opened(Peer),
     /// A message has arrived.
     Received(Message),
@@ -28,7 +28,7 @@ pub enum LinkEvent {
     Closed,
 }
 
-/// The ticks since a link's last message.
+/// The number of ticks since a link's last message.
 #[derive(Default, Debug)]
 pub(crate) struct Silence(u32);
 

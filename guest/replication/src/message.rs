@@ -5,11 +5,11 @@ use quorate_contracts::Incarnation;
 use quorate_guests::codec;
 use quorate_views::Epoch;
 
-/// Identifies one process of an edge. It is random, and only replicas learn it.
+/// Identifies an edge process. The id is random and is only revealed to replicas.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct EdgeId(pub u64);
 
-/// An edge's number for a connection. Numbers start at 1 and rise.
+/// An edge's number for a connection. Numbers start at 1 and increase.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Socket(pub u64);
 
@@ -21,14 +21,15 @@ pub(crate) const BATCH_BYTES: usize = 256 << 10;
 /// A receiver confirms a stream's bytes in steps of at least this size.
 pub(crate) const CONFIRM_BYTES: u64 = 16 << 10;
 
-/// One message on a link. Only this crate looks inside.
+/// One message on a link. It is opaque outside this crate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message(pub(crate) Body);
 
 codec!(struct Message { 0 });
 
 impl Message {
-    /// Whether nothing waits for this message, so that the driver may send it together with a later one.
+    /// Whether the driver may delay this message and send it with a later one, because nothing is
+    /// waiting for it.
     pub fn can_wait(&self) -> bool {
         matches!(&self.0, Body::Log(it) if it.entry.is_some() && !it.is_urgent && it.relayed.is_empty())
     }
@@ -38,7 +39,7 @@ impl Message {
 pub(crate) enum Body {
     /// An edge's first message, and its heartbeat.
     Attach(EdgeId),
-    /// A replica's answer, also sent when its standing changes.
+    /// A replica's reply to `Attach`. It is also sent when the replica's role or epoch changes.
     Standing(Standing),
     /// From an edge to the primary of this epoch.
     Up(Epoch, Vec<Up>),
@@ -46,9 +47,9 @@ pub(crate) enum Body {
     Down(Epoch, Vec<Down>),
     /// A primary looks for a backup that has machine code with this hash.
     Offer(u64),
-    /// A spare is willing.
+    /// A spare accepts the offer.
     Accept(Incarnation),
-    /// A state transfer begins. Entries follow at once, between the chunks.
+    /// A state transfer begins. Log entries follow immediately, interleaved with the chunks.
     Transfer(Transfer),
     Chunk(Bytes),
     Log(Frame),
@@ -71,7 +72,8 @@ codec!(enum Standing { 1 => Spare, 2 => Backup { epoch }, 3 => Primary { epoch, 
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Up {
-    /// Starts a session. `sockets` lists all that the edge has, each with the offset of the output that it needs next.
+    /// Starts a session. `sockets` lists all of the edge's sockets, each with the offset of the
+    /// output that it needs next.
     Resume {
         sockets: Vec<(Socket, u64)>,
         reaches_backup: bool,
@@ -96,7 +98,7 @@ pub(crate) enum Down {
 
 codec!(enum Down { 1 => Stream(socket, signal), 2 => Dial, 3 => Print(offset, bytes) });
 
-/// News about a connection, in either direction. Repeating a signal has no effect.
+/// An update about a connection, in either direction. Repeating a signal has no effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Signal {
     /// Bytes from this offset.
@@ -137,7 +139,7 @@ impl Down {
     }
 }
 
-/// Takes the items of one message from the front.
+/// Removes one message's worth of items from the front of the list.
 pub(crate) fn take_batch<T>(items: &mut Vec<T>, size: fn(&T) -> usize) -> Option<Vec<T>> {
     let mut bytes = 0;
     let fits = items.iter().take_while(|item| {
@@ -191,7 +193,8 @@ pub(crate) struct Frame {
     pub(crate) entry: Option<Entry>,
     /// Output that the backup passes on.
     pub(crate) relayed: Vec<(EdgeId, Vec<Down>)>,
-    /// Output waits for the acknowledgement. Otherwise the backup's next heartbeat is soon enough.
+    /// Whether output is waiting for the acknowledgement. Otherwise the backup's next heartbeat is
+    /// soon enough.
     pub(crate) is_urgent: bool,
 }
 
@@ -201,17 +204,18 @@ codec!(struct Frame { epoch, entry, relayed, is_urgent });
 pub(crate) struct Ack {
     /// The backup holds the entries of this many turns.
     pub(crate) received: u64,
-    /// The size of the entries that it has not executed.
+    /// The size of the entries that the backup has not yet executed.
     pub(crate) queued_bytes: u64,
-    /// How long the oldest of them has waited. `None` until its guest runs.
+    /// The age of the oldest unexecuted entry, or `None` until the backup's guest is running.
     pub(crate) lag_us: Option<u64>,
-    /// The bytes of the state transfer that it holds.
+    /// The number of state transfer bytes that the backup has received.
     pub(crate) transferred: u64,
 }
 
 codec!(struct Ack { received, queued_bytes, lag_us, transferred });
 
-/// Announces chunks. They hold either `Streams` and then the guest's state, or all entries since the start.
+/// The header of a state transfer. The chunks that follow hold either `Streams` and then the
+/// guest's state, or all entries since the start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Transfer {
     pub(crate) epoch: Epoch,

@@ -1,4 +1,5 @@
-//! One process's part in a guest. Roles only advance: spare, backup, primary. A replica that loses its place halts.
+//! One replica of a guest. Its role only moves forward, from spare to backup to primary. A replica
+//! halts if it loses its place in the view.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::message::{Ack, Body, EdgeId, Message, Standing};
 use crate::primary::Primary;
 use crate::streams::Streams;
 
-/// Edges outside the cluster are refused at this number of links.
+/// Edges outside the cluster are refused once this many links are open.
 const LINKS_MAX: usize = 512;
 /// How long the last output of a guest may take to reach its clients.
 const LINGER_TICKS: u32 = 100;
@@ -62,7 +63,7 @@ impl Replica {
         self.cx.effects.drain(..)
     }
 
-    /// Whether the guest runs live here.
+    /// Whether this replica is the primary.
     pub fn is_primary(&self) -> bool {
         matches!(self.role, Role::Primary(_))
     }
@@ -72,13 +73,14 @@ impl Replica {
         self.cx.now = now;
     }
 
-    /// The module is compiled, to machine code with this hash.
+    /// Records that the module has been compiled. `code` is the hash of the machine code.
     pub fn compiled(&mut self, code: u64) {
         self.cx.code = Some(code);
         self.settle();
     }
 
-    /// The node has a newer record or member list. `unix_ns` is the time of day, for a guest that starts.
+    /// Handles a new record or member list from the node. `unix_ns` is the wall-clock time, which
+    /// is used if the guest starts now.
     pub fn update(&mut self, record: Record, nodes: Vec<NodeId>, unix_ns: u64) {
         let cx = &mut self.cx;
         let is_new = record.view.epoch != cx.epoch();
@@ -108,7 +110,7 @@ impl Replica {
         self.settle();
     }
 
-    /// Sends heartbeats, detects silence, and retries.
+    /// Sends heartbeats, detects silent links, and retries pending work.
     pub fn tick(&mut self) {
         let cx = &mut self.cx;
         let silent = cx.links.extract_if(.., |_, link| link.silence.tick());
@@ -156,14 +158,15 @@ impl Replica {
         }
     }
 
-    /// Takes the answer to [`Poll::Capture`].
+    /// Handles the result of [`Poll::Capture`].
     pub fn captured(&mut self, state: Result<Bytes, String>) {
         if let Role::Primary(primary) = &mut self.role {
             primary.captured(&mut self.cx, state);
         }
     }
 
-    /// The guest has exited or trapped. The driver goes on pausing in its place, so that its last output is delivered.
+    /// Records that the guest has exited or trapped. The driver must keep calling `pause` on the
+    /// guest's behalf, so that the last output is delivered.
     pub fn end(&mut self, reason: String) {
         match &self.role {
             Role::Backup(backup) if !backup.is_running() => self.halt(Some(reason)),
@@ -171,7 +174,7 @@ impl Replica {
         }
     }
 
-    /// The guest cannot be compiled, or will never pause again.
+    /// Records that the guest cannot be compiled, or will never pause again.
     pub fn abort(&mut self, reason: String) {
         match self.cx.record.primary() {
             Some(_) if !self.is_primary() => self.halt(Some(reason)),
@@ -231,7 +234,7 @@ impl Replica {
             (Role::Spare, Peer::Member(_), Body::Transfer(transfer)) => {
                 self.role = Role::Backup(Backup::start(cx, link, transfer));
             }
-            // Heartbeats, while the primary waits for a chance to capture the guest.
+            // The primary sends heartbeats while it waits for a chance to capture the guest.
             (Role::Spare, Peer::Member(_), Body::Log(_)) => {
                 cx.send(link, Body::Ack(Ack::default()))
             }
@@ -247,7 +250,7 @@ impl Replica {
         self.cx.send(link, Body::Standing(self.announced));
     }
 
-    /// Draws the consequences of the current view and links.
+    /// Updates the replica to match the current view and links.
     fn settle(&mut self) {
         match &mut self.role {
             Role::Spare => self.replace_predecessor(),
@@ -259,8 +262,8 @@ impl Replica {
         self.announce();
     }
 
-    /// A node runs one replica at a time, so another member on this node is dead. If no replica is left, the guest starts
-    /// from its beginning.
+    /// A node runs one replica at a time, so any other replica that the view lists on this node
+    /// must be dead. If no replica is left, the guest restarts from scratch.
     fn replace_predecessor(&mut self) {
         let cx = &mut self.cx;
         let mut others = cx.record.view.members.clone();
@@ -294,7 +297,7 @@ impl Replica {
     }
 }
 
-/// A reason can quote names from the module, which have any length.
+/// Truncates a reason, because it may quote arbitrarily long names from the module.
 fn shortened(mut reason: String) -> String {
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     reason

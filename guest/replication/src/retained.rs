@@ -1,4 +1,4 @@
-//! The unconfirmed end of a byte stream.
+//! The unconfirmed tail of a byte stream.
 
 use std::collections::VecDeque;
 
@@ -28,7 +28,7 @@ impl Retained {
         self.end() - bytes.len() as u64
     }
 
-    /// Drops the bytes before `offset` and returns their number.
+    /// Drops the bytes before `offset` and returns how many were dropped.
     pub(crate) fn confirm(&mut self, offset: u64) -> usize {
         let count = self.position(offset);
         self.bytes.drain(..count);

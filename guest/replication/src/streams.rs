@@ -1,5 +1,6 @@
-//! The hypervisor's part of the replicated state: whose connection is which, and the output that an edge may still need.
-//! Only log entries and the guest's outputs change it, so it is equal on both replicas after each turn.
+//! The hypervisor's part of the replicated state: the edge that owns each connection, and the
+//! output that an edge may still need. Only log entries and the guest's outputs change it, so it is
+//! equal on both replicas after each turn.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,9 @@ use quorate_machine::{ConnectionId, Event, Output, Pause, WINDOW_BYTES};
 use crate::message::{CONFIRM_BYTES, Down, EdgeId, Input, Signal, Socket};
 use crate::retained::{Retained, continuation};
 
-/// The most connections of one guest.
+/// The maximum number of connections per guest.
 pub const CONNECTIONS_MAX: usize = 4096;
-/// The most edges that are remembered. Those without connections are forgotten, oldest first.
+/// The maximum number of edges to track. Edges without connections are evicted, oldest first.
 const EDGES_MAX: usize = 2 * CONNECTIONS_MAX;
 const CONSOLE_BYTES_MAX: u64 = 64 << 10;
 
@@ -31,7 +32,8 @@ codec!(struct Streams { turns, dials, console, connections, edges, last_id, sent
 
 #[derive(Default, Debug)]
 struct Sockets {
-    /// The newest socket and its id. A lower socket that is missing has ended, and must not be opened again.
+    /// The newest socket and its id. If a socket with a lower number is missing, it has been closed
+    /// and must not be reopened.
     newest: (Socket, u64),
     ids: BTreeMap<Socket, u64>,
 }
@@ -112,7 +114,7 @@ impl Streams {
         Some(if is_upstream { Event::Dialled } else { Event::Opened }(ConnectionId(id)))
     }
 
-    /// Records an output of the guest, and returns what an edge must learn of it.
+    /// Records an output of the guest, and returns the update to send to an edge, if any.
     pub(crate) fn absorb(&mut self, output: Output) -> Option<(EdgeId, Down)> {
         match output {
             Output::Send(id, bytes) => {
@@ -143,7 +145,7 @@ impl Streams {
         Some((connection.edge, Down::Stream(connection.socket, change(connection)?)))
     }
 
-    /// Repeats everything for an edge that has this connection's output up to `offset`.
+    /// Resends this connection's signals to an edge that has received its output up to `offset`.
     pub(crate) fn repeat(&mut self, id: u64, offset: u64, out: &mut Vec<Down>) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let data = connection.output.since(offset).map(|(at, bytes)| Signal::Data(at, bytes));

@@ -47,7 +47,7 @@ pub(crate) struct Scope {
     pub(crate) below: Vec<ValType>,
     pub(crate) results: Vec<ValType>,
     pub(crate) has_else: bool,
-    /// The sites inside it, at any depth.
+    /// The call sites inside this scope, at any depth.
     pub(crate) sites: std::ops::Range<SiteId>,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Body<'a> {
 struct Reader<'a, 'm> {
     module: &'m Module<'a>,
     reach: &'m Reach,
-    /// Knows the types on the operand stack.
+    /// Tracks the types on the operand stack.
     validator: FuncValidator<ValidatorResources>,
     body: Body<'a>,
     /// The scopes around the current operator, except those in dead code.

@@ -5,8 +5,8 @@
 //! the host calls the entry point with [`ACTIVE`] still set. Each function jumps to its call site, pops its values and
 //! repeats the call, until the same host function runs and clears the flag.
 //!
-//! Only functions that can reach a blocking import change (`reach.rs`). They test the flag on entry, after each call
-//! that may block, and at the top of each loop around such a call.
+//! Only functions that can reach a blocking import are rewritten (`reach.rs`). They test the flag
+//! on entry, after each call that may block, and at the top of each loop around such a call.
 
 mod body;
 mod liveness;

@@ -1,4 +1,5 @@
-//! Live-variable analysis. Saving only live locals keeps the others out of registers, and the added code small.
+//! Live-variable analysis. Saving only live locals keeps the others out of registers, and keeps the
+//! added code small.
 
 use crate::body::{Body, Kind, Op, ScopeId};
 
@@ -17,11 +18,12 @@ impl Locals {
 }
 
 pub(crate) struct Liveness {
-    /// What is live after each site.
+    /// The locals that are live after each site.
     pub(crate) after_site: Vec<Locals>,
-    /// What is live where a branch to each scope lands: at the top of a loop, or after any other scope.
+    /// The locals that are live at each scope's branch target. The target is the top of a loop, or
+    /// the end of any other scope.
     pub(crate) at_label: Vec<Locals>,
-    /// What is live when the condition of an `if` is false.
+    /// The locals that are live when the condition of an `if` is false.
     otherwise: Vec<Locals>,
 }
 
@@ -37,7 +39,7 @@ impl Liveness {
         liveness
     }
 
-    /// Goes through the body backwards. Returns whether the set of some loop grew.
+    /// Makes one backward pass over the body. Returns whether any loop's live set grew.
     fn sweep(&mut self, body: &Body<'_>, mut live: Locals) -> bool {
         let kind = |scope: ScopeId| body.scopes[scope].kind;
         let mut grew = false;

@@ -15,7 +15,8 @@
 //! if active: push the live locals, and leave
 //! ```
 //!
-//! The operand stack must be empty where the added blocks end, so operands wait in extra locals there.
+//! The operand stack must be empty where the added blocks end, so operands are spilled to extra
+//! locals there.
 
 use std::collections::BTreeMap;
 
@@ -175,7 +176,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Ends a scope, and puts the operands from before it back under its results.
+    /// Ends a scope, and restores the earlier operands beneath the scope's results.
     fn end_scope(&mut self, id: ScopeId) {
         let scope = &self.body.scopes[id];
         self.close();
@@ -202,8 +203,8 @@ impl Writer<'_> {
         self.close();
     }
 
-    /// Writes the code that only rewinding runs. Unused locals get a value too: the compiler would otherwise have to keep
-    /// them alive from the top of the region.
+    /// Emits the code that runs only during rewinding. Unused locals get a value too: the compiler
+    /// would otherwise have to keep them alive from the top of the region.
     fn entry(&mut self, entry: Entry, saved: &[u32], unused: &[u32]) {
         self.br(Label::Join(entry));
         self.close();
@@ -225,7 +226,7 @@ impl Writer<'_> {
     }
 }
 
-/// Moving values between the operand stack, locals and the saved stack.
+/// Helpers that move values between the operand stack, locals and the saved stack.
 impl Writer<'_> {
     /// Inside a scope with sites, the operands below this position are in locals.
     fn base(&self, scope: ScopeId) -> usize {
@@ -304,7 +305,7 @@ impl Writer<'_> {
     }
 }
 
-/// Blocks and branches by label.
+/// Helpers that emit labelled blocks and branches.
 impl Writer<'_> {
     fn out(&mut self) -> InstructionSink<'_> {
         InstructionSink::new(&mut self.code)

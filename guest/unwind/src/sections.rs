@@ -21,7 +21,8 @@ pub(crate) fn assemble(module: &Module<'_>, code: &CodeSection) -> Result<Vec<u8
     let mut out = wasm_encoder::Module::new();
     for &(id, data) in &module.sections {
         match id {
-            // These three are adjacent, and only the first is sure to exist.
+            // The memory, global and export sections are adjacent, and only the memory section is
+            // guaranteed to exist.
             MEMORY => {
                 for (id, items) in
                     [(MEMORY, memory()), (GLOBAL, globals()), (EXPORT, exports(module))]
@@ -37,7 +38,7 @@ pub(crate) fn assemble(module: &Module<'_>, code: &CodeSection) -> Result<Vec<u8
     Ok(out.finish())
 }
 
-/// The content of a section with more items.
+/// Returns a section's content with `items` appended.
 fn extended(module: &Module<'_>, id: u8, items: &[Vec<u8>]) -> Result<Vec<u8>, Error> {
     let old = module
         .sections
@@ -61,7 +62,7 @@ fn memory() -> Vec<Vec<u8>> {
     vec![encoded(&[&ty])]
 }
 
-/// In the order of `AddedGlobals`.
+/// Encodes the added globals, in the field order of `AddedGlobals`.
 fn globals() -> Vec<Vec<u8>> {
     let ty = GlobalType { val_type: ValType::I32, mutable: true, shared: false };
     [0, (STACK_PAGES << 16) as i32, 0]

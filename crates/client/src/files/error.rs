@@ -1,4 +1,5 @@
-//! The errors of the file client. Only [`Error::Unknown`] leaves open whether a change took effect.
+//! The errors of the file client. [`Error::Unknown`] is the only one after which a change may have
+//! taken effect.
 
 use std::io::{self, ErrorKind};
 
@@ -11,7 +12,7 @@ pub enum Error {
     /// The request was refused, and nothing changed.
     #[error("{message}")]
     Refused {
-        /// The name that HDFS has for this error, such as `FileNotFoundException`.
+        /// The HDFS name for this error, such as `FileNotFoundException`.
         exception: String,
         /// The explanation.
         message: String,

@@ -8,7 +8,8 @@ use super::transport::Files;
 const ALTERNATIVES_MAX: usize = 10_000;
 
 impl Files {
-    /// Returns the paths that match an absolute pattern, in order. It may use `*`, `?`, `[a-z]`, `[^a]`, `{a,b}` and `\x`.
+    /// Returns the paths that match an absolute pattern, in order. The pattern may use `*`, `?`,
+    /// `[a-z]`, `[^a]`, `{a,b}` and `\x`.
     pub fn glob(&self, pattern: &str) -> Result<Vec<Status>> {
         let mut found = Vec::new();
         for pattern in expand_braces(pattern)? {
@@ -71,7 +72,7 @@ fn expand_braces(pattern: &str) -> Result<Vec<String>> {
     Ok(expanded)
 }
 
-/// Returns the positions of the first group's braces, and of its own commas between them.
+/// Returns the positions of the first group's braces and top-level commas.
 fn first_group(pattern: &str) -> Option<Vec<usize>> {
     let (mut marks, mut depth, mut bytes) = (Vec::new(), 0, pattern.bytes().enumerate());
     while let Some((at, byte)) = bytes.next() {

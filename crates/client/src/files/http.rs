@@ -17,7 +17,7 @@ pub(super) struct Connection {
     pub(super) server: usize,
 }
 
-/// A response, which reads as its body. A body that ends early is an error.
+/// An HTTP response. Reading from it yields the body, and fails if the body is truncated.
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) status: u16,
@@ -48,7 +48,8 @@ impl Connection {
         socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(timeout))?;
         let mut wire = through(tls, address, socket)?;
-        // Completes the TLS handshake, so that its failure leaves no doubt about a request.
+        // Complete the TLS handshake now, so that a handshake failure is not mistaken for a request
+        // with an unknown outcome.
         wire.flush()?;
         Ok(Self { wire: BufReader::new(wire), server })
     }
@@ -65,7 +66,8 @@ impl Connection {
         self.send(b"\r\n")
     }
 
-    /// Reads the head of the response. If sending failed, the server may have answered early and closed.
+    /// Reads the head of the response. If sending failed, the server may have answered early and
+    /// closed the connection.
     pub(super) fn receive(self, sent: io::Result<()>) -> io::Result<Response> {
         match sent {
             Ok(()) => self.read_head(),

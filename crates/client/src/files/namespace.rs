@@ -6,7 +6,7 @@ use super::replies::{Block, Status, Summary};
 use super::request::Request;
 use super::transport::{Files, decode};
 
-/// How to delete.
+/// Options for a deletion.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delete {
     /// Also deletes a directory that is not empty.
@@ -35,7 +35,7 @@ impl Files {
         }
     }
 
-    /// Lists a directory in the order of names. A file lists itself.
+    /// Lists a directory, sorted by name. If the path is a file, returns only that file.
     pub fn list(&self, path: &str) -> Result<Vec<Status>> {
         let mut entries: Vec<Status> = Vec::new();
         loop {
@@ -53,7 +53,8 @@ impl Files {
         }
     }
 
-    /// Visits a tree, each directory before its entries. A directory that cannot be listed is followed by an error.
+    /// Visits a tree, each directory before its entries. If a directory cannot be listed, the
+    /// iterator yields the directory and then an error.
     pub fn walk(&self, top: Status) -> impl Iterator<Item = Result<Status>> + '_ {
         let (mut stack, mut unlisted) = (vec![top], None::<String>);
         std::iter::from_fn(move || {
@@ -104,7 +105,8 @@ impl Files {
         self.apply(rename(from, to, "OVERWRITE"))
     }
 
-    /// Like [`Files::rename`], for the inode with this id. Succeeds again if that inode is at `to` already.
+    /// Like [`Files::rename`], but only for the inode with this id. Also succeeds if that inode is
+    /// already at `to`.
     pub fn rename_once(&self, from: &str, id: u64, to: &str) -> Result<()> {
         self.apply(rename(from, to, "NONE").with("fileid", id))
     }
@@ -146,7 +148,7 @@ impl Files {
         self.apply(request.with_some("owner", owner).with_some("group", group))
     }
 
-    /// Sets the wanted number of replicas of a file.
+    /// Sets the target number of replicas of a file.
     pub fn set_replication(&self, path: &str, replication: u16) -> Result<()> {
         self.apply(Request::new("PUT", path, "SETREPLICATION").with("replication", replication))
     }

@@ -21,7 +21,7 @@ pub struct Reader {
     file_id: Option<u64>,
     /// The unread part of the current response.
     range: Range<u64>,
-    /// How much to request when `range` is used up.
+    /// The number of bytes to request once `range` has been read.
     overrun: u64,
     response: Option<Response>,
 }
@@ -34,7 +34,7 @@ impl Files {
         Ok(content)
     }
 
-    /// Opens a file for reading up to its present end.
+    /// Opens a file for reading up to its current end.
     pub fn open(&self, path: &str) -> Result<Reader> {
         self.open_range(path, 0..u64::MAX)
     }
@@ -66,7 +66,7 @@ impl Reader {
         Ok(self)
     }
 
-    /// Requests the next bytes, of which the file may have fewer.
+    /// Requests the next `wanted` bytes. The response is shorter if the file ends first.
     fn extend(&mut self, wanted: u64) -> Result<()> {
         let length = self.request(wanted)?;
         self.range.end = self.range.start + length;
@@ -77,7 +77,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Requests the rest of a response that broke off.
+    /// Requests the rest of an interrupted response.
     fn resume(&mut self) -> Result<()> {
         let wanted = self.range.end - self.range.start;
         if self.request(wanted)? < wanted {

@@ -4,8 +4,9 @@
 //! F5 01 | CRC-32C of the rest: u32 | length: u32 | writer: u64 | number: u64 | data      (little-endian)
 //! ```
 //!
-//! The second byte is the format's version. After it, each byte `F5` is written as `F5 00`; UTF-8 text has none. So
-//! `F5 01` marks the start of a frame even if a record contains frames, and a reader can start at any offset.
+//! The second byte is the format version. In the rest of the frame, each `F5` byte is escaped as
+//! `F5 00`. UTF-8 text never contains this byte. As a result, `F5 01` always marks the start of a
+//! frame, even if a record contains other frames, and a reader can start at any offset.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
@@ -17,7 +18,8 @@ use super::reader::Reader;
 use super::request::{Request, RequestId};
 use super::transport::Files;
 
-/// The largest framed record. It fits one append even if every byte must be escaped.
+/// The maximum size of a framed record. Such a record fits in one append even if every byte must be
+/// escaped.
 pub const RECORD_BYTES_MAX: usize = 8_000_000;
 const BATCH_BYTES: usize = 512 << 10;
 const HEADER_BYTES: usize = 24;
@@ -28,11 +30,11 @@ const VERSION: u8 = 1;
 /// A record that was read from a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// The position of its frame in the file.
+    /// The position of the record's frame in the file.
     pub offset: u64,
-    /// The random id of its [`RecordWriter`].
+    /// The random id of the [`RecordWriter`] that wrote the record.
     pub writer: u64,
-    /// Its position among that writer's records, from 0.
+    /// The record's zero-based position among its writer's records.
     pub number: u64,
     /// The content.
     pub data: Vec<u8>,
@@ -52,7 +54,8 @@ impl Files {
     }
 }
 
-/// Appends records in order, each exactly once. Records that were not flushed are lost when it is dropped.
+/// Appends records in order, each exactly once. Records that were not flushed are lost when the
+/// writer is dropped.
 #[derive(Debug)]
 pub struct RecordWriter {
     files: Files,
@@ -170,7 +173,7 @@ impl<R: Read> RecordReader<R> {
         }
     }
 
-    /// Decodes `count` bytes, or returns `None` if the frame breaks off.
+    /// Decodes `count` bytes, or returns `None` if the frame is truncated.
     fn unescape(&mut self, count: usize) -> io::Result<Option<Vec<u8>>> {
         let mut bytes = Vec::with_capacity(count.min(BATCH_BYTES));
         while bytes.len() < count {
@@ -193,7 +196,7 @@ impl<R: Read> RecordReader<R> {
         Ok(count)
     }
 
-    /// Reads the byte after an `ESCAPE` if it is the wanted one.
+    /// Consumes the byte after an `ESCAPE` if it equals `wanted`.
     fn take_escaped(&mut self, wanted: u8) -> io::Result<bool> {
         let is_wanted = self.source.fill_buf()?.first() == Some(&wanted);
         if is_wanted {

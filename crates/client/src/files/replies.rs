@@ -1,4 +1,4 @@
-//! What the cluster reports about files and about itself. Times are milliseconds since the Unix epoch.
+//! Replies that describe files and the cluster. Times are milliseconds since the Unix epoch.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -32,9 +32,9 @@ pub struct Status {
     /// The mode bits, such as `0o644`.
     #[serde(deserialize_with = "octal")]
     pub permission: u16,
-    /// The wanted number of replicas.
+    /// The target number of replicas.
     pub replication: u16,
-    /// The largest size of a chunk, in bytes.
+    /// The maximum chunk size, in bytes.
     pub block_size: u64,
 }
 
@@ -118,13 +118,13 @@ pub struct Health {
     pub directories: u64,
     /// The number of chunks.
     pub chunks: u64,
-    /// The chunks with fewer replicas than wanted.
+    /// The number of under-replicated chunks.
     pub under_replicated: u64,
-    /// The chunks without a reachable replica.
+    /// The number of chunks without a reachable replica.
     pub missing: u64,
     /// The bytes that repair has yet to copy.
     pub repair_bytes_left: u64,
-    /// The recent speed of repair.
+    /// The recent repair throughput.
     pub repair_bytes_per_second: u64,
     /// The estimated time until repair ends.
     pub repair_seconds_left: Option<u64>,
@@ -139,15 +139,15 @@ pub struct Health {
 pub struct Chunkserver {
     /// The member id.
     pub node: u64,
-    /// The name of its rack.
+    /// The name of the server's rack.
     pub rack: String,
     /// `live`, `stale`, `dead`, `draining` or `drained`.
     pub state: String,
-    /// The number of replicas that it holds.
+    /// The number of replicas that the server holds.
     pub chunks: u64,
-    /// The bytes in these replicas.
+    /// The total size of the server's replicas, in bytes.
     pub used: u64,
-    /// The free bytes on its disks.
+    /// The free space on the server's disks, in bytes.
     pub free: u64,
     /// The number of disks that are out of service.
     pub failed_disks: u64,
@@ -160,13 +160,13 @@ pub struct Chunkserver {
 pub struct Fsck {
     /// The number of files.
     pub files: u64,
-    /// The sum of their sizes.
+    /// The total size of the files.
     pub bytes: u64,
     /// The number of chunks.
     pub chunks: u64,
-    /// The chunks with fewer replicas than wanted.
+    /// The number of under-replicated chunks.
     pub under_replicated: u64,
-    /// The chunks without a reachable replica.
+    /// The number of chunks without a reachable replica.
     pub missing: u64,
     /// The first 1,000 chunks that lack replicas.
     pub problems: Vec<Problem>,
@@ -183,7 +183,7 @@ pub struct Problem {
     pub chunk: u64,
     /// The number of reachable replicas.
     pub replicas: u64,
-    /// The wanted number of replicas.
+    /// The target number of replicas.
     pub wanted: u64,
 }
 

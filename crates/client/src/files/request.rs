@@ -5,7 +5,8 @@ use std::io;
 
 use super::error::Result;
 
-/// Identifies a change. The cluster keeps the last outcome for each client, so a client has one change in flight.
+/// Identifies a change. The cluster keeps the last outcome for each client, so a client may have
+/// only one change in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestId {
     pub(super) client: u64,
@@ -39,7 +40,8 @@ impl Request {
         Self { method, target: format!("/webhdfs/v1/{path}?op={op}"), is_in_doubt: false }
     }
 
-    /// A file remembers the ids of its records. With `remember` the master does too, in case the file is rotated.
+    /// The ids of appended records are stored with the file. `remember` makes the master store them
+    /// too, in case the file is rotated.
     pub(super) fn record_append(path: &str) -> Self {
         Self::new("POST", path, "RECORDAPPEND").with("remember", true)
     }

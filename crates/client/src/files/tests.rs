@@ -20,7 +20,8 @@ fn refusal(status: u16, exception: &str, message: &str) -> String {
     reply(status, &format!(r#"{{"RemoteException":{error}}}"#))
 }
 
-/// Starts one server for each script, which has a reply for each connection. Yields each request's line and body.
+/// Starts one server per script. A script lists one reply per connection. The returned channel
+/// yields each request line and body.
 fn cluster(scripts: &[&[&str]]) -> (Files, Receiver<String>) {
     let (seen, requests) = channel();
     let start = |script: &&[&str]| {
@@ -49,7 +50,7 @@ fn read_request(socket: &mut impl BufRead) -> String {
     format!("{} {}", head[0], body.escape_ascii())
 }
 
-/// GFS-2: clients go on by themselves when a node dies.
+/// GFS-2: clients fail over automatically when a node dies.
 #[test]
 fn an_upload_is_repeated_at_the_next_node_under_the_same_id() {
     let busy = refusal(503, "RetriableException", "no leader");

@@ -1,4 +1,5 @@
-//! Connection pooling, failover and retries. This module decides whether a request was done, refused or unknown.
+//! Connection pooling, failover and retries. This module decides whether a request succeeded, was
+//! refused or has an unknown outcome.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Read};
@@ -15,7 +16,8 @@ use super::request::{Request, RequestId, percent_encoded};
 use crate::tls::{Tls, is_distrust};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
-/// Servers close idle connections, which would look like a failure and leave a change in doubt.
+/// How long an idle connection may be reused. Servers eventually close idle connections, and a
+/// change sent on a closed one would have an unknown outcome.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 /// A body up to this size is sent in one write with the head.
@@ -26,7 +28,8 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The settings of a client.
 #[derive(Clone)]
 pub struct Options {
-    /// The user, if the cluster does not authenticate. Defaults to `HADOOP_USER_NAME`, else the login name.
+    /// The user name for clusters without authentication. Defaults to `HADOOP_USER_NAME`, or to the
+    /// login name if that is unset.
     pub user: String,
     /// An access token.
     pub token: Option<String>,
@@ -79,7 +82,8 @@ struct Pool {
     has_had_reply: bool,
 }
 
-/// The result of one attempt. The outer error is final, and the inner one calls for another server.
+/// The result of one attempt. The outer error is final. After an inner error, the client tries
+/// another server.
 pub(super) type Attempt<T> = Result<io::Result<T>>;
 
 impl Files {
@@ -114,7 +118,8 @@ impl Files {
         self.with_id(|id| self.call(&request.with_id(id), body))
     }
 
-    /// Lends an unused request id. Client ids are reused, because each takes memory in the cluster.
+    /// Calls `send` with an unused request id. Client ids are reused, because each takes memory in
+    /// the cluster.
     pub(super) fn with_id<T>(&self, send: impl FnOnce(RequestId) -> Result<T>) -> Result<T> {
         let id = self.pool().ids.pop().map_or_else(RequestId::random, Ok)?;
         let outcome = send(id);
@@ -214,7 +219,7 @@ impl Files {
         Ok(self.successful(response)?.and_then(|response| self.read_json(response)))
     }
 
-    /// Passes a successful response on, and turns any other into an error.
+    /// Returns the response if it is successful, and converts it to an error otherwise.
     pub(super) fn successful(&self, response: io::Result<Response>) -> Attempt<Response> {
         let Ok(response) = response else { return Ok(response) };
         self.pool().has_had_reply = true;
@@ -283,13 +288,15 @@ impl Files {
     }
 }
 
-/// Takes the part of a reply at a JSON pointer.
+/// Decodes the part of a reply at a JSON pointer.
 pub(super) fn decode<T: DeserializeOwned>(reply: &mut Value, pointer: &str) -> io::Result<T> {
     let part = reply.pointer_mut(pointer).ok_or_else(malformed)?;
     Ok(serde_json::from_value(part.take())?)
 }
 
-/// The master's refusal covers all attempts with the same id. One node's refusal says nothing about earlier attempts.
+/// Classifies an error that follows an attempt with an unknown outcome. A refusal by the master
+/// covers all attempts with the same id, but a refusal by a single node says nothing about earlier
+/// attempts.
 fn after_doubt(error: Error) -> Error {
     match error.exception() {
         None | Some("IOException" | "SecurityException") => Error::Unknown(error.into()),

@@ -7,14 +7,14 @@ use super::http::Connection;
 use super::request::{Request, RequestId};
 use super::transport::{Files, decode};
 
-/// The most that one record append can add: a quarter of a chunk.
+/// The maximum size of one record append, which is a quarter of a chunk.
 pub const APPEND_BYTES_MAX: usize = 16 << 20;
-/// A [`Writer`] starts to send when it holds this much.
+/// A [`Writer`] starts sending once it has buffered this many bytes.
 const BUFFER_BYTES: usize = 1 << 20;
 /// Uploads are copied in pieces that fit the CPU cache.
 const PIECE_BYTES: u64 = 256 << 10;
 
-/// How to create a file. Missing parent directories are always created.
+/// Options for creating a file. Missing parent directories are always created.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Create {
     /// Replaces an existing file.
@@ -49,7 +49,8 @@ impl Files {
         self.send_from(how.request(path), source)
     }
 
-    /// Starts a file whose size is not known. The file appears at [`Writer::finish`].
+    /// Starts writing a file of unknown size. The file becomes visible when [`Writer::finish`]
+    /// succeeds.
     pub fn create(&self, path: &str, how: Create) -> Writer {
         let (files, request) = (self.clone(), how.request(path));
         Writer { files, request, buffer: Vec::new(), length: 0, state: State::Buffering }
@@ -83,10 +84,12 @@ impl Files {
         decode(&mut reply, "/Record/offset").map_err(Error::Unknown)
     }
 
-    /// Like [`Files::append_record`], under the caller's own id, so that another process can repeat the call. The file
-    /// must exist. `writer` must be unique in the cluster and not 0, and `sequence` must rise from 1.
+    /// Like [`Files::append_record`], but with an id chosen by the caller, so that another process
+    /// can repeat the call. The file must exist. `writer` must be unique in the cluster and not 0,
+    /// and `sequence` must rise from 1.
     ///
-    /// If this or a later sequence number of the writer has been appended to this file, nothing is added.
+    /// Nothing is added if the writer has already appended to this file with the same or a higher
+    /// sequence number.
     pub fn append_record_as(
         &self,
         path: &str,
@@ -135,9 +138,10 @@ fn append(path: &str) -> Request {
     Request::new("POST", path, "APPEND").with("data", true)
 }
 
-/// Streams a new file. If it is dropped before [`Writer::finish`], nothing changes.
+/// Streams a new file. If the writer is dropped before [`Writer::finish`], nothing changes.
 ///
-/// It keeps only 1 MiB, so a larger file fails if its node dies. [`Files::upload`] can start over.
+/// The writer buffers only 1 MiB, so writing a larger file fails if the node dies. Use
+/// [`Files::upload`] if the upload must be able to restart.
 #[derive(Debug)]
 #[must_use = "the file appears only after `finish`"]
 pub struct Writer {
@@ -169,7 +173,8 @@ impl Writer {
         }
     }
 
-    /// Leaves the writer failed, unless the caller puts the connection back.
+    /// Sends the buffer. The writer stays in the failed state until the caller puts the connection
+    /// back.
     fn send_buffer(&mut self) -> Result<Connection> {
         let mut connection = match std::mem::replace(&mut self.state, State::Failed) {
             State::Buffering => self.connect()?,
@@ -187,7 +192,8 @@ impl Writer {
         Ok(connection)
     }
 
-    /// The body cannot be sent twice, so it gets a new connection with the full timeout, to a node that just answered.
+    /// Opens a new connection with the full timeout. The node is probed first, because the body
+    /// cannot be sent twice.
     fn connect(&self) -> Result<Connection> {
         let (files, probe) = (&self.files, Request::new("GET", "/", "GETFILESTATUS"));
         files.retry(&probe, |probed| {

@@ -26,7 +26,7 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 /// The maximum size of a received message.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-/// Metadata of a call: names, in lower case, and values.
+/// A call's metadata, as pairs of a lowercase name and a value.
 pub type Metadata = Vec<(&'static str, String)>;
 
 /// Why a call has no reply.
@@ -61,7 +61,7 @@ pub struct Channel {
 pub struct Reply {
     /// The message, in protobuf.
     pub message: Bytes,
-    /// If the call had already been executed, the summary that the server kept of its reply.
+    /// The server's cached summary of the reply, if the call had already been executed.
     pub left: Option<quorate_etcd::grpc::Left>,
 }
 

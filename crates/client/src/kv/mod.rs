@@ -108,7 +108,8 @@ impl DoneBefore {
     }
 }
 
-/// `it was done, once, at revision 7: the comparison held; what it read was lost with the first answer`
+/// Example: `it was done, once, at revision 7: the comparison held; what it read was lost with the
+/// first answer`
 impl fmt::Display for DoneBefore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "it was done, once, at revision {}: ", self.revision)?;

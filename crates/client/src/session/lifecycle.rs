@@ -182,7 +182,7 @@ impl Session {
         self.closing = Some((id, now));
         match self.phase {
             Phase::Serving { .. } => self.send_close(now, out),
-            // Nothing was ever sent for a session that does not exist.
+            // The session was never established, so no request has been sent.
             _ if self.id == SessionId(0) => {
                 out.push(Output::Disconnect);
                 self.finish(Ending::Closed, out);

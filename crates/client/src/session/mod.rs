@@ -134,14 +134,14 @@ enum Ending {
     Distrusted,
 }
 
-/// A request that waits for its answer.
+/// A request that has been sent but not yet answered.
 #[derive(Debug)]
 struct InFlight {
     xid: i32,
     waiting: Waiting,
 }
 
-/// A request that waits for a server.
+/// A request that is waiting for a connection.
 #[derive(Debug)]
 struct Waiting {
     id: CallId,

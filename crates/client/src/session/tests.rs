@@ -248,8 +248,8 @@ fn given_up_after(servers: usize, attempts: &[&[Input]]) -> Option<usize> {
     ends.map(|at| at + 1)
 }
 
-/// ZK-18: if certificates are rejected with every server, in either direction, the client gives up after one round.
-/// Servers that are only down or not ready are retried.
+/// ZK-18: if certificates are rejected by either side on every connection, the client gives up
+/// after one round. Servers that are only down or not ready are retried.
 #[test]
 fn certificates_that_are_not_accepted_end_the_first_round() {
     let (down, distrusted): (&[Input], &[Input]) = (&[Input::Disconnected], &[Input::Distrusted]);

@@ -53,8 +53,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// The admin address of the installed node, if there is one, followed by the defaults of `quorate up` and the ports to
-/// which it first moves them.
+/// Returns the local admin addresses to try. The installed node comes first, if there is one. The
+/// default ports of `quorate up` and their first fallbacks follow.
 pub(crate) fn local_addresses() -> Vec<SocketAddr> {
     let config = ServeConfig::read(Path::new(INSTALLED_CONFIG)).ok();
     let installed = config.and_then(|config| Some(config.own_address()?.admin));

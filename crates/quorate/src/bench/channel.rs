@@ -23,7 +23,7 @@ use crate::servers::Endpoints;
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const LIMITS: Limits =
     Limits { streams: 0, stream_window_bytes: 1 << 20, connection_window_bytes: 16 << 20 };
-/// Bytes read at a time.
+/// The size of each read.
 const READ_BYTES: usize = 64 << 10;
 
 thread_local! {
@@ -177,7 +177,7 @@ impl Channel {
                 Poll::Pending => break,
             }
         }
-        // The next poll flushes what TLS still buffers.
+        // The next poll flushes any data left in the TLS buffer.
         let _ = Pin::new(&mut self.stream).poll_flush(context)?;
         if let Some(why) = self.http.is_over() {
             return Poll::Ready(Err(io::Error::other(why)));

@@ -1,4 +1,4 @@
-//! `quorate bench create`: many small entries, and what each costs in time and memory.
+//! `quorate bench create`: creates many small entries and measures the time and memory per entry.
 
 use std::time::{Duration, Instant};
 

@@ -36,14 +36,14 @@ pub(crate) struct Failover {
     json: bool,
 }
 
-/// What the writer saw.
+/// The writer's observations.
 #[derive(Default)]
 struct Seen {
     acknowledged: Vec<u64>,
     unknown: u64,
     refused: u64,
     longest_gap: Duration,
-    /// When the longest gap began, since the start.
+    /// When the longest gap began, relative to the start of the run.
     gap_at: Duration,
 }
 
@@ -192,7 +192,7 @@ async fn lost(client: &Client, root: &str, seen: &Seen) -> Result<Vec<u64>, Refu
     Ok(seen.lost(&there))
 }
 
-/// Deletes what was written, many at once.
+/// Deletes the benchmark's znodes, with many requests in flight.
 async fn remove(client: &Client, root: &str) -> Result<(), Refused> {
     let (names, _) = client.children(root).await?;
     for some in names.chunks(500) {

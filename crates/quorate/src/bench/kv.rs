@@ -1,6 +1,6 @@
-//! `quorate bench kv`: a load on any server that speaks etcd's API.
+//! `quorate bench kv`: a load generator for any server that speaks etcd's API.
 //!
-//! One thread; each client is a task with a connection of its own.
+//! It runs on one thread. Each client is a task with its own connection.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -23,9 +23,9 @@ use super::load::{self, KEYS_MAX, Load, Measured, Pace, at};
 use crate::failure::{Done, Failure, say};
 use crate::servers::{Endpoints, Servers};
 
-/// Keys that each connection puts at a time before the load begins.
+/// The number of concurrent puts per connection while the keys are being created.
 const FILL_IN_FLIGHT: usize = 64;
-/// Connections that create the keys.
+/// The number of connections that create the keys.
 const FILLERS: usize = 16;
 /// The pause after a failed call.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -176,7 +176,7 @@ impl Work {
     }
 }
 
-/// One client of the load.
+/// One benchmark client.
 struct Client {
     channel: Channel,
     work: Work,

@@ -1,6 +1,7 @@
 //! The key writer of `bench failover`. It makes one call at a time, and switches servers after a timeout.
 //!
-//! Every key is written once, so an attempt of unknown outcome is simply followed by the next key.
+//! Every key is written only once. If a write's outcome is unknown, the writer moves on to the next
+//! key.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,10 +15,11 @@ use tokio::time::timeout;
 use super::channel::Channel;
 use crate::servers::Endpoints;
 
-/// The call timeout. It is shorter than an election, so the writer soon leaves a server without a leader.
+/// The call timeout. It is shorter than an election, so the writer soon leaves a server that has no
+/// leader.
 const CALL_MAX: Duration = Duration::from_millis(250);
 const CONNECT_MAX: Duration = Duration::from_millis(250);
-/// Reading everything back may take longer.
+/// The longer timeout for reading all keys back.
 const READ_MAX: Duration = Duration::from_secs(60);
 
 /// A writer.
@@ -57,7 +59,7 @@ impl KvWriter {
         Ok(answer.kvs.iter().filter_map(|kv| number(&kv.key)).collect())
     }
 
-    /// Deletes what was written.
+    /// Deletes the benchmark's keys.
     pub(super) async fn remove(&mut self) -> io::Result<()> {
         let request = pb::DeleteRangeRequest {
             key: self.prefix.clone().into(),
@@ -67,7 +69,7 @@ impl KvWriter {
         self.insist("/etcdserverpb.KV/DeleteRange", &request).await.map(drop)
     }
 
-    /// Asks one server after another, each twice.
+    /// Tries the servers in turn, up to twice each.
     async fn insist(&mut self, method: &'static str, request: &impl Message) -> io::Result<Bytes> {
         let mut answer = self.call(method, request, READ_MAX).await;
         for _ in 1..2 * self.servers.addresses.len() {

@@ -1,4 +1,4 @@
-//! Shared by all loads: arguments, pacing and measurements.
+//! The arguments, pacing and measurements that all benchmarks share.
 //!
 //! In a *closed loop*, each client sends its next request after a reply, so a stalled server gets fewer requests. In an
 //! *open loop* (`--rate`), requests are due at fixed times and latency counts from then. That avoids coordinated
@@ -102,7 +102,7 @@ impl Load {
         Pace { due, every: Some(every), period }
     }
 
-    /// Runs the clients, each in a task and at a pace of its own, and gathers what they measured.
+    /// Runs each client in its own task and on its own schedule, and collects the measurements.
     pub(super) async fn measure<C, F>(
         &self,
         clients: impl IntoIterator<Item = C>,
@@ -253,9 +253,10 @@ pub(super) async fn at(time: Option<Instant>) {
     }
 }
 
-/// What all clients measured together.
+/// The combined measurements of all clients.
 pub(super) struct Measured {
-    /// Latencies of all requests due within the period, even if answered later. So a stall at the end counts.
+    /// Latencies of all requests due within the period, even if answered later. This captures a
+    /// stall at the end of the run.
     latencies_us: Histogram<u64>,
     /// Successful replies within the period.
     answers: u64,
@@ -267,7 +268,7 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// Starts empty. The histogram has three significant digits, up to ten minutes.
+    /// Creates empty measurements. The histogram has three significant digits, up to ten minutes.
     pub(super) fn new(period: Period) -> io::Result<Self> {
         let latencies_us =
             Histogram::new_with_bounds(1, 600_000_000, 3).map_err(io::Error::other)?;
@@ -334,8 +335,9 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| cpu_time(*pid).ok()).sum::<Duration>().as_secs_f64()
 }
 
-/// Processor time of one process so far, in user and system mode: fields 14 and 15 of `/proc/PID/stat` (proc(5)). The second field
-/// may hold spaces, so they are counted from its closing bracket.
+/// Returns a process's user and system CPU time, from fields 14 and 15 of `/proc/PID/stat`
+/// (proc(5)). The second field may contain spaces, so fields are counted from its closing
+/// parenthesis.
 pub(super) fn cpu_time(pid: u32) -> io::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
@@ -367,7 +369,7 @@ mod tests {
         }
     }
 
-    /// Two senders at ten requests a second: each has one every 200 ms, and the second's lie between the first's.
+    /// Two senders share ten requests per second. Each sends every 200 ms, and they alternate.
     #[test]
     fn an_open_loop_is_due_at_fixed_times_however_late_it_is() {
         let load = load(Some(10));

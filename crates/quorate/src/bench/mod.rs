@@ -64,7 +64,7 @@ impl Bench {
     }
 }
 
-/// Runs a load to its end, on this thread.
+/// Runs a benchmark to completion on this thread.
 fn block_on<T>(load: impl Future<Output = io::Result<T>>) -> Result<T, Failure> {
     runtime()?.block_on(load).map_err(|error| failed(&error))
 }

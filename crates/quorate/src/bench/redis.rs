@@ -1,7 +1,8 @@
 //! `quorate bench redis`: SET and GET on any server that speaks Redis' protocol.
 //!
-//! One thread; each client is a task with a connection of its own. Requests are copied from templates and replies are
-//! parsed in place, so the generator leaves most of the CPU to the servers.
+//! It runs on one thread. Each client is a task with its own connection. Requests are copied from
+//! templates and replies are parsed in place, so the generator leaves most of the CPU to the
+//! servers.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -48,7 +49,7 @@ pub(crate) struct Redis {
     #[arg(long, value_name = "P", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pipeline: u32,
 
-    /// Bytes of each value
+    /// Value size in bytes
     #[arg(long, visible_alias = "value-bytes", value_name = "B", default_value_t = 100)]
     size: usize,
 
@@ -108,7 +109,8 @@ impl Redis {
     }
 }
 
-/// Returns once the server answers reads: a chain forms at its first client.
+/// Connects and waits until the server answers reads. The chain is not formed until its first
+/// client connects.
 async fn connect(servers: &Endpoints, number: usize) -> io::Result<Connection> {
     let mut connection = Connection::open(servers, number).await?;
     connection.call(&[&b"EXISTS"[..], &key(0)]).await?.map_err(io::Error::other)?;
@@ -137,11 +139,11 @@ impl Template {
     }
 }
 
-/// What all clients send.
+/// The commands that all clients send.
 struct Work {
     get: Template,
     set: Template,
-    /// The number of replicas, and the command.
+    /// The replica count for `WAIT`, and the encoded command.
     wait: Option<(usize, Vec<u8>)>,
     reads_ppm: u32,
     keys: u64,
@@ -174,7 +176,7 @@ impl Work {
         }
     }
 
-    /// What is wrong with the reply at this index of a pipeline.
+    /// Checks the reply at this index of a pipeline, and describes the error if there is one.
     fn error(&self, index: u32, reply: &Token) -> Option<String> {
         match (reply, &self.wait) {
             (Token::Error(text), _) => Some(String::from_utf8_lossy(text).into()),
@@ -194,7 +196,7 @@ struct Client {
     random: Random,
     /// When each unanswered pipeline was due.
     sent: VecDeque<Instant>,
-    /// The replies to the oldest one so far, and their first error.
+    /// The number of replies to the oldest pipeline so far, and the first error among them.
     replies: u32,
     error: Option<String>,
 }
@@ -224,7 +226,7 @@ impl Client {
         }
     }
 
-    /// Records the pipelines that are complete, and returns an error if one had any.
+    /// Records the completed pipelines. If any of them failed, returns an error message.
     fn take_replies(&mut self, measured: &RefCell<Measured>) -> io::Result<Option<String>> {
         let (work, mut error) = (&self.work, None);
         while let Some(reply) = self.connection.take_token()? {

@@ -56,12 +56,12 @@ pub(crate) struct Sessions {
     json: bool,
 }
 
-/// How long opening all sessions, or the storm, may take.
+/// The timeout for opening all sessions, and for reconnecting them.
 const PATIENCE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(5);
 /// The longest pause before a client tries the next server.
 const PAUSE_MAX_MS: u64 = 100;
-/// The most sessions being opened at once.
+/// The maximum number of sessions being opened at once.
 const AT_ONCE: usize = 200;
 
 /// State shared by all sessions.

@@ -1,6 +1,6 @@
-//! `quorate bench zk`: a load on any server that speaks ZooKeeper's protocol.
+//! `quorate bench zk`: a load generator for any server that speaks ZooKeeper's protocol.
 //!
-//! One thread, with one task per client. Each client pipelines its requests.
+//! It runs on one thread, with one task per client. Each client pipelines its requests.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -49,7 +49,8 @@ pub(crate) struct Zk {
 }
 
 const ROOT: &str = "/quorate-bench";
-/// Clients that create the znodes, what each has in flight, and how long they may take.
+/// Settings for creating the znodes: the number of clients, the requests in flight per client, and
+/// the timeout.
 const FILLERS: u64 = 6;
 const FILL_IN_FLIGHT: usize = 128;
 const FILL_MAX: Duration = Duration::from_secs(3600);
@@ -162,7 +163,7 @@ fn create(path: &str, data: &[u8], packet: &mut JuteWriter) {
     Op::Create { path, data: Some(data), acl, mode }.encode_request(packet);
 }
 
-/// One client of the load.
+/// One benchmark client.
 struct Client {
     stream: Stream,
     work: Work,

@@ -7,12 +7,13 @@ use super::NodeEntry;
 
 /// A kind of port that every node has.
 pub(crate) struct Port {
-    /// Its name in the output of `quorate up`.
+    /// The port's name in the output of `quorate up`.
     pub(crate) name: &'static str,
     /// The default for node 1. Node i adds i - 1, and `--port-offset` is added to all.
     first: u16,
     is_used: fn(&Shape) -> bool,
-    /// Whether it moves despite `--port-offset`. A command line that is older than the port must keep working.
+    /// Whether to pick a free port on a conflict even with `--port-offset`. This keeps command
+    /// lines working that were written before the port was added.
     always_moves: bool,
     /// Records the address in the node's entry of `cluster.json`.
     set: fn(&mut NodeEntry, SocketAddr),
@@ -77,7 +78,7 @@ const PORTS: &[Port] = &[
 #[derive(Default)]
 pub(crate) struct Shape {
     pub(crate) nodes: u16,
-    /// Without an offset, ports that are in use move.
+    /// The port offset. If there is none, ports that are in use are replaced by free ones.
     pub(crate) offset: Option<u16>,
     pub(crate) zookeeper_tls: bool,
     pub(crate) playground: bool,
@@ -86,7 +87,8 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// A large offset leaves out the ports above the admin port.
+    /// Whether the port is still in range after adding the offset. With a large offset, the ports
+    /// above the admin port are omitted.
     fn has_room_for(&self, port: u16) -> bool {
         self.offset.unwrap_or(0) < u16::MAX - port - STEP
     }
@@ -174,7 +176,7 @@ pub(crate) fn loopback(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// Joins addresses with commas, as clients take them.
+/// Joins addresses with commas, as clients expect.
 pub(crate) fn joined(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }

@@ -92,7 +92,7 @@ fn ownership(found: &mut Findings, directory: &Path, owner: u32) {
     }
 }
 
-/// Checks that ports beyond loopback are protected.
+/// Checks that non-loopback ports are protected.
 fn exposure(found: &mut Findings, config: &ServeConfig) {
     let Some(own) = config.own_address() else { return };
     let member = own.member_listen.as_ref().unwrap_or(&own.member);
@@ -167,7 +167,7 @@ mod tests {
         found.all.into_iter().map(|finding| finding.what).collect()
     }
 
-    /// `sudo quorate format` in a directory that the package made for its user.
+    /// This happens after `sudo quorate format` in a directory owned by the package's service user.
     #[test]
     fn files_of_another_user_are_told() {
         let directory =

@@ -12,7 +12,8 @@ use crate::status::nodes::ask_local;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The configurations of the nodes that answer at the local admin addresses, or else the installed one, or else none.
+/// Returns the configurations of the nodes that answer at the local admin addresses. Falls back to
+/// the installed configuration, if there is one.
 pub(super) fn configs() -> Result<Vec<ServeConfig>, Failure> {
     let running = ask_local(TIMEOUT).into_iter().filter_map(|row| config_of(row.status?.pid));
     let mut found = running.collect::<Result<Vec<_>, _>>()?;

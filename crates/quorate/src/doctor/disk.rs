@@ -10,10 +10,11 @@ use quorate_server::ServeConfig;
 
 use super::{AS_THE_NODE, Findings};
 
-/// Writes that are timed: enough for a percentile, and over in seconds on a bad disk.
+/// The number of writes to time. It is enough for a percentile, and takes only seconds even on a
+/// slow disk.
 const WRITES: usize = 200;
 const PATIENCE: Duration = Duration::from_secs(10);
-/// What a group commit writes, roughly.
+/// The approximate size of a group commit.
 const BLOCK_BYTES: usize = 4096;
 /// Syncs above this latency count as slow, as in etcd's guide.
 const SLOW: Duration = Duration::from_millis(10);
@@ -44,7 +45,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     found
 }
 
-/// The node starts without such a disk, so nothing here is more than a warning.
+/// Checks a chunk disk. Problems are only warnings, because the node can start without the disk.
 fn chunks(found: &mut Findings, directory: &Path, reserve_bytes: u64) {
     let writable = rustix::fs::access(directory, rustix::fs::Access::WRITE_OK);
     let space = writable.and_then(|()| rustix::fs::statvfs(directory));
@@ -110,7 +111,8 @@ fn kind(found: &mut Findings, directory: &Path) {
     }
 }
 
-/// Times single writes with a sync into preallocated space, as the log does them. Returns sorted durations.
+/// Times synced writes into preallocated space, which is how the log writes. Returns sorted
+/// durations.
 fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
     let file = OpenOptions::new().write(true).create_new(true).open(path)?;
     let bytes = (WRITES * BLOCK_BYTES) as u64;

@@ -42,7 +42,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     found
 }
 
-/// The hard limit of a line of `/proc/PID/limits`; the largest number for `unlimited`.
+/// Reads a hard limit from `/proc/PID/limits`. Returns `u64::MAX` for `unlimited`.
 fn hard_limit(limits: &str, name: &str) -> Option<u64> {
     let line = limits.lines().find_map(|line| line.strip_prefix(name))?;
     match line.split_whitespace().nth(1)? {

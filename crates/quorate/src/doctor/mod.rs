@@ -9,7 +9,8 @@
 //! | `certificates` | whether they parse, match their keys, are valid and are trusted |
 //! | `clocks` | the other members' clock skew and cluster id |
 //!
-//! It writes one scratch file next to the log, and removes it. `quorate status` reports the cluster's health.
+//! The command writes one scratch file next to the log, and removes it. `quorate status` reports
+//! the cluster's health.
 
 mod certificates;
 mod clocks;
@@ -67,9 +68,9 @@ const AS_THE_NODE: &str = "run this as the node's user (`sudo -u quorate quorate
 enum Level {
     /// No problem.
     Ok,
-    /// It works, but needs attention.
+    /// The setup works, but needs attention.
     Warn,
-    /// It will not work.
+    /// The setup will not work.
     Bad,
 }
 

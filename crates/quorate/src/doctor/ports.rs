@@ -1,4 +1,4 @@
-//! The ports that a node listens on, and those of the other members.
+//! Checks the ports that a node listens on, and those of the other members.
 
 use std::io::{self, ErrorKind};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};

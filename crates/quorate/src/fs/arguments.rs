@@ -83,7 +83,7 @@ pub(super) enum Verb {
         /// Number of lines
         #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
         lines: usize,
-        /// Keep printing what is appended
+        /// Keep printing data as it is appended
         #[arg(short, long)]
         follow: bool,
     },
@@ -257,7 +257,7 @@ pub(super) struct Copying {
 }
 
 impl Verb {
-    /// Completes "cannot ...".
+    /// The words that follow "cannot" in an error message.
     pub(super) fn action(&self) -> &'static str {
         match self {
             Self::Put { .. } => "upload",

@@ -15,7 +15,8 @@ const TOKEN: &str = "QUORATE_FILES_TOKEN";
 /// Where `quorate up` serves WebHDFS.
 const USUAL: &str = "127.0.0.1:9870,127.0.0.1:9871,127.0.0.1:9872";
 
-/// Returns a client for these nodes. If there are none, the environment names them.
+/// Returns a client for these nodes. If the list is empty, the nodes are taken from the
+/// environment.
 pub(crate) fn client(
     servers: &[String],
     tls: bool,
@@ -38,7 +39,8 @@ fn default_servers() -> Result<Vec<String>, Failure> {
     })
 }
 
-/// The ports of a `quorate up` in the current directory. They move if another program has the usual ones.
+/// The ports of the `quorate up` cluster in the current directory. They differ from the defaults if
+/// another program was using those.
 fn local_cluster() -> Option<String> {
     let nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
     let ports = nodes.iter().map(|node| Some(node.webhdfs?.to_string()));

@@ -1,4 +1,4 @@
-//! Downloads. An interrupted file continues after its last byte.
+//! Downloads from the cluster. An interrupted download resumes after the last byte received.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Seek, SeekFrom};
@@ -10,7 +10,7 @@ use super::session::{at, invalid};
 use super::streams::pump;
 use super::transfer::{Direction, Existing, Transfer, fingerprint, staging_path};
 
-/// The direction from the cluster to this machine.
+/// A transfer from the cluster to this machine.
 pub(crate) struct Download<'a>(pub(crate) &'a Files);
 
 impl Download<'_> {

@@ -1,4 +1,4 @@
-//! Permissions as `chmod` takes them and as `ls` shows them.
+//! Parses permissions in `chmod` syntax and formats them like `ls`.
 
 use std::str::FromStr;
 
@@ -17,7 +17,7 @@ struct Clause {
     who: u16,
     operator: char,
     bits: u16,
-    /// `X`: execute permission for directories, and for files that already have some.
+    /// `X`: execute permission for directories, and for files that already have an execute bit set.
     searches: bool,
 }
 

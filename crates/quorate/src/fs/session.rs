@@ -1,4 +1,5 @@
-//! What the file commands share: path arguments, output, and errors that are found before a request is sent.
+//! Code shared by the file commands: path arguments, output, and errors that are found before a
+//! request is sent.
 
 use std::io;
 
@@ -28,7 +29,7 @@ impl Session {
         Ok(resolve(argument, self.files.user()))
     }
 
-    /// What an argument names: the file with exactly this name, or else the matches of the pattern.
+    /// Resolves an argument to the file with exactly this name, or else the matches of the pattern.
     pub(crate) fn matches(&self, argument: &str) -> Result<Vec<Status>> {
         let path = self.path(argument)?;
         match self.files.status(&path) {
@@ -41,7 +42,7 @@ impl Session {
         }
     }
 
-    /// What the arguments name. Each must match something.
+    /// Resolves the arguments to files. Each argument must match at least one.
     pub(crate) fn existing(&self, arguments: &[String]) -> Result<Vec<Status>> {
         let mut all = Vec::new();
         for argument in arguments {
@@ -54,7 +55,7 @@ impl Session {
         Ok(all)
     }
 
-    /// Visits `top`, and with `recursive` everything below it.
+    /// Visits `top` and, if `recursive` is set, everything below it.
     pub(crate) fn visit(
         &self,
         top: Status,
@@ -127,7 +128,7 @@ pub(crate) fn invalid(path: &str, reason: &str) -> Error {
     refusal("IllegalArgumentException", path, reason)
 }
 
-/// Scripts look for Hadoop's wording and quotes.
+/// Builds an error with Hadoop's wording and quotes, because scripts match on them.
 fn refusal(exception: &str, path: &str, reason: &str) -> Error {
     Error::Refused { exception: exception.to_owned(), message: format!("`{path}': {reason}") }
 }

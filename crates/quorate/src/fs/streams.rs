@@ -14,7 +14,7 @@ use crate::failure::say;
 const PIECE_BYTES: usize = 256 << 10;
 const POLL: Duration = Duration::from_millis(100);
 
-/// Whether the reader of stdout has gone, as after `| head`.
+/// Whether the reader of stdout has exited, as happens with `| head`.
 pub(crate) fn is_broken_pipe(error: &Error) -> bool {
     matches!(error, Error::Local(cause) if cause.kind() == ErrorKind::BrokenPipe)
 }
@@ -82,7 +82,8 @@ pub(super) fn start_of_last(files: &Files, file: &Status, mut lines: usize) -> R
     Ok(0)
 }
 
-/// Prints a file from an offset. With `follow` it goes on forever, also if the file is rotated.
+/// Prints a file from an offset. With `follow`, keeps printing new data even if the file is
+/// rotated.
 pub(crate) fn tail(files: &Files, mut file: Status, mut offset: u64, follow: bool) -> Result<()> {
     offset += print(&mut open(files, &file, offset)?)?;
     if !follow {
@@ -116,7 +117,8 @@ pub(crate) fn append_file(files: &Files, from: &str, path: &str) -> Result<u64> 
     files.append_from(path, &mut file).map(|()| found.len())
 }
 
-/// Appends stdin as it arrives, and returns its length. Only a line that exceeds one append is split.
+/// Appends stdin as it arrives, and returns its length. A line is split only if it is too large for
+/// one append.
 pub(crate) fn append_lines(files: &Files, path: &str) -> Result<u64> {
     files.create_if_missing(path)?;
     read_lines(&mut io::stdin(), &mut |lines| files.append_record(path, lines).map(drop))

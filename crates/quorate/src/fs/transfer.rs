@@ -45,12 +45,13 @@ pub(crate) struct Transfer<'a> {
 #[derive(Default)]
 struct Plan {
     files: Vec<(Status, String, Existing)>,
-    /// New directories: the hidden path, and the final one.
+    /// The staging path and the final path of each new directory.
     staged: Vec<(String, String)>,
 }
 
 impl Transfer<'_> {
-    /// Copies the sources into `to` if it is a directory or was typed like one, and otherwise to that name.
+    /// Copies the sources into `to` if it is a directory or the user wrote it as one. Otherwise
+    /// `to` is the name of the copy.
     pub(crate) fn run(&self, sources: Vec<Status>, to: &str, typed: &str) -> Result<Progress> {
         let is_inside = typed.ends_with('/')
             || typed == "."
@@ -117,7 +118,7 @@ pub(crate) fn staging_path(target: &str) -> String {
     join(parent(target), &format!(".partial-{}", digest([target.to_owned()])))
 }
 
-/// Changes whenever one of the files does.
+/// Returns a hash that changes whenever one of the files changes.
 pub(super) fn fingerprint(entries: &[Status]) -> String {
     digest(entries.iter().map(|Status { path, id, length, modified_ms, .. }| {
         format!("{path}\0{id} {length} {modified_ms}\0")

@@ -17,7 +17,7 @@ const PARTS_MAX: u64 = 10_000;
 /// Limits the paths in one CONCAT, because they are part of its URL.
 const SOURCES_BYTES_MAX: usize = 4_000;
 
-/// The direction from this machine to the cluster.
+/// A transfer from this machine to the cluster.
 pub(crate) struct Upload<'a> {
     pub(crate) files: &'a Files,
     pub(crate) replication: Option<u16>,

@@ -128,7 +128,8 @@ fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Offsets are those of one node, so after a change of node the recent output is printed again.
+/// Prints a guest's output. Offsets are specific to a node, so recent output is printed again after
+/// a switch to another node.
 fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
     let from_start = || target.call("read the logs of", ("GET", "/logs/0"), &[]);
     let (mut node, mut answer) = from_start()?;
@@ -163,7 +164,7 @@ fn relocate(target: &Target, to: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces this process by `quorate-guest`.
+/// Replaces this process with `quorate-guest`.
 fn delegate(verb: &str, arguments: Vec<OsString>) -> Failure {
     let cause = match GuestsConfig::default().find_program() {
         Ok(program) => {

@@ -11,11 +11,11 @@ use crate::status::guests::{Survey, survey};
 use crate::status::nodes::{Nodes, Row};
 
 pub(super) const STATUS_PATIENCE: Duration = Duration::from_secs(2);
-/// Covers an election, and the start of the guests' group in a new cluster.
+/// Long enough for an election, or for the start of the guests' group in a new cluster.
 const CALL_PATIENCE: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A method, and the path below the guest's own.
+/// An HTTP method, and a path relative to the guest's URL.
 type Request<'a> = (&'a str, &'a str);
 
 #[derive(Args)]
@@ -41,7 +41,7 @@ pub(super) fn no_node(what: &str) -> Failure {
     )
 }
 
-/// Says where a guest runs.
+/// Describes where a guest runs.
 pub(super) fn placement(guest: &Survey<'_>) -> String {
     let (name, primary) = (&guest.record.name, guest.record.primary.unwrap_or_default());
     let backup = guest
@@ -64,7 +64,7 @@ impl Target {
         Failure::new(kind, format!("{verb} the guest {}", self.name), cause, help)
     }
 
-    /// Repeats a request until a node decides it. Returns that node and its answer.
+    /// Retries a request until a node gives a definite answer. Returns that node and its answer.
     pub(super) fn call(
         &self,
         verb: &str,
@@ -117,7 +117,8 @@ impl Target {
         Err((kind, error.into()))
     }
 
-    /// Polls until `judge` decides. Its second argument says that the cluster has only one member.
+    /// Polls until `judge` returns a result. Its second argument is true if the cluster has only
+    /// one member.
     pub(super) fn wait<T>(
         &self,
         patience: Duration,

@@ -13,13 +13,13 @@ use crate::fs::streams::is_broken_pipe;
 /// A parsed command line.
 #[derive(Default)]
 pub(super) struct Words {
-    /// Flags by their name with the dash, and `-D` settings by their key.
+    /// The flags, keyed by name including the dash, and the `-D` settings.
     options: BTreeMap<String, String>,
     pub(super) operands: Vec<String>,
 }
 
 impl Words {
-    /// Takes the generic options before the command, and returns the rest.
+    /// Parses the generic options before the command, and returns the rest.
     pub(super) fn take_generic<'a>(&mut self, mut words: &'a [String]) -> &'a [String] {
         loop {
             let (setting, rest) = match words {
@@ -35,7 +35,7 @@ impl Words {
         }
     }
 
-    /// Takes the flags and operands that a usage text allows.
+    /// Parses the flags and operands that a usage text allows.
     pub(super) fn parse(
         &mut self,
         form: &str,
@@ -100,7 +100,7 @@ impl Call {
         &self.session.files
     }
 
-    /// Never empty: the default is the home directory.
+    /// Returns the operands, or the home directory if none were given.
     pub(super) fn operands(&self) -> &[String] {
         &self.words.operands
     }
@@ -127,7 +127,8 @@ impl Call {
         self.has_failed.set(true);
     }
 
-    /// Reports a refusal, and passes on the errors that would also hit the next path.
+    /// Reports a refusal and continues. Other errors are returned, because they would also affect
+    /// the next path.
     pub(super) fn tolerate(&self, outcome: Result<()>) -> Result<()> {
         if let Err(error @ Error::Refused { .. }) = &outcome {
             self.report(error);

@@ -14,7 +14,7 @@ pub(super) fn mkdir(call: &Call) -> Result<()> {
     each_name(call, &|path, found, operand| match found {
         Some(found) if !found.is_directory => Err(invalid(operand, "Is not a directory")),
         Some(_) if !call.has("-p") => Err(exists(operand)),
-        // Unlike in Hadoop, nobody has to create the home directory first.
+        // Unlike in Hadoop, the home directory does not have to be created first.
         None if !call.has("-p") && parent(path) != home && files.find(parent(path))?.is_none() => {
             Err(missing(parent(path)))
         }
@@ -34,7 +34,7 @@ pub(super) fn touch(call: &Call) -> Result<()> {
     })
 }
 
-/// Calls `act` with each operand's path, with what exists there, and with the operand.
+/// Calls `act` for each operand, passing the path, its status if it exists, and the operand itself.
 fn each_name(call: &Call, act: &impl Fn(&str, Option<Status>, &str) -> Result<()>) -> Result<()> {
     call.operands().iter().try_for_each(|operand| {
         let path = call.session.path(operand)?;
@@ -133,7 +133,8 @@ pub(super) fn truncate(call: &Call) -> Result<()> {
     })
 }
 
-/// Changes what the operands after the first one name. `change` also gets the path for messages.
+/// Applies `change` to the files named by all operands except the first. `change` also gets the
+/// path for messages.
 fn change_all(
     call: &Call,
     recursive: bool,

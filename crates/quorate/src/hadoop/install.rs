@@ -8,7 +8,8 @@ use super::VERSION;
 use crate::failure::{Failure, Kind, say, tell};
 
 const HEADER: &str = "#!/bin/sh\n# Written by `quorate hadoop install`.\n";
-/// The scripts remember these variables. Tokens are left out, because other users can read the scripts.
+/// These variables are saved in the generated scripts. Tokens are left out, because other users can
+/// read the scripts.
 const REMEMBERED: [&str; 2] = ["QUORATE_FILES", "QUORATE_JOBS"];
 
 pub(super) fn run(directory: &str) -> u8 {

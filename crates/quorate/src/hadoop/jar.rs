@@ -1,4 +1,4 @@
-//! `hadoop jar`: runs a streaming job. mrjob parses what this prints, so the lines have Hadoop's form.
+//! `hadoop jar`: runs a streaming job. mrjob parses the output, so it follows Hadoop's format.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
@@ -150,7 +150,7 @@ fn report_failure(job: JobName, attempt: &AttemptStatus) {
         fs::write(folder.join("syslog"), log_line("WARN mapred.YarnChild", &error))?;
         fs::write(folder.join("stderr"), &failure.stderr)
     };
-    // The job's last message shows the stderr too.
+    // Errors can be ignored here, because the job's final message also shows stderr.
     let _ = save(logs.join(format!("userlogs/application_{job}/{name}")));
 }
 

@@ -1,4 +1,5 @@
-//! The commands of `hadoop fs` that print attributes. Scripts cut their columns, so the widths are Hadoop's.
+//! The commands of `hadoop fs` that print attributes. Column widths match Hadoop's, because scripts
+//! depend on them.
 
 use std::cmp::Reverse;
 

@@ -1,5 +1,5 @@
-//! The commands `hadoop` and `hdfs`, as far as scripts and mrjob use them. They keep Hadoop's words, output and exit
-//! codes, so they parse their own arguments.
+//! The subset of the `hadoop` and `hdfs` commands that scripts and mrjob use. They match Hadoop's
+//! syntax, output and exit codes, so they parse their own arguments.
 
 mod call;
 mod changing;
@@ -17,7 +17,7 @@ use clap::Args;
 
 use crate::failure::{say, tell};
 
-/// The version of Hadoop whose commands these are.
+/// The Hadoop version that these commands emulate.
 const VERSION: &str = "3.4.2";
 
 const USAGE: &str = "Usage: hadoop COMMAND, or hdfs COMMAND

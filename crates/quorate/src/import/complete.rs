@@ -14,7 +14,7 @@ pub(super) struct Completeness {
     allow_incomplete: bool,
 }
 
-/// Signs that acknowledged writes are missing, each with what can be done about it.
+/// Signs that acknowledged writes are missing, each with a suggested remedy.
 #[derive(Debug, Default)]
 pub(super) struct Lacks(Vec<(String, &'static str)>);
 

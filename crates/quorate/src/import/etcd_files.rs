@@ -79,7 +79,8 @@ fn log_beside(database: &Path) -> Option<PathBuf> {
     Some(path.parent()?.parent()?.join("wal")).filter(|log| log.is_dir())
 }
 
-/// Reads a database. For a member's own, also returns the index of the last applied entry.
+/// Reads a database. If it is a member's database, also returns the index of the last applied
+/// entry.
 fn read_database(path: &Path) -> Result<(Store, Option<u64>), DbError> {
     let mut file = BufReader::with_capacity(1 << 16, File::open(path)?);
     let is_saved = check_sum(&mut file)?;
@@ -113,7 +114,7 @@ fn at(path: &Path, cause: &dyn Display) -> String {
     format!("{}: {cause}", path.display())
 }
 
-/// A password as the store keeps it.
+/// Converts a password to the hashed form that the store uses.
 fn hashed(logged: LoggedPassword<'_>) -> String {
     match logged {
         LoggedPassword::Plain(password) => hash_password(password),

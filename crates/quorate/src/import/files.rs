@@ -53,8 +53,9 @@ pub(super) fn read(
 const ANOTHER_LOG: &str = "is the log in a dataLogDir of its own? name it with --log-from, or the server's configuration with --zoo-cfg";
 const ANOTHER_SERVER: &str = "copy the files of another server of the ensemble";
 
-/// A server writes its log before its snapshots, so a log that ends earlier is not the current one. A snapshot between
-/// two epochs ends with a zxid that no transaction has.
+/// A server writes its log before its snapshots, so a log that ends earlier is not the current one.
+/// The exception is a snapshot taken between two epochs, because its zxid belongs to no
+/// transaction.
 fn ends_before(log: Option<Zxid>, snapshot: Zxid) -> bool {
     log.is_none_or(|last| last < snapshot && snapshot.0 as u32 != 0)
 }

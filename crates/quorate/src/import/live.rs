@@ -1,7 +1,8 @@
 //! Copies a running ensemble's tree over the client protocol. Znodes deleted meanwhile are skipped, and new ones may be
 //! missed. An exact copy requires that all writers stop.
 //!
-//! Clients do not see which znodes are containers or have a time to live: those become persistent ones.
+//! Clients cannot tell which znodes are containers or have a TTL, so these are imported as
+//! persistent znodes.
 
 use quorate_client::{Client, ErrorCode, Options, Stat, Tls};
 use quorate_zk::command::{AclEntry, AclList, SessionId};
@@ -10,7 +11,7 @@ use quorate_zk::import::{ImportedTree, ImportedZnode, Owner};
 use crate::failure::{Failure, Kind};
 use crate::servers::unreached;
 
-/// Requests in flight.
+/// The maximum number of requests in flight.
 const IN_FLIGHT: usize = 500;
 
 /// Reads the whole tree with the credentials in `auth` (`SCHEME:CREDENTIALS`), or else those in the environment.
@@ -139,7 +140,8 @@ fn znode(data: Option<Vec<u8>>, acl: AclList, seen: Stat) -> ImportedZnode {
         0 => Owner::Nobody,
         session => Owner::Session(SessionId(session)),
     };
-    // The cversion that clients see is twice the creations, minus the current children.
+    // The cversion that clients see is twice the number of children ever created, minus the current
+    // number of children.
     let created = (i64::from(seen.cversion) + i64::from(seen.num_children)) / 2;
     let created = u64::try_from(created).unwrap_or_default();
     let stat = Stat { cversion: 0, data_length: 0, num_children: 0, ephemeral_owner: 0, ..seen };

@@ -234,7 +234,7 @@ impl Zookeeper {
     }
 }
 
-/// Where a ZooKeeper keeps its snapshots, and its log if that is elsewhere.
+/// Returns ZooKeeper's snapshot directory, and its log directory if that is separate.
 fn directories(zoo_cfg: &Path) -> Result<(Option<PathBuf>, Option<PathBuf>), Failure> {
     let found = ZooCfg::directories(zoo_cfg).map_err(|error| {
         let what = format!("use the configuration {}", zoo_cfg.display());

@@ -1,4 +1,5 @@
-//! `quorate import redis`: makes a new cluster from an RDB file, or from the one that a running server sends.
+//! `quorate import redis`: makes a new cluster from an RDB file, which can be downloaded from a
+//! running server.
 
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -85,7 +86,7 @@ impl Redis {
     }
 }
 
-/// The keys in all databases.
+/// Counts the keys in all databases.
 pub(crate) fn count_keys(store: &Store) -> usize {
     store.keyspace().stats().databases.iter().map(|(_, keys, _)| keys).sum()
 }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::resp::{Connection, encode};
 use crate::servers::Endpoints;
 
-/// The longest silence. Redis sends an empty line each second while it prepares the file.
+/// The read timeout. Redis sends an empty line each second while it prepares the file.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns a reader at the start of the file. The file marks its own end, so the announced length is not needed.
@@ -29,7 +29,8 @@ pub(super) fn start(server: &Endpoints) -> io::Result<impl Read> {
 
 async fn request(server: &Endpoints) -> io::Result<Connection> {
     let mut connection = Connection::open(server, 0).await?;
-    // These spare the server a file on its disk, and a buffer of later writes. Old servers refuse them.
+    // With these options, the server does not have to write a file or buffer later writes. Old
+    // servers reject them.
     _ = connection.call(&["REPLCONF", "capa", "eof"]).await?;
     _ = connection.call(&["REPLCONF", "rdb-only", "1"]).await?;
     connection.output.extend(encode(&["SYNC"]));

@@ -17,7 +17,7 @@ const DIFFERENCES_SHOWN: usize = 20;
 pub(super) struct Report {
     /// One line for each file read.
     pub(super) lines: Vec<String>,
-    /// What may be missing.
+    /// Signs that acknowledged writes are missing.
     pub(super) lacks: Lacks,
     pub(super) summary: Summary,
     /// A summary of the etcd snapshot, if there was one.
@@ -33,9 +33,9 @@ pub(crate) struct Founded {
     pub(crate) cluster: u64,
     pub(crate) zxid: Zxid,
     pub(crate) directories: Vec<PathBuf>,
-    /// Its initial number of znodes.
+    /// The number of znodes that the cluster starts with.
     pub(crate) znodes: usize,
-    /// Its initial number of keys.
+    /// The number of keys that the cluster starts with.
     pub(crate) keys: u64,
 }
 
@@ -105,7 +105,7 @@ impl Founded {
         )
     }
 
-    /// The same as JSON.
+    /// The report as JSON.
     pub(crate) fn json(&self) -> serde_json::Value {
         json!({
             "cluster": format!("{:x}", self.cluster), "zxid": format!("0x{:x}", self.zxid.0),

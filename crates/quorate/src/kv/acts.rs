@@ -45,7 +45,8 @@ impl Act {
                         tell_txn(&reply, json);
                         reply.succeeded
                     }
-                    // The values that it read were lost with the first reply, but its outcome is known.
+                    // The values that the transaction read were lost with the first reply, but its
+                    // outcome is known.
                     Err(KvError::DoneBefore(
                         known @ DoneBefore { succeeded: Some(succeeded), .. },
                     )) => {

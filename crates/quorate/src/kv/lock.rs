@@ -1,4 +1,5 @@
-//! `quorate kv lock` and `quorate kv elect`: the server keeps the queue, this process keeps its lease alive.
+//! `quorate kv lock` and `quorate kv elect`. The server maintains the queue of waiters, and this
+//! process keeps its lease alive.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::failure::tell;
 
-/// A lease's id, in hexadecimal as etcd's tools write it.
+/// Parses a lease id in hexadecimal, the format that etcd's tools use.
 pub(super) fn lease(text: &str) -> Result<i64, String> {
     let id = u64::from_str_radix(text, 16).map(u64::cast_signed);
     id.map_err(|_| "a lease's id is up to 16 hexadecimal digits".to_string())

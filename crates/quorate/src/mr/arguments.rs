@@ -29,7 +29,7 @@ const TASKS: &str = "Tasks";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Standard {
-    /// Count the words between whitespace
+    /// Count whitespace-separated words
     Wordcount,
     /// Keep the lines that match --pattern
     Grep,
@@ -129,7 +129,7 @@ pub(super) struct Run {
     /// Sort by these fields of the key, as `sort -k` does: 2,2nr. Repeatable
     #[arg(long, value_name = "FIELDS", help_heading = DATA)]
     sort_by: Vec<String>,
-    /// Choose the reduce by these fields of the key: 1,1. Repeatable
+    /// Choose the reduce task by these fields of the key: 1,1. Repeatable
     #[arg(long, value_name = "FIELDS", conflicts_with_all = ["job", "program", "total_order"], help_heading = DATA)]
     partition_by: Vec<String>,
     /// Separates the fields for --sort-by and --partition-by [default: TAB]
@@ -247,7 +247,7 @@ impl Run {
             job.reducer = job.mapper.clone();
             job.files.push(program);
         }
-        // The last step's lines are written as they are, so they are not cut into key and value.
+        // The last step's lines are written unchanged, so they are not split into key and value.
         let key_fields =
             if self.reduces == Some(0) { 0 } else { self.key_fields.map_or(1, usize::from) };
         if let Some(mapper) = &self.mapper {
@@ -295,7 +295,8 @@ impl Run {
     }
 }
 
-/// A shell command. Files in the current folder are shipped if it names them as `./NAME`, or as in `python3 map.py`.
+/// Builds a shell command. Files in the current folder are shipped with the job if the command
+/// names them, either as `./NAME` or as in `python3 map.py`.
 fn command(text: &str, key_fields: usize, files: &mut Vec<SideFile>) -> Result<Step, Error> {
     let words = Command::direct(text)?.words;
     let scripts = words.iter().take(2).map(String::as_str).filter(|word| word.contains('.'));

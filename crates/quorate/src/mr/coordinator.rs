@@ -1,4 +1,5 @@
-//! The client of the jobs API. Every request is safe to repeat, so it goes from node to node until one answers.
+//! The client of the jobs API. Every request is idempotent, so the client tries each node until one
+//! answers.
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind, Read};
@@ -83,7 +84,7 @@ impl Coordinator {
         self.call(&format!("read the log of {attempt}"), &request, &[], Duration::ZERO)
     }
 
-    /// Waits until a job has ended, and shows each status on the way. Kills the job after Ctrl-C.
+    /// Waits until a job has ended, and shows each status update. Kills the job after Ctrl-C.
     pub(crate) fn follow(
         &self,
         mut status: JobStatus,
@@ -95,7 +96,7 @@ impl Coordinator {
                 return Ok(status);
             }
             if interrupt::check().is_err() && status.state == JobState::Running {
-                // The next status shows whether it was too late.
+                // The next status shows whether the job was killed or had already finished.
                 let _ = self.kill(status.id);
             }
             status = self.status(status.id, POLL_MS)?;
@@ -166,7 +167,8 @@ fn exchange(node: &Address, request: &str, body: &[u8]) -> io::Result<(u16, Stri
     Ok((code, String::from_utf8_lossy(&reply).into_owned()))
 }
 
-/// The others are errors of connecting, of TLS, and of the settings for it.
+/// Whether the request may have reached the server. Connection, TLS and TLS configuration errors
+/// mean that it did not.
 fn may_have_arrived(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionRefused, HostUnreachable, InvalidData, NetworkUnreachable, Other};
     !matches!(

@@ -10,7 +10,7 @@ use super::coordinator::Coordinator;
 use super::text;
 use crate::failure::{Done, Failure, say, tell};
 
-/// Whose log is wanted.
+/// The job or attempt to print logs for.
 #[derive(Clone, Copy)]
 pub(super) enum Subject {
     Job(JobId),

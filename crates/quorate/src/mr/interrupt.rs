@@ -11,13 +11,14 @@ static IS_PENDING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 pub(super) fn catch() {
     for signal in [SIGINT, SIGTERM] {
-        // Without a handler, the signal ends this process, and the job keeps running.
+        // If the handler cannot be installed, the signal ends this process and the job keeps
+        // running.
         let _ = register_conditional_default(signal, IS_PENDING.clone())
             .and_then(|_| register(signal, IS_PENDING.clone()));
     }
 }
 
-/// Fails after a signal.
+/// Returns an error if a signal has arrived.
 pub(super) fn check() -> io::Result<()> {
     if IS_PENDING.load(Ordering::Relaxed) {
         Err(io::Error::other("the command was interrupted"))

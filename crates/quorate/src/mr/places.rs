@@ -16,14 +16,14 @@ use super::interrupt;
 pub(crate) enum Plain {
     Local,
     Cluster,
-    /// Local if it starts with `./` or `../`.
+    /// The path is local if it starts with `./` or `../`.
     ByPrefix,
 }
 
 pub(crate) struct Places(pub(crate) Files);
 
 impl Places {
-    /// The log of a task in this process is stderr.
+    /// Tasks that run in this process log to stderr.
     pub(super) fn host(&self) -> Host<'_> {
         Host { storage: self, log: &|line| drop(io::stderr().write_all(&[line, b"\n"].concat())) }
     }

@@ -13,7 +13,7 @@ use super::{inspect, interrupt, text};
 use crate::failure::{Done, Failure, say, tell};
 use crate::terminal::shows_colours;
 
-/// Without a terminal, a line of progress is printed this often.
+/// The interval between progress lines when there is no terminal.
 const LOG_PERIOD_MS: u64 = 10_000;
 
 pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done, Failure> {
@@ -45,7 +45,7 @@ fn resolve(run: &Run, plain: Plain) -> Result<(Places, Request), Failure> {
 
 /// Shows a job's progress until it ends.
 pub(super) fn watch(coordinator: &Coordinator, status: JobStatus) -> Result<JobStatus, Failure> {
-    /// Moves up to the line of progress, and clears it.
+    /// Moves the cursor up to the progress line and clears it.
     const ERASE: &str = "\x1b[F\x1b[K";
     let (is_live, mut erase, mut next_ms) = (shows_colours(&std::io::stderr()), "", 0);
     coordinator.follow(status, &mut |status| {

@@ -1,4 +1,4 @@
-//! Takes a job to the cluster, and brings its output back if it is wanted on the local disk.
+//! Submits a job to the cluster, and downloads the output if the user asked for a local path.
 
 use quorate_client::files;
 use quorate_jobs::api::{JobSpec, JobState, JobStatus};
@@ -42,13 +42,13 @@ impl<'a> Prepared<'a> {
     pub(crate) fn submit(&self, coordinator: &Coordinator) -> Result<JobStatus, Failure> {
         coordinator.submit(&self.spec).inspect_err(|failure| {
             if failure.kind() != Kind::Unknown {
-                // The refusal is the error to report.
+                // Ignore cleanup errors, so that the user sees why the job was refused.
                 let _ = plan::abandon(&self.spec, self.places);
             }
         })
     }
 
-    /// Moves the output of a job that has ended to where the user wants it.
+    /// Moves a finished job's output to the requested location.
     pub(crate) fn deliver(&self, status: JobStatus) -> Result<JobStatus, Failure> {
         if status.state == JobState::Succeeded && self.output != self.spec.output {
             let partial = storage::sibling(&self.output, &format!("_quorate-{}", self.spec.token));

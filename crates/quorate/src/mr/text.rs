@@ -1,4 +1,4 @@
-//! Jobs, their progress and their failures in words.
+//! Formats jobs, their progress and their failures as text.
 
 use quorate_jobs::api::{AttemptStatus, JobState, JobStatus, TaskCounts};
 use quorate_mapreduce::storage::LOCAL;
@@ -7,7 +7,7 @@ use crate::failure::{Failure, Kind};
 use crate::fs::text::{counted, printable, second};
 use crate::terminal::{Cell, Table, colours, duration, left, right};
 
-/// How many lines of a failed attempt's stderr an error shows.
+/// The number of lines of a failed attempt's stderr to include in an error message.
 const STDERR_LINES: usize = 20;
 
 pub(super) fn progress(job: &JobStatus) -> String {
@@ -42,7 +42,8 @@ fn done(tasks: TaskCounts) -> String {
     format!("{}/{}", tasks.done, tasks.total)
 }
 
-/// Extrapolates the time so far. Reduces weigh as much as the share of the input's bytes that reaches them.
+/// Estimates the remaining time from the elapsed time. The reduce phase is weighted by the ratio of
+/// map output to input bytes.
 fn left_ms(job: &JobStatus) -> Option<u64> {
     let counter =
         |name| job.counters.values().find_map(|group| group.get(name)).map(|value| *value as f64);
@@ -100,7 +101,7 @@ pub(super) fn job_failure(job: &JobStatus) -> Failure {
     Failure::new(Kind::Refused, format!("finish job {}", job.id), cause, help)
 }
 
-/// What went wrong, in which task and on which input, with the end of its stderr.
+/// Describes a failed attempt: the error, the task, its input and the last lines of its stderr.
 pub(crate) fn attempt_failure(
     AttemptStatus { id, node, input, failure, .. }: &AttemptStatus,
 ) -> String {

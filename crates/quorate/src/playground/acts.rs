@@ -1,4 +1,5 @@
-//! The playground's actions on nodes. A node's state comes from the kernel, so signals from elsewhere show too.
+//! The playground's actions on nodes. A node's state comes from the kernel, so it also reflects
+//! signals sent by other programs.
 
 use std::path::{Path, PathBuf};
 
@@ -131,7 +132,7 @@ pub(crate) fn delay_file(directory: &Path, id: u64) -> PathBuf {
     node_directory(directory, id).join("disk-delay-ms")
 }
 
-/// By how many milliseconds a node's disk is slowed.
+/// Returns a node's injected disk delay, in milliseconds.
 pub(super) fn delay_ms(directory: &Path, id: u64) -> u32 {
     let text = std::fs::read_to_string(delay_file(directory, id)).unwrap_or_default();
     text.trim().parse().unwrap_or(0)

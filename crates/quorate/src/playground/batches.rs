@@ -20,7 +20,7 @@ use crate::verify::record::{End, tell};
 pub(super) const BATCH: Nanos = Nanos(1_000_000_000);
 /// The final read of a batch comes this many batches later.
 pub(super) const LATER: u64 = 10;
-/// The most batches to keep. Beyond that, the final reads are skipped.
+/// The maximum number of batches to keep. Beyond that, the final reads are skipped.
 const BATCHES_MAX: usize = 60;
 
 /// A batch's number: the seconds since the start.
@@ -104,7 +104,8 @@ impl Batches {
     }
 }
 
-/// Operations that happened or may have happened, and how many of them are of unknown outcome.
+/// Returns the number of operations that were not refused, and how many of those have an unknown
+/// outcome.
 pub(super) fn counted(history: &HistoryOf<Kv>) -> (u64, u64) {
     let mut counted = (0, 0);
     for operation in history.operations() {

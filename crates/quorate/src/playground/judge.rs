@@ -28,11 +28,11 @@ pub(super) struct Case {
 pub(super) struct Tally {
     /// Operations found linearizable.
     linearizable: u64,
-    /// How many of them have an unknown outcome.
+    /// The number of linearizable operations with an unknown outcome.
     unknown: u64,
     /// Operations whose check reached its limit.
     undecided: u64,
-    /// Batches that were read a last time.
+    /// The number of batches that have had their final read.
     reread: u64,
     /// The first batch that is not linearizable. Counting stops there.
     broken: Option<Broken>,
@@ -41,9 +41,9 @@ pub(super) struct Tally {
 /// A violation of linearizability.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Broken {
-    /// Why, and the operations that contradict each other.
+    /// An explanation, including the conflicting operations.
     why: Vec<String>,
-    /// Where the batch's history is, for `quorate check`.
+    /// The file with the batch's history, for `quorate check`.
     file: String,
 }
 
@@ -73,7 +73,7 @@ pub(super) fn run(cases: &Receiver<Case>, directory: &Path, shared: &Shared) {
 struct Counted(std::collections::BTreeMap<Number, (u64, u64)>);
 
 impl Counted {
-    /// What was already counted for this batch.
+    /// Returns the counts already recorded for this batch.
     fn before(&mut self, case: &Case) -> (u64, u64) {
         match case.last {
             true => self.0.remove(&case.number).unwrap_or_default(),
@@ -118,7 +118,8 @@ mod tests {
 
     use super::*;
 
-    /// One client writes 1 and 2, another one reads afterwards, and some write's outcome stays unknown.
+    /// One client writes 1 and 2, and then another client reads. One further write has an unknown
+    /// outcome.
     fn case(number: u64, read: i64, last: bool) -> Case {
         let mut history = HistoryOf::<Kv>::default();
         let mut say = |client, op, output| {
@@ -145,7 +146,7 @@ mod tests {
         shared.tally()
     }
 
-    /// A batch is counted once, though it is judged twice.
+    /// A batch is counted once, though it is checked twice.
     #[test]
     fn operations_are_counted_once() {
         let nowhere = Path::new("/nowhere");
@@ -169,7 +170,7 @@ mod tests {
         std::fs::remove_dir_all(&directory).unwrap();
     }
 
-    /// A write without an answer may have happened, or not.
+    /// An unanswered write may or may not have taken effect.
     #[test]
     fn an_unknown_outcome_explains_both() {
         for read in [2, 3] {

@@ -1,5 +1,6 @@
-//! The clients of a playground: they put, read, and compare and swap a few keys of the key/value store through the nodes'
-//! own ports, as any client of etcd does, and move on to another node when theirs does not answer.
+//! The playground's clients. They run puts, reads and compare-and-swaps on a few keys through the
+//! nodes' ordinary etcd ports. A client switches to another node when its current one does not
+//! answer.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -22,7 +23,7 @@ use crate::verify::record::End;
 const CLIENTS: u64 = 6;
 /// Keys per batch. There are few, so that clients contend.
 const KEYS: u64 = 3;
-/// Clients pause a random time up to this between operations, to keep the load light.
+/// The maximum random pause between a client's operations. The pauses keep the load light.
 const REST_MAX_MS: u64 = 20;
 /// The request timeout. It is short, because a batch waits for its last operation.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -35,7 +36,7 @@ const PLACE: &str = "quorate-playground/";
 /// Compact after this many deletions, so that the store does not grow.
 const COMPACT_EVERY: u64 = 30;
 
-/// What the clients share.
+/// State shared by the clients.
 #[derive(Clone)]
 struct Load {
     servers: Arc<[String]>,
@@ -46,7 +47,7 @@ struct Load {
     place: Arc<str>,
 }
 
-/// Starts the clients, in a thread, and the judge, in another one.
+/// Starts the clients on one thread and the checker on another.
 pub(super) fn begin(
     servers: Vec<String>,
     directory: Arc<Path>,

@@ -60,7 +60,7 @@ struct Done {
     text: String,
 }
 
-/// What all parts share.
+/// State shared by all parts of the playground.
 #[derive(Clone, Default)]
 struct Shared {
     cuts: Cuts,

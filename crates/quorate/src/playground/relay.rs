@@ -20,7 +20,7 @@ const HELLO_BYTES: usize = 40;
 /// The timeout for the hello.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Two members, the smaller id first: a link is cut in both directions.
+/// A pair of members, with the smaller id first. Cutting a link affects both directions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Link(u64, u64);
 
@@ -87,7 +87,7 @@ async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) ->
     tokio::time::timeout(HELLO_PATIENCE, dials.read_exact(&mut hello)).await??;
     let link = Link::between(who_dials(&hello), to);
     if cuts.are(link) {
-        // Not even the hello arrives.
+        // A cut link drops the hello too.
         cuts.until(link, false).await;
         return Ok(());
     }

@@ -76,7 +76,7 @@ struct Told<'a> {
     story: Vec<Done>,
 }
 
-/// What to do with a link.
+/// A request to cut or heal a link.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 struct Tie {
@@ -94,7 +94,7 @@ impl Web {
         Self { directory, key: key.into(), shared, orders, seen: Arc::default() }
     }
 
-    /// Answers until the process ends.
+    /// Serves requests until the process exits.
     pub(super) async fn serve(self, listener: tokio::net::TcpListener) {
         let _ = axum::serve(listener, self.router()).await;
     }

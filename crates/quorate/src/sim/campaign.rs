@@ -19,7 +19,7 @@ type Outcome = Result<Summary, Box<Report>>;
 /// Runs a seed.
 pub(super) type Scenario<'a> = dyn Fn(u64, &RunOptions) -> Outcome + Sync + 'a;
 
-/// Seeds to run, and on how many threads.
+/// The seeds to run and the number of threads to use.
 #[derive(Clone, Copy)]
 pub(super) struct Seeds {
     pub(super) first: u64,
@@ -27,14 +27,15 @@ pub(super) struct Seeds {
     pub(super) threads: usize,
 }
 
-/// Seeds of one scenario.
+/// A run of one scenario over many seeds.
 pub(super) struct Campaign {
     pub(super) seeds: Seeds,
-    /// What to record of the first seed, and how many runs to spend on shrinking the first failure.
+    /// What to record for the first seed, and how many runs to spend on shrinking the first
+    /// failure.
     pub(super) options: RunOptions,
     /// Also print failures to stdout as JSON.
     pub(super) json: bool,
-    /// The first failure leaves its files in a folder below this one.
+    /// The files of the first failure are saved in a subfolder of this folder.
     pub(super) folder: PathBuf,
 }
 
@@ -56,14 +57,14 @@ pub(super) struct Total {
     pub(super) cpu_seconds: f64,
     /// The trace of the first failure, or of the first seed if none failed.
     pub(super) trace: Vec<TraceEvent>,
-    /// The history of the same seed.
+    /// The client history of the seed that `trace` belongs to.
     pub(super) history: Option<String>,
 }
 
 impl Campaign {
     /// Runs the seeds, and prints progress and failures as they occur.
     pub(super) fn run(&self, one: &Scenario<'_>) -> Total {
-        // A failed assertion of the code is reported like every other failure.
+        // Silence the panic hook, because failed assertions are reported like any other failure.
         std::panic::set_hook(Box::new(|_| {}));
         let start = Instant::now();
         let cpu_before = cpu_seconds(&[std::process::id()]);
@@ -99,7 +100,7 @@ impl Campaign {
         one(self.seeds.first + nth, &RunOptions { shrink_runs: 0, ..kept })
     }
 
-    /// Takes the outcomes in the order of their seeds, so that the hash does not depend on the threads.
+    /// Processes the outcomes in seed order, so that the hash does not depend on thread scheduling.
     fn take_all(
         &self,
         outcomes: mpsc::Receiver<(u64, Outcome)>,

@@ -30,7 +30,7 @@ pub(crate) struct Catalogue {
 }
 
 impl Catalogue {
-    /// Runs the rows of a catalogue of this name.
+    /// Runs the tests of the named catalogue.
     pub(super) fn run<T: Test>(&self, name: &str, rows: &'static [T]) -> Result<Done, Failure> {
         let mut whole = Total::default();
         let options = RunOptions { trace: self.files.are_wanted(), ..RunOptions::default() };

@@ -10,10 +10,10 @@ use quorate_scenarios::{Report, TraceEvent};
 use crate::failure::{Failure, Kind};
 use crate::player::write_page;
 
-/// Where the files of the first failure go, in a folder of its own.
+/// The first failure's files are saved in a subfolder of this folder.
 pub(super) const FOLDER: &str = "target/sim";
 
-/// Where to write a run
+/// Output files for a run
 #[derive(Args)]
 pub(crate) struct TraceFiles {
     /// Save the trace as JSON lines (see docs/trace.md). Uses the first failing seed, or the first seed if all pass
@@ -38,7 +38,7 @@ impl TraceFiles {
     }
 }
 
-/// Writes everything that is known of a failure below this folder, and names the files in its report.
+/// Saves all files of a failure under this folder, and lists them in the report.
 pub(super) fn keep(report: &mut Report, folder: &Path) -> Result<(), Failure> {
     let name = report.scenario.replace(" --", "-").replace(' ', "-");
     let title = format!("{}, seed {}", report.scenario, report.seed);

@@ -5,7 +5,7 @@ use quorate_server::{NodeStatus, REDIS_CHAIN, RedisState, RedisStatus, ViewStatu
 use super::nodes::Row;
 use crate::terminal::bytes;
 
-/// The newest view of the chain, and the most advanced replica.
+/// The newest view of the chain, and the most up-to-date replica.
 fn newest(rows: &[Row]) -> Option<(&ViewStatus, &RedisStatus)> {
     let nodes = || rows.iter().filter_map(|row| row.status.as_ref());
     let views = nodes().flat_map(|node| &node.views).filter(|view| view.name == REDIS_CHAIN.name);

@@ -9,7 +9,7 @@ fn members(rows: &[Row]) -> impl Iterator<Item = &NodeStatus> {
     rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref())
 }
 
-/// What the leading master knows, or else the most advanced one.
+/// The status from the leading master, or from the most up-to-date master if there is no leader.
 fn newest(rows: &[Row]) -> Option<&FilesStatus> {
     let masters = members(rows).filter_map(|node| {
         let group = node.groups.iter().find(|group| group.name == "files")?;

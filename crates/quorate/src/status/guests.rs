@@ -7,7 +7,7 @@ use quorate_server::GuestStatus;
 use super::nodes::Row;
 use crate::terminal::{Cell, Table, Tone, left, right};
 
-/// What the nodes say about one guest.
+/// The nodes' reports about one guest.
 pub(crate) struct Survey<'r> {
     /// The report with the newest record.
     pub(crate) record: &'r GuestStatus,

@@ -1,4 +1,4 @@
-//! Corrects the nodes that the user named by the cluster's own member list, which may have changed.
+//! Reconciles the nodes that the user named with the cluster's member list, which may have changed.
 
 use quorate_server::ClusterStatus;
 
@@ -6,13 +6,13 @@ use super::nodes::Row;
 use crate::admin::Address;
 use crate::cluster::ask_cluster;
 
-/// Corrects the rows by the member list, if the membership has ever changed.
+/// Reconciles the rows with the member list, if the membership has ever changed.
 pub(super) fn complete(rows: Vec<Row>) -> Vec<Row> {
     let has_changed = rows.iter().flat_map(|row| &row.status).any(|node| node.roster_version > 0);
     if has_changed { with_all_members(rows) } else { rows }
 }
 
-/// Corrects the rows by the newest member list that one of their nodes has.
+/// Reconciles the rows with the newest member list that any of the nodes reports.
 pub(super) fn with_all_members(rows: Vec<Row>) -> Vec<Row> {
     let lists = rows
         .iter()
@@ -58,7 +58,8 @@ mod tests {
         Row { id: Some(id), status: answers.then(|| node(id)), ..Row::default() }
     }
 
-    /// n1 was removed and runs, n2 was removed and is gone; n4 was added and runs, n5 was added and has not started.
+    /// n1 and n2 were removed, but n1 is still running. n4 and n5 were added, but n5 has not
+    /// started.
     #[test]
     fn members_are_those_of_the_list_whoever_was_named() {
         let member = |id| (id, MemberListed { votes: true, ..MemberListed::default() });

@@ -79,7 +79,7 @@ fn ask_all(nodes: Vec<(Option<u64>, Address)>, patience: Duration) -> Vec<Row> {
     })
 }
 
-/// Asks at the usual admin addresses of this machine.
+/// Queries the default admin addresses of this machine.
 pub(crate) fn ask_local(patience: Duration) -> Vec<Row> {
     ask_all(local_addresses().into_iter().map(|admin| (None, admin.into())).collect(), patience)
 }

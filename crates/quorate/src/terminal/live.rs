@@ -41,7 +41,7 @@ pub(crate) trait View {
     /// The data fetched in each round.
     type News: Send + 'static;
 
-    /// The help line for its keys, other than q.
+    /// The help line for the view's keys, other than q.
     const KEYS: &str;
 
     /// Stores new data.

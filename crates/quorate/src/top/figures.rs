@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 /// One sample of a node.
 #[derive(Default)]
 pub(super) struct Look {
-    /// `n1`
+    /// The node's name, such as `n1`.
     pub(super) node: String,
-    /// `None` if it does not answer.
+    /// `None` if the node does not answer.
     pub(super) status: Option<NodeStatus>,
     /// The node is listening, but denies access.
     pub(super) closed: bool,
-    /// Its clients by address.
+    /// The node's clients by address.
     pub(super) clients: BTreeMap<String, ClientCounts>,
     /// The number of clients, which may exceed those listed.
     pub(super) clients_total: usize,
 }
 
-/// `/dashboard/clients`
+/// The response from `/dashboard/clients`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Clients {
@@ -65,11 +65,12 @@ pub(super) struct ClientFigures {
     pub(super) user: Option<String>,
     pub(super) requests_per_s: f64,
     pub(super) outstanding: u64,
-    /// The mean latency since it connected, for ZooKeeper clients only.
+    /// The mean latency since the client connected, for ZooKeeper clients only.
     pub(super) mean_ms: Option<f64>,
-    /// Its watches; for an etcd client, its watch streams.
+    /// The number of watches, or of watch streams for an etcd client.
     pub(super) watches: u64,
-    /// Its last operation: the abbreviation that `cons` uses, or the name of etcd's method.
+    /// The client's last operation: the abbreviation that `cons` uses, or the name of etcd's
+    /// method.
     pub(super) last: String,
 }
 

@@ -1,4 +1,4 @@
-//! What `quorate up` prints once the cluster serves: its addresses, and commands to try.
+//! Prints the cluster's addresses and example commands once `quorate up` is ready.
 
 use std::path::Path;
 
@@ -37,7 +37,7 @@ fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<Str
     commands
 }
 
-/// The shell command after which `quorate` runs this binary, or `None` if it does already.
+/// Returns a shell command that makes `quorate` refer to this binary, or `None` if it already does.
 fn path_command() -> Option<String> {
     let own = std::env::current_exe().ok()?;
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -52,7 +52,7 @@ fn path_command() -> Option<String> {
     }
 }
 
-/// Quotes a path for the shell, if it needs that.
+/// Quotes a path for the shell, if necessary.
 pub(super) fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter));

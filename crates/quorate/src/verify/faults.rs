@@ -26,7 +26,7 @@ pub(crate) struct Running {
     stop: mpsc::Sender<()>,
 }
 
-/// Quiet time between two faults, at least and at most.
+/// The minimum and maximum time between two faults.
 const REST_MS: (u64, u64) = (300, 1500);
 /// How long a node is dead or paused.
 const HURT_MS: (u64, u64) = (200, 2500);
@@ -146,7 +146,7 @@ impl Running {
     }
 }
 
-/// Waits; false if told to stop.
+/// Sleeps for `duration`. Returns false if the injector is told to stop.
 fn rest(stopped: &mpsc::Receiver<()>, duration: Duration) -> bool {
     matches!(stopped.recv_timeout(duration), Err(mpsc::RecvTimeoutError::Timeout))
 }

@@ -20,9 +20,9 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 /// Why there is no result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Unanswered {
-    /// Nothing happened.
+    /// The call had no effect.
     Refused(String),
-    /// It may have happened.
+    /// The call may have taken effect.
     Unknown(String),
 }
 
@@ -51,7 +51,7 @@ impl<T> Answer<T> {
 
 type Answered<T> = Result<Answer<T>, Unanswered>;
 
-/// A client that stays with one server as long as that answers.
+/// A client that uses the same server until it stops answering.
 pub(crate) struct KvClient {
     servers: Vec<Channel>,
     at: usize,
@@ -196,7 +196,8 @@ fn understood<A: Message + Default>(message: &[u8]) -> Result<A, Unanswered> {
     A::decode(message).map_err(|error| Unanswered::Unknown(error.to_string()))
 }
 
-/// The gRPC codes of invalid or forbidden requests, which had no effect. Any other code may follow a proposal.
+/// The gRPC codes of invalid or forbidden requests, which had no effect. With any other code, the
+/// request may have been proposed.
 const REFUSALS: [Code; 7] = [
     Code::InvalidArgument,
     Code::NotFound,
@@ -231,7 +232,7 @@ fn range(key: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-/// The number at the only key of a range; nothing if there is no such key.
+/// Returns the number stored in a single-key range, or `None` if the key does not exist.
 fn value_in(range: &pb::RangeResponse) -> Option<i64> {
     std::str::from_utf8(&range.kvs.first()?.value).ok()?.parse().ok()
 }
@@ -253,7 +254,8 @@ mod tests {
         assert_eq!(value_in(&pb::RangeResponse::default()), None, "no key, no value");
     }
 
-    /// A request that may have been proposed is unknown. An invalid or unsent one is refused.
+    /// A request that may have been proposed has an unknown outcome. An invalid or unsent one is
+    /// refused.
     #[test]
     fn refusals_and_unknown_outcomes_are_told_apart() {
         let told = |code| failed(&CallError::Refused(Status::new(code, "why".to_owned())));

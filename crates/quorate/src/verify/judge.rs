@@ -15,7 +15,7 @@ use super::{Api, Verify};
 use crate::check::breach_lines;
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// One thing that was checked.
+/// The result of one check.
 struct Finding {
     what: String,
     answer: Done,

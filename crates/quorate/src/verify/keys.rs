@@ -1,5 +1,5 @@
-//! The workload on etcd's API and Redis' protocol: clients that put unique values, read them, compare and swap, and
-//! move several keys at once in transactions.
+//! The workload for etcd's API and Redis' protocol. Clients put unique values, read them, run
+//! compare-and-swaps, and update several keys at once in transactions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -23,9 +23,9 @@ const REFUSED_REST: Duration = Duration::from_millis(50);
 
 pub(super) type Answered<T> = Result<Answer<T>, Unanswered>;
 
-/// What the workload needs from a protocol.
+/// The operations that the workload needs from a protocol.
 pub(super) trait Client: 'static {
-    /// Whether answers carry a revision, and serializable reads may show an old one.
+    /// Whether replies carry a revision. If so, serializable reads may return an old revision.
     const HAS_REVISIONS: bool;
 
     /// A client that starts at the server with this index.
@@ -234,7 +234,7 @@ pub(crate) fn ended<T, O>(
     }
 }
 
-/// What a read saw.
+/// Converts the result of a read to a history value.
 pub(crate) fn told(found: Option<i64>) -> Value {
     found.map_or(Value::Nil, Value::Int)
 }

@@ -6,7 +6,8 @@ use std::time::Instant;
 use quorate_checker::models::{Kv, Txn, kv, register, txn};
 use quorate_checker::{ClientId, History, HistoryOf, Model, Nanos, OpId, Outcome, Position, Step};
 
-/// Sequential znodes below one parent: each gets a number greater than all before. Numbers may be left out.
+/// A model of sequential znodes under one parent. Each number must exceed all earlier ones, but
+/// gaps are allowed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sequence;
 
@@ -36,18 +37,18 @@ impl Model for Sequence {
     }
 }
 
-/// All that was recorded.
+/// The recorded results of a run.
 #[derive(Default)]
 pub(crate) struct Recorded {
     /// Writes, conditional writes, and reads that must be up to date.
     pub(crate) strict: HistoryOf<Kv>,
-    /// The same, plus reads that may be stale.
+    /// The operations in `strict`, plus reads that may be stale.
     pub(crate) all: HistoryOf<Kv>,
     /// Transactions on several keys.
     pub(crate) transactions: HistoryOf<Txn>,
     /// Sequential creates.
     pub(crate) sequence: History<(), u64>,
-    /// Acknowledged sequential znodes that were not there in the end.
+    /// Acknowledged sequential znodes that were missing at the end of the run.
     pub(crate) lost: Vec<u64>,
     /// The number of injected faults.
     pub(crate) faults: u64,

@@ -124,7 +124,7 @@ async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> Result<T, Stri
         .map_err(|error| error.to_string())
 }
 
-/// A value that is no number becomes -1, which no client writes, so the checker reports it.
+/// A non-numeric value becomes -1, which no client writes, so the checker reports it.
 fn integers(values: Values) -> impl Iterator<Item = Option<i64>> {
     values.into_iter().map(|value| value.map(|text| text.parse().unwrap_or(-1)))
 }

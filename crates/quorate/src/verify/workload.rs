@@ -15,7 +15,8 @@ use super::{Api, keys, zookeeper};
 use crate::failure::{Failure, Kind};
 use crate::servers::{self, Endpoints};
 
-/// Clients pause a random time up to this between operations. This is not a load test.
+/// The maximum random pause between a client's operations. Clients pause because this is not a load
+/// test.
 pub(super) const REST_MAX_US: u64 = 4000;
 
 /// The parameters of a run.
@@ -37,7 +38,7 @@ impl Workload {
         let recorder = Recorder::new();
         let faults = faults.map(|faults| faults.begin(recorder.clone(), self.duration));
         let done = runtime.block_on(self.work(&recorder));
-        // Whatever happened, no node is left paused or dead.
+        // Restore all paused or killed nodes, even if the workload failed.
         let made = faults.map(|faults| faults.finish()).transpose();
         let place = done?;
         let made = made?.unwrap_or(0);

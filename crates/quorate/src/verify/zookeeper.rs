@@ -18,7 +18,7 @@ use crate::servers::Endpoints;
 /// A request counts as refused if no server accepts it within this time.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often cleanup is retried after a lost connection.
+/// How many times cleanup is retried after a lost connection.
 const CLEANING_REPEATS: usize = 3;
 
 /// One client.

@@ -36,7 +36,8 @@ impl Acl {
 impl FromStr for Acl {
     type Err = String;
 
-    /// An id may contain colons (`digest`) and commas (`x509`), so a comma ends only a complete entry.
+    /// An id may contain colons (`digest`) and commas (`x509`), so a comma is a separator only
+    /// after a complete entry.
     fn from_str(text: &str) -> Result<Self, String> {
         let (mut entries, mut start) = (Vec::new(), 0);
         for (comma, _) in text.match_indices(',') {

@@ -18,8 +18,8 @@ use crate::system::{Event, Poller, Ticker, Token, random};
 use dialler::{Dialler, Target};
 use sockets::Sockets;
 
-/// Runs the edge of the node on standard input, until that node is gone. Returns if it has told the node that it cannot
-/// listen.
+/// Runs an edge for the node that is connected to standard input, until that node exits. If the
+/// edge cannot listen, it reports this to the node and returns.
 pub fn run_member_edge(listen: SocketAddr) -> io::Result<()> {
     let poller = Poller::new()?;
     let (record, nodes) = control::connect(&poller)?;
@@ -36,7 +36,8 @@ pub fn run_member_edge(listen: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// Runs an edge outside the cluster. `nodes` are the nodes' ports for edges. `follows` learns each change of the primary.
+/// Runs an edge outside the cluster. `nodes` are the nodes' ports for edges. `follows` is called
+/// whenever the primary changes.
 pub fn run_remote_edge(
     listen: SocketAddr,
     name: &str,
@@ -59,7 +60,7 @@ enum Place {
     Member {
         upstream: Vec<String>,
     },
-    /// Here a node's id is its position in the list.
+    /// An edge outside the cluster. It identifies each node by its position in the list.
     Remote {
         greeting: Greeting,
         nodes: Vec<String>,
@@ -162,7 +163,8 @@ impl Driver {
             }
             (EdgeEffect::DialUpstream, Place::Member { upstream }) if !upstream.is_empty() => {
                 self.dialler.dial(Target::Upstream, upstream.clone(), Vec::new());
-                // A guest that gives up on a hung server gets another one next.
+                // Rotate the addresses, so that a guest that gives up on a hung server tries a
+                // different one next.
                 upstream.rotate_left(1);
             }
             (EdgeEffect::DialUpstream | EdgeEffect::Print(_), _) => {}

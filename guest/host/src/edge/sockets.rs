@@ -17,7 +17,8 @@ use crate::system::{Poller, Token};
 pub(super) struct Sockets {
     poller: Poller,
     listener: TcpListener,
-    /// Empty while descriptors are short.
+    /// The epoll interest for the listener. It is empty while the process is out of file
+    /// descriptors.
     accepting: EventFlags,
     streams: BTreeMap<Socket, Stream>,
     unflushed: BTreeSet<Socket>,

@@ -5,7 +5,7 @@ use crate::descriptors::{ALL_RIGHTS, Descriptors, Object, RIGHT_TO_WRITE};
 use crate::files::ROOT;
 use crate::kernel::Kernel;
 
-/// Syncing and advice have nothing to do for files in memory.
+/// Sync and advise calls are no-ops for in-memory files.
 pub(super) fn check<const N: usize>(
     kernel: &mut Kernel,
     _: &mut Memory,
@@ -53,7 +53,8 @@ pub(super) fn set_flags(kernel: &mut Kernel, _: &mut Memory, [fd, flags]: [u64; 
     Ok(())
 }
 
-/// Runtimes look for directories from descriptor 3 until `EBADF`, and skip those with a tag other than 0.
+/// Runtimes scan for preopened directories from descriptor 3 until they get `EBADF`. They skip
+/// descriptors with a tag other than 0.
 pub(super) fn preopened(kernel: &mut Kernel, memory: &mut Memory, [fd, out]: [u64; 2]) -> Outcome {
     let (tag, name_length) = match fd {
         3..Descriptors::ROOT => (1, 0),
@@ -111,7 +112,7 @@ pub(super) fn set_times(
     change_times(kernel, inode, times)
 }
 
-/// Each time has two flags: use the given value, or use the current time.
+/// Each timestamp has two flags: use the given value, or use the current time.
 pub(super) fn change_times(
     kernel: &mut Kernel,
     id: u64,

@@ -11,9 +11,9 @@ use crate::kernel::{Kernel, Step};
 
 /// A function of the module `wasi_snapshot_preview1`.
 pub struct Call {
-    /// Its name.
+    /// The function's name.
     pub name: &'static str,
-    /// Its parameters: `i` for 32 bits, `I` for 64.
+    /// The parameter types: `i` for 32 bits, `I` for 64.
     pub parameters: &'static str,
     handler: fn(&mut Kernel, &mut Memory<'_>, &[u64]) -> Outcome,
 }

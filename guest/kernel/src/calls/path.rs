@@ -105,7 +105,7 @@ pub(super) fn set_times(
     change_times(kernel, inode, times)
 }
 
-/// Nothing is a symbolic link.
+/// This file system has no symbolic links.
 pub(super) fn read_link(
     kernel: &mut Kernel,
     memory: &mut Memory,

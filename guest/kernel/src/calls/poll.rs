@@ -15,8 +15,8 @@ const CLOCK: u64 = 0;
 const READ: u64 = 1;
 const WRITE: u64 = 2;
 
-/// A further poll ends the turn even if something is ready, so that a busy event loop sees new input. One round of
-/// Go's scheduler takes up to three.
+/// After this many polls, the next one ends the turn even if an event is ready. This lets a busy
+/// event loop see new input. One round of Go's scheduler makes up to three polls.
 const POLLS_PER_TURN: u64 = 3;
 
 pub(super) fn poll(

@@ -9,7 +9,7 @@ const WAIT_ALL: u64 = 2;
 const SHUT_READ: u64 = 1;
 const SHUT_WRITE: u64 = 2;
 
-/// The most console output of one turn. A longer write is partial.
+/// The maximum console output per turn. A longer write is partial.
 const PRINTED_BYTES_MAX: usize = 64 << 10;
 
 /// The address and length of an `iovec` array.

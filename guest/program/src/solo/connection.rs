@@ -12,10 +12,10 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 pub(super) struct Connection {
     id: ConnectionId,
     socket: TcpStream,
-    /// What epoll watches for.
+    /// The events that epoll watches for.
     interest: EventFlags,
     input_ended: bool,
-    /// Bytes sent and not yet returned to the guest as room.
+    /// The number of sent bytes that have not yet been credited to the guest's send window.
     sent: usize,
     /// How many more bytes the guest can take.
     pub(super) credit: usize,
@@ -77,7 +77,8 @@ impl Connection {
         Ok(())
     }
 
-    /// A socket without any interest leaves epoll, which would otherwise keep reporting a hang-up.
+    /// A socket with an empty interest set is removed from epoll, which would otherwise keep
+    /// reporting a hang-up.
     pub(super) fn update_interest(&mut self, epoll: &OwnedFd) -> io::Result<()> {
         let (mut wanted, key) = (EventFlags::empty(), EventData::new_u64(self.id.0));
         wanted.set(EventFlags::IN, self.credit > 0 && !self.input_ended);

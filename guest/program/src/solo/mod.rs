@@ -1,4 +1,5 @@
-//! `solo`: runs a guest on real sockets, unreplicated. It serves for development, and as the baseline of the cost tables.
+//! `solo`: runs a guest on real sockets, unreplicated. It is used for development, and as the
+//! baseline in the cost tables.
 
 mod connection;
 mod sockets;
@@ -40,10 +41,11 @@ pub(crate) struct Arguments {
     /// Record the run for `replay`
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Run the module as its compiler made it, without instrumentation for state transfer
+    /// Run the module unmodified, without instrumentation for state transfer
     #[arg(long)]
     plain: bool,
-    /// Test state transfer: move the guest to a new instance after every so many turns, and print the pause
+    /// Test state transfer: move the guest to a new instance each time it has run this many turns,
+    /// and print the pause
     #[arg(long, value_name = "TURNS", conflicts_with = "plain", value_parser = clap::value_parser!(u64).range(1..))]
     move_every: Option<u64>,
     /// The guest's arguments
@@ -114,7 +116,7 @@ struct Solo {
     watchdog: Watchdog,
     started: Instant,
     move_every: u64,
-    /// The turns since the last move.
+    /// The number of turns since the last move.
     turns: u64,
     capture_began: Instant,
     state: Option<Bytes>,

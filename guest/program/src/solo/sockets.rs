@@ -1,4 +1,4 @@
-//! Turns a guest's outputs into system calls, and what arrives on its sockets into events.
+//! Converts a guest's outputs into system calls, and socket input into events.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -14,7 +14,7 @@ use super::connection::Connection;
 
 const LISTENER: u64 = 0;
 const DIAL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long clients get to take the last output of a guest that has ended.
+/// How long clients have to read the last output of a guest that has ended.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 

@@ -16,10 +16,11 @@ pub(super) struct Carried {
     /// Input that a new primary may lack.
     input: Retained,
     is_input_finished: bool,
-    /// The output that has arrived without a gap, and the part of it that the socket has taken.
+    /// The number of contiguous output bytes received, and the number written to the socket.
     received: u64,
     written: u64,
-    /// Output that came through the backup or the gate before earlier output came the other way.
+    /// Output that arrived out of order. This can happen because output travels either through the
+    /// backup or through the gate.
     early: BTreeMap<u64, Bytes>,
     finish_at: Option<u64>,
     close_at: Option<u64>,

@@ -6,7 +6,7 @@ use quorate_contracts::NodeId;
 use crate::links::LinkId;
 use crate::message::{Message, Socket};
 
-/// What the driver must do for an edge.
+/// An action that the driver must perform for an edge.
 #[derive(Debug)]
 pub enum EdgeEffect {
     /// Send a message.
@@ -19,7 +19,7 @@ pub enum EdgeEffect {
     DialUpstream,
     /// Write to a socket, and report the progress with `Edge::written`.
     Write(Socket, Bytes),
-    /// The socket has `Edge::room` again.
+    /// Resume reading from a socket, because its `Edge::room` is no longer zero.
     Read(Socket),
     /// Close a socket's sending side. Everything has been written.
     Finish(Socket),

@@ -17,7 +17,8 @@ use carried::Carried;
 pub use effect::EdgeEffect;
 
 const HEARTBEAT_TICKS: u64 = 3;
-/// Without a primary for this long, the edge gives up: the guest may be stopped, or the whole cluster replaced.
+/// The edge gives up after this long without a primary. The guest may have been stopped, or the
+/// whole cluster replaced.
 const PATIENCE_TICKS: u64 = 600;
 
 struct Link {
@@ -26,7 +27,8 @@ struct Link {
     silence: Silence,
 }
 
-/// The links on which output arrives. When one changes, output may have been lost, so the edge resumes.
+/// The links on which output arrives. When one changes, output may have been lost, so the edge
+/// resumes its session.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Route {
     epoch: Epoch,
@@ -44,7 +46,7 @@ pub struct Edge {
     newest: (Epoch, Epoch),
     sockets: BTreeMap<Socket, Carried>,
     last_socket: Socket,
-    /// No primary has heard of sockets above this one.
+    /// The highest socket that has been announced to any primary.
     last_announced: Socket,
     printed: u64,
     ticks: u64,
@@ -73,7 +75,7 @@ impl Edge {
         }
     }
 
-    /// Takes the effects of all calls so far. The input of all sockets shares a message.
+    /// Takes the effects of all calls so far. Input from all sockets is batched together.
     pub fn effects(&mut self) -> Vec<EdgeEffect> {
         while let Some(items) = take_batch(&mut self.outbox, Up::size) {
             if let Some(route) = self.route {
@@ -85,7 +87,7 @@ impl Edge {
         std::mem::take(&mut self.effects)
     }
 
-    /// The node of the primary, if the edge reaches it.
+    /// The primary's node, if the edge is connected to it.
     pub fn primary(&self) -> Option<NodeId> {
         Some(self.links.get(&self.route?.primary)?.node)
     }
@@ -95,7 +97,7 @@ impl Edge {
         self.nodes = nodes;
     }
 
-    /// Sends heartbeats, detects silence, and dials.
+    /// Sends heartbeats, detects silent links, and opens missing ones.
     pub fn tick(&mut self) {
         let silent = self.links.extract_if(.., |_, link| link.silence.tick());
         self.effects.extend(silent.map(|(id, _)| EdgeEffect::Close(id)));
@@ -150,12 +152,12 @@ impl Edge {
         self.sockets.get(&socket).map_or(0, Carried::room)
     }
 
-    /// Takes bytes from a socket. No bytes mean the end of its input.
+    /// Handles bytes read from a socket. An empty slice marks the end of the input.
     pub fn read(&mut self, socket: Socket, bytes: &[u8]) {
         self.outbox.extend(self.sockets.get_mut(&socket).map(|carried| carried.read(bytes)));
     }
 
-    /// The driver has written this many more bytes to a socket.
+    /// Records that the driver has written this many more bytes to a socket.
     pub fn written(&mut self, socket: Socket, count: usize) {
         self.outbox
             .extend(self.sockets.get_mut(&socket).and_then(|carried| carried.written(count)));

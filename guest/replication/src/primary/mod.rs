@@ -24,7 +24,7 @@ const DIGEST_INTERVAL: Duration = Duration::from_millis(100);
 const RECRUIT_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay after a failed capture.
 const RECAPTURE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the backup's place is kept for the target of a move.
+/// How long the backup role is reserved for the target node of a move.
 const RESERVATION: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub(crate) struct Primary {
     paused_at: Time,
     epoch_at: Time,
     recruit_at: Time,
-    /// When the next digest is due, and of which part.
+    /// When the next digest is due, and which part of the state it covers.
     digest: (Time, u64),
     log_bytes: u64,
     capture_time: Duration,
@@ -87,7 +87,8 @@ impl Primary {
         }
     }
 
-    /// A lost partner holds up the output until a new view excludes it, since it may be going live.
+    /// If the link to the partner is lost, output is held until a new view excludes the partner,
+    /// because it may be taking over as primary.
     pub(crate) fn settle(&mut self, cx: &mut Context) {
         let Some(partner) = &self.partner else { return };
         if !cx.is_open(partner.link) {
@@ -105,7 +106,7 @@ impl Primary {
         }
     }
 
-    /// Asks all candidates at once, so that a dead node delays nothing.
+    /// Looks for a backup. All candidates are asked at once, so that a dead node causes no delay.
     fn recruit(&mut self, cx: &mut Context) {
         self.recruit_at = cx.now + RECRUIT_INTERVAL;
         let is_candidate = |node: &NodeId| match &self.partner {
@@ -172,7 +173,8 @@ impl Primary {
         cx.streams.turns - u64::from(self.running.is_some())
     }
 
-    /// Sends an entry, and disposes of all pending output by the Output Rule (VM-3).
+    /// Sends an entry, and relays, holds or releases all pending output according to the Output
+    /// Rule (VM-3).
     fn flush(&mut self, cx: &mut Context, entry: Option<Entry>, is_heartbeat: bool) {
         let logged = self.logged(cx);
         let mut frame = Frame { epoch: cx.epoch(), entry, relayed: Vec::new(), is_urgent: false };
@@ -199,7 +201,7 @@ impl Primary {
         }
     }
 
-    /// Whether all output has left.
+    /// Whether all output has been sent.
     pub(crate) fn is_drained(&self, cx: &Context) -> bool {
         let is_sent = self.gate.awaited().is_none() && self.sessions.has_printed_all(cx);
         is_sent && self.running.is_none() && cx.streams.connections().is_empty()

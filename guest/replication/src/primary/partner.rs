@@ -11,30 +11,34 @@ use crate::context::Context;
 use crate::links::LinkId;
 use crate::message::{Ack, BATCH_BYTES, Body, Entry, Frame, Transfer};
 
-/// Chunks in flight. Entries and heartbeats wait behind at most this much.
+/// The maximum total size of the chunks in flight. It limits how much data can be queued ahead of
+/// entries and heartbeats.
 const TRANSFER_WINDOW_BYTES: u64 = 4 << 20;
-/// The primary stops while this much of the log is not executed.
+/// The primary pauses the guest while the backup has at least this many log bytes left to execute.
 const BACKLOG_BYTES_MAX: u64 = 64 << 20;
-/// The primary asks for an acknowledgement after this much of the log.
+/// The primary asks for an acknowledgement after sending this many log bytes.
 const ASK_BYTES: u64 = 1 << 20;
 /// Below this lag the primary runs at full speed, and a new backup counts as caught up.
 const LAG_TOLERATED: Duration = Duration::from_millis(250);
-/// At this lag the primary waits for its backup, which bounds the time of a failover.
+/// At this lag the primary waits for its backup, which bounds the failover time.
 const LAG_MAX: Duration = Duration::from_secs(1);
-/// In between, each turn is delayed by this fraction of the excess.
+/// Between `LAG_TOLERATED` and `LAG_MAX`, each turn is delayed by the excess lag divided by this
+/// number.
 const SLOWDOWN_DIVISOR: u32 = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// It waits for the guest to be captured.
+    /// The partner is waiting for the guest to be captured.
     Chosen,
-    /// It receives the state and catches up. Output does not wait for it.
+    /// The partner is receiving the state and catching up. Output does not wait for its
+    /// acknowledgements.
     Copying,
-    /// Output waits for it. The output of this many turns was released earlier.
+    /// Output waits for the partner's acknowledgements. The value is the number of turns that had
+    /// already released their output.
     Gating(u64),
 }
 
-/// The backup, or the replica that is becoming it.
+/// The backup, or the replica that is becoming the backup.
 pub(super) struct Partner {
     pub(super) link: LinkId,
     pub(super) member: Member,
@@ -44,7 +48,7 @@ pub(super) struct Partner {
     asked: Option<u64>,
     /// The sizes of the entries after `ack.received`, and their sum.
     in_flight: (VecDeque<u64>, u64),
-    /// What remains of the state transfer, and the bytes sent.
+    /// The unsent part of the state transfer, and the number of bytes already sent.
     image: (VecDeque<Bytes>, u64),
 }
 
@@ -70,7 +74,7 @@ impl Partner {
         }
     }
 
-    /// The time between two turns. `None` stops the guest (VM-4).
+    /// The delay between two turns, or `None` if the guest must wait for the backup (VM-4).
     pub(super) fn delay(&self) -> Option<Duration> {
         let is_late = matches!(self.stage, Stage::Gating(_)) && self.lag() >= LAG_MAX;
         let is_full = self.in_flight.1 + self.ack.queued_bytes >= BACKLOG_BYTES_MAX;

@@ -12,17 +12,18 @@ use crate::links::LinkId;
 use crate::message::{BATCH_BYTES, Down, EdgeId, Input, Signal, Socket, Up, take_batch};
 use crate::streams::Streams;
 
-/// A turn's output up to this size is relayed. That saves the primary an acknowledgement and a send, and the client one
-/// hop. Larger output would burden the log channel.
+/// The backup relays a turn's output if it does not exceed this size. That saves the primary an
+/// acknowledgement and a send, and the client one hop. Larger output would burden the log channel.
 const RELAY_BYTES_MAX: usize = 8 << 10;
-/// How long clients' connections wait for an edge that is gone.
+/// How long client connections are kept after their edge disconnects.
 const CLIENT_PATIENCE_TICKS: u32 = 300;
 /// Upstream connections are reset sooner, because another edge can open new ones.
 const UPSTREAM_PATIENCE_TICKS: u32 = 5;
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
-/// Input may wait for a turn up to this size, plus the connections' windows.
+/// The limit on input queued for the next turn, in addition to the connections' windows.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// A link is closed if its edge resumes more often in one epoch, because each time repeats output.
+/// A link is closed if its edge resumes more than this many times in one epoch, because each resume
+/// resends output.
 const RESUMES_MAX: u32 = 8;
 
 struct Session {
@@ -30,7 +31,7 @@ struct Session {
     peer: Peer,
     reaches_backup: bool,
     resumes: u32,
-    /// How much of the console the edge was sent.
+    /// The number of console bytes sent to the edge.
     printed: u64,
     outbox: Vec<Down>,
 }
@@ -40,7 +41,7 @@ pub(super) struct Sessions {
     sessions: BTreeMap<EdgeId, Session>,
     queue: VecDeque<(LinkId, Up)>,
     queued_bytes: usize,
-    /// The ticks for which each connection has had no session.
+    /// The number of ticks for which each connection has had no session.
     orphans: BTreeMap<u64, u32>,
     expired: Vec<u64>,
     dial_at: Time,
@@ -75,7 +76,7 @@ impl Sessions {
         self.queue.extend(items.into_iter().map(|item| (link, item)));
     }
 
-    /// Turns what the edges have sent into the inputs and events of one turn.
+    /// Converts the edges' messages into the inputs and events of one turn.
     pub(super) fn admit(&mut self, cx: &mut Context, events: &mut Vec<Event>) -> Vec<Input> {
         let mut draft = Draft { inputs: Vec::new(), events };
         for id in self.expired.drain(..) {
@@ -130,7 +131,8 @@ impl Sessions {
         Some(())
     }
 
-    /// Without a session the item is dropped, and repeated when the edge resumes.
+    /// Queues an item for an edge. If the edge has no session, the item is dropped, and is sent
+    /// again when the edge resumes.
     pub(super) fn post(&mut self, edge: EdgeId, item: Down) {
         if let Some(session) = self.sessions.get_mut(&edge) {
             session.outbox.push(item);
@@ -146,7 +148,8 @@ impl Sessions {
         let mut room = RELAY_BYTES_MAX;
         for (edge, session) in self.sessions.iter_mut().filter(|(_, it)| !it.outbox.is_empty()) {
             let size: usize = session.outbox.iter().map(Down::size).sum();
-            // The edge reorders only connections' bytes, so the console always takes the same way.
+            // The edge can only reorder connection data, so console output always goes through the
+            // gate.
             let prints = session.outbox.iter().any(|item| matches!(item, Down::Print(..)));
             if session.reaches_backup && size <= room && !prints {
                 room -= size;
@@ -194,7 +197,7 @@ impl Sessions {
         }
     }
 
-    /// Whether the edges of all members were sent the whole console.
+    /// Whether all console output has been sent to every member's edge.
     pub(super) fn has_printed_all(&self, cx: &Context) -> bool {
         let is_done =
             |it: &&Session| it.peer != Peer::Remote && it.printed == cx.streams.console.end();
