@@ -11,21 +11,22 @@ use crate::{Config, Outlook, Replica};
 /// A replica's actual state, which may differ from its role in the view.
 #[derive(Debug)]
 pub(crate) enum Standing {
-    /// It has restarted. It may lack entries that it had sent on, so it does not take its old place.
+    /// The replica has restarted. It may have lost entries that it had forwarded, so it cannot
+    /// resume its old position.
     Restarted {
         /// The first epoch seen since the restart. The replica may restart the chain only in a later one.
         first: Option<Epoch>,
     },
-    /// It is not a member, and its data is stale.
+    /// The replica is not a member, and its data is stale.
     Outside {
-        /// When it may join (again).
+        /// The earliest time at which the replica may join or rejoin.
         join_at: Time,
     },
-    /// It copies the state.
+    /// The replica is copying the state.
     Copying(Copying),
-    /// It has the state and follows the tail.
+    /// The replica has the state and follows the tail.
     Following,
-    /// It has all acknowledged writes.
+    /// The replica has all acknowledged writes.
     Serving,
 }
 
@@ -100,7 +101,7 @@ impl Place {
 }
 
 impl<S: Service> Replica<S> {
-    /// Whether it is a full member with all acknowledged writes.
+    /// Whether this replica is a full member with all acknowledged writes.
     pub(crate) fn is_serving(&self) -> bool {
         matches!(self.standing, Standing::Serving)
     }
@@ -109,7 +110,7 @@ impl<S: Service> Replica<S> {
         self.is_serving() && self.place.tail == Some(self.config.node)
     }
 
-    /// Whether it accepts entries from its predecessor.
+    /// Whether this replica accepts entries from its predecessor.
     pub(crate) fn is_in_line(&self) -> bool {
         self.is_serving() || self.standing.is_following()
     }

@@ -15,13 +15,15 @@ pub struct Config {
     pub joins: bool,
     /// The retry interval for unanswered messages.
     pub again: Duration,
-    /// How long a successor may be silent before its removal is proposed. Must be shorter than a lease to matter.
+    /// How long a successor may be silent before its removal is proposed. This has an effect only
+    /// if it is shorter than a lease.
     pub patience: Duration,
-    /// A replica leaves if a disk write takes this long and enough others serve.
+    /// A replica leaves the chain if a disk write takes this long and enough other replicas are
+    /// serving.
     pub slow_disk: Duration,
-    /// The head refuses writes while fewer replicas serve.
+    /// The head refuses writes while fewer replicas than this are serving.
     pub writes_min: usize,
-    /// How many other replicas must confirm that they serve before a slow one leaves.
+    /// How many other replicas must confirm that they are serving before a slow replica leaves.
     pub replicas_min: usize,
     /// The delay before a removed replica joins again.
     pub rejoin: Duration,
@@ -33,7 +35,7 @@ pub struct Config {
     pub in_flight_bytes_max: usize,
     /// A snapshot is due once the log reaches both this size and the size of the state.
     pub snapshot_log_bytes: usize,
-    /// Applied entries leave memory once the log there is larger than this.
+    /// Applied entries are evicted from memory once the in-memory log exceeds this size.
     pub kept_bytes: usize,
     /// The maximum size of a snapshot piece.
     pub piece_bytes: usize,

@@ -16,7 +16,7 @@ pub(crate) struct Copying {
     written: u64,
     /// The end offset of the piece being written, and whether it is the last.
     writing: Option<(u64, bool)>,
-    /// The file is whole, and is being made durable or loaded.
+    /// The file is complete, and is being made durable or loaded.
     is_whole: bool,
 }
 
@@ -47,8 +47,9 @@ impl<S: Service> Replica<S> {
         (offset, bytes, last): (u64, Bytes, bool),
         out: &mut Vec<Output<Self>>,
     ) {
-        // Only one file can be written at a time, so a local snapshot finishes first. So does the last operation of
-        // an abandoned transfer, or its completion would count for this one.
+        // Only one file can be written at a time, so a local snapshot finishes first. The last
+        // operation of an abandoned transfer must also finish, or its completion would be
+        // attributed to this transfer.
         let is_busy = self.files.is_taking() || self.files.receiving || !self.files.is_usable();
         let Some(copying) = self.copying().filter(|copying| copying.writing.is_none()) else {
             return;
@@ -104,8 +105,8 @@ impl<S: Service> Replica<S> {
         self.acknowledge(true, out);
     }
 
-    /// The tail has dropped entries that this newcomer needs. It joins again in a new epoch, so that its earlier
-    /// acknowledgements do not count.
+    /// The tail has dropped entries that this newcomer needs. The newcomer rejoins in a new epoch,
+    /// so that its earlier acknowledgements do not count.
     pub(crate) fn copy_again(&mut self, now: Time, last: quorate_contracts::LogIndex) {
         if self.standing.is_following() && self.log.last().index == last {
             self.standing = Standing::Outside { join_at: now };

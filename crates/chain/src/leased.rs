@@ -10,7 +10,7 @@ use quorate_views::{Nonce, Role};
 
 use crate::{ChainReply, ChainRequest, Message, Outlook, Replica};
 
-/// A proposal to found the chain is repeated after this long.
+/// The retry interval for a proposal to create the chain.
 const FOUND_AGAIN: Duration = Duration::from_millis(300);
 
 /// A replica that holds its node's lease.

@@ -41,7 +41,7 @@
 //!
 //! Not implemented from the papers: joining in the middle, and multicast.
 //!
-//! Not here: sockets, files, the clock; which chain holds which keys.
+//! Sockets, files, the clock and the assignment of keys to chains are outside this crate.
 
 mod adopting;
 mod config;

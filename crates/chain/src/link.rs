@@ -10,18 +10,19 @@ pub(crate) struct Link {
     pub(crate) to: NodeId,
     /// Whether the successor is a newcomer.
     pub(crate) joins: bool,
-    /// The positions that it acknowledged in this epoch.
+    /// The positions that the successor acknowledged in this epoch.
     pub(crate) have: Option<Have>,
-    /// Entries were sent up to here.
+    /// The index of the last entry sent.
     pub(crate) sent: LogIndex,
-    /// The synced and committed positions last sent to it.
+    /// The synced and committed positions last sent to the successor.
     pub(crate) told: (LogIndex, LogIndex),
     /// The newcomer has almost caught up, so commits wait for it.
     pub(crate) is_close: bool,
     /// The time of the oldest unanswered probe.
     unanswered_since: Option<Time>,
     heard_at: Time,
-    /// Only an acknowledgement shows that entries arrive. Other messages must not put off a probe.
+    /// Only an acknowledgement shows that entries are arriving. Other messages must not postpone a
+    /// probe.
     pub(crate) acknowledged_at: Time,
 }
 
@@ -50,7 +51,7 @@ impl Link {
         (self.unanswered_since, self.heard_at) = (None, now);
     }
 
-    /// Whether it has sent no acknowledgement for this long.
+    /// Whether the successor has sent no acknowledgement for this long.
     pub(crate) fn is_quiet(&self, now: Time, duration: Duration) -> bool {
         now.since(self.acknowledged_at) >= duration
     }
@@ -70,7 +71,7 @@ impl Link {
         known.synced = known.synced.max(have.synced);
     }
 
-    /// The synced position that it acknowledged in this epoch.
+    /// The synced position that the successor acknowledged in this epoch.
     pub(crate) fn synced(&self) -> LogIndex {
         self.have.map_or(LogIndex::ZERO, |have| have.synced)
     }
@@ -80,7 +81,8 @@ impl Link {
         self.have.is_some_and(|have| !self.joins || have.last >= self.sent)
     }
 
-    /// Whether it has been silent long enough to be removed. A newcomer is expected to keep requesting pieces.
+    /// Whether the successor has been silent long enough to be removed. A newcomer is expected to
+    /// keep requesting pieces.
     pub(crate) fn is_mute(&self, now: Time, patience: Duration) -> bool {
         let probed_for = self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since));
         probed_for >= patience || (self.joins && now.since(self.heard_at) >= 4 * patience)

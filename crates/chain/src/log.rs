@@ -12,7 +12,7 @@ pub(crate) struct Log {
     base: EntryId,
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// Size of the entries that have left memory since the newest snapshot.
+    /// The size of the entries evicted from memory since the newest snapshot.
     released_bytes: usize,
     mark: WriteMark,
     writing: VecDeque<Write>,
@@ -96,7 +96,8 @@ impl Log {
         self.entry(index).map(|entry| entry.id)
     }
 
-    /// The entries after `index`, at least one if there is one, up to a size.
+    /// Returns the entries after `index`, up to `bytes_max`. The first entry is included regardless
+    /// of its size.
     pub(crate) fn after(&self, index: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let skipped = index.distance_from(self.base.index) as usize;
         let mut bytes = 0;
@@ -130,7 +131,7 @@ impl Log {
         }
     }
 
-    /// A durable snapshot covers everything up to `base`.
+    /// Compacts the log once a durable snapshot covers everything up to `base`.
     pub(crate) fn cut(&mut self, now: Time, base: EntryId) -> Writing {
         self.release(base.index, 0);
         self.released_bytes = 0;

@@ -6,7 +6,8 @@ use quorate_contracts::{
 };
 use quorate_views::Epoch;
 
-/// A message and its epoch. The receiver drops other epochs, and fetches the view if the epoch is newer.
+/// A message and its epoch. The receiver drops messages from other epochs, and fetches the view if
+/// the epoch is newer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message<M> {
     /// The sender's epoch.
@@ -20,24 +21,24 @@ pub struct Message<M> {
 pub enum Body<M> {
     /// To the successor: entries, and the progress of the replicas above it.
     Append {
-        /// The entry before the first of them.
+        /// The entry that precedes `entries`.
         prev: EntryId,
         /// Contiguous entries; empty if only the positions changed.
         entries: Vec<Entry>,
         /// Every replica from the head to the sender has synced up to here.
         synced: LogIndex,
-        /// Committed, as far as the sender knows.
+        /// The highest index that the sender knows to be committed.
         commit: LogIndex,
     },
     /// To the successor: requests an overdue acknowledgement.
     Probe,
     /// To the predecessor: the sender's progress.
     Ack {
-        /// The last entry that it has.
+        /// The sender's last entry.
         last: LogIndex,
-        /// It has synced up to here.
+        /// The last index that the sender has synced.
         synced: LogIndex,
-        /// The highest index that it knows to be committed.
+        /// The highest index that the sender knows to be committed.
         commit: LogIndex,
         /// Requests the entries after `last`.
         resend: bool,
@@ -63,20 +64,20 @@ pub enum Body<M> {
         /// The reason for the rejection.
         reason: Refusal,
     },
-    /// From a restarted or slow replica: asks whether the receiver serves.
+    /// From a restarted or slow replica: asks whether the receiver is serving.
     RollCall,
     /// The reply to a roll call, or to a probe during a state transfer.
     Present {
-        /// Whether the sender serves.
+        /// Whether the sender is serving.
         serving: bool,
-        /// The end of the log with which it could restart the chain.
+        /// The last index of the log from which the sender could restart the chain.
         last: LogIndex,
     },
     /// From a newcomer to the tail: requests a snapshot piece.
     WantCopy {
-        /// The copy must cover at least this much.
+        /// The snapshot must cover at least this index.
         at_least: LogIndex,
-        /// The snapshot that it has a part of.
+        /// The snapshot that the newcomer has partly received.
         copy: Option<EntryId>,
         /// The bytes received so far.
         offset: u64,
@@ -89,7 +90,7 @@ pub enum Body<M> {
         offset: u64,
         /// The piece.
         bytes: Bytes,
-        /// Whether the snapshot ends with it.
+        /// Whether this is the last piece of the snapshot.
         last: bool,
     },
     /// To a newcomer that lacks entries which the tail does not hold any more.

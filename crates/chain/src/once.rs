@@ -1,7 +1,8 @@
 //! Exactly-once calls, as a wrapper around any state machine.
 //!
-//! A client opens an id through the log, numbers its calls from 1, and has one call in flight. Each client's last
-//! result is part of the replicated state and its snapshots, so any replica can answer a retry.
+//! A client obtains an id through the log, numbers its calls from 1, and has one call in flight.
+//! Each client's last result is part of the replicated state and its snapshots, so any replica can
+//! answer a retry.
 //!
 //! A full table evicts the least recently active client. That client's calls are then refused, so none runs twice.
 
@@ -16,14 +17,14 @@ use quorate_contracts::{
 /// The maximum number of clients in the table.
 const CLIENTS_MAX: usize = 10_000;
 
-/// A client's id: the entry that opened it.
+/// A client's id, which is the index of the log entry that registered the client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ClientId(pub LogIndex);
 
 /// A logged call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Call<'a> {
-    /// A new client wants an id.
+    /// A new client requests an id.
     Open,
     /// A command.
     Do {
@@ -31,7 +32,7 @@ pub enum Call<'a> {
         client: ClientId,
         /// The sequence number, from 1.
         number: u64,
-        /// What the inner state machine applies.
+        /// The command for the inner state machine.
         command: &'a [u8],
     },
 }
@@ -41,7 +42,7 @@ pub enum Call<'a> {
 pub enum Told<O> {
     /// The new client's id.
     Opened(ClientId),
-    /// The call's result, whether it was done now or before.
+    /// The call's result, whether the call ran just now or earlier.
     Done(O),
     /// The outcome is unknown, because the client was evicted or has made later calls.
     Forgotten,
@@ -50,12 +51,12 @@ pub enum Told<O> {
 #[derive(Clone, Debug)]
 struct Client<O> {
     number: u64,
-    /// The result of its last call; none before the first.
+    /// The result of the client's last call, or `None` before its first call.
     result: Option<O>,
     called_at: LogIndex,
 }
 
-/// The table, and the state machine behind it.
+/// The client table and the wrapped state machine.
 pub struct Once<M: StateMachine> {
     inner: M,
     clients: BTreeMap<ClientId, Client<M::Outcome>>,
@@ -79,7 +80,7 @@ impl<M: StateMachine> Default for Once<M> {
 }
 
 impl<M: StateMachine> Once<M> {
-    /// The state machine behind the table.
+    /// The wrapped state machine.
     pub fn inner(&self) -> &M {
         &self.inner
     }
@@ -199,7 +200,7 @@ where
 }
 
 impl<'a> Call<'a> {
-    /// Appends the call.
+    /// Appends the encoded call to `out`.
     pub fn encode(&self, out: &mut WireWriter) {
         match self {
             Self::Open => out.u8(1),
@@ -212,7 +213,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Reads a whole buffer.
+    /// Decodes a call that fills the whole buffer.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut input = WireReader::from_slice(bytes);
         match input.u8()? {

@@ -44,7 +44,8 @@ impl<S: Service> Replica<S> {
                 if others().any(|member| answer(member).is_some_and(|it| it.serving)) {
                     return Some(without(view, |member| member == node));
                 }
-                // The longest log restarts the chain: damage to a log's last write looks like a torn write.
+                // The replica with the longest log restarts the chain, because corruption of a
+                // log's last write cannot be told from a torn write.
                 let is_shorter = |it: &Answer| it.last <= self.log.last().index;
                 let is_out = |member: &Member| {
                     self.outlook.silent.contains(&member.node)
@@ -69,7 +70,8 @@ impl<S: Service> Replica<S> {
         may_found.then(|| self.as_member(Role::Serving))
     }
 
-    /// The tail keeps every entry in memory while a newcomer copies. One that is stuck must not exhaust it.
+    /// The tail keeps every entry in memory while a newcomer copies. A stuck newcomer must not
+    /// exhaust the tail's memory.
     fn holds_too_much(&self) -> bool {
         let least = 16 * self.config.in_flight_bytes_max as u64;
         self.log.memory_bytes() as u64 > least.max(self.machine.snapshot_bytes_estimate())
@@ -118,20 +120,20 @@ impl<S: Service> Replica<S> {
         Some(members)
     }
 
-    /// Whether the disk would hold up the whole chain.
+    /// Whether the disk is slow enough to stall the whole chain.
     fn is_slow(&self, now: Time) -> bool {
         let owes = self.log.waits_since().is_some_and(|at| now.since(at) >= self.config.slow_disk);
         owes || self.disk_failed || self.room < Room::Enough
     }
 
-    /// Counts the other replicas that recently confirmed that they serve.
+    /// Counts the other replicas that recently confirmed that they are serving.
     fn present(&self, now: Time) -> usize {
         let recent = 4 * self.config.again;
         let serves = |it: &&Answer| it.serving && now.since(it.at) <= recent;
         self.roll.values().filter(serves).count()
     }
 
-    /// A replica that has restarted, or would leave, asks the others whether they serve.
+    /// A replica that has restarted or wants to leave asks the others whether they are serving.
     pub(crate) fn call_roll(&self, now: Time, out: &mut Vec<Output<Self>>) {
         let restarted = matches!(self.standing, Standing::Restarted { .. });
         if restarted || (self.is_serving() && self.is_slow(now)) {

@@ -28,7 +28,7 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Waiting>,
-    /// Version queries so far.
+    /// The number of version queries sent so far.
     pub(crate) queries: u64,
     /// The latest time at which the state is known to have had all committed writes.
     fresh_at: Option<Time>,
@@ -63,7 +63,8 @@ impl Reads {
 }
 
 impl<S: Service> Replica<S> {
-    /// Advances `fresh_at`. A state that was complete after the last step stayed so while the lease lasted.
+    /// Advances `fresh_at`. If the state had all committed writes after the last step, it remained
+    /// up to date for as long as the lease was valid.
     pub(crate) fn freshen(&mut self, now: Time) {
         let is_complete = self.is_answering_tail() || self.dirty.is_clean(None);
         if self.is_serving() && self.files.is_usable() && is_complete {

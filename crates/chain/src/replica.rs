@@ -32,7 +32,7 @@ pub struct Replica<S: Service> {
     pub(crate) place: Place,
     pub(crate) log: Log,
     pub(crate) dirty: Dirty,
-    /// Known to be committed.
+    /// The highest index known to be committed.
     pub(crate) commit: LogIndex,
     pub(crate) applied: EntryId,
     /// The predecessor's progress.
@@ -141,7 +141,7 @@ impl<S: Service> Replica<S> {
         &self.machine
     }
 
-    /// The service in front of it.
+    /// The service in front of the state machine.
     pub fn service(&self) -> &S {
         &self.service
     }
@@ -244,7 +244,8 @@ impl<S: Service> Replica<S> {
                     self.append(now, (prev, entries), (synced, commit), out);
                 }
             }
-            // Loading a large copy takes longer than the tail waits for a silent newcomer.
+            // Answer probes during a transfer, because loading a large snapshot takes longer than
+            // the tail's timeout for a silent newcomer.
             Body::Probe if matches!(self.standing, Standing::Copying(_)) => {
                 self.send(from, self.presence(), out);
             }
@@ -301,7 +302,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Applies what is known to be committed.
+    /// Applies the entries that are known to be committed.
     pub(crate) fn apply_committed(&mut self, now: Time) {
         while self.files.is_usable() && self.applied.index < self.commit {
             let next = self.applied.index.next();
@@ -343,8 +344,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Tells the service the head and the members. Earlier proposals may be lost, so it repeats those that it can
-    /// deduplicate.
+    /// Notifies the service of the current head and members. Earlier proposals may have been lost,
+    /// so the service retries those that it can deduplicate.
     pub(crate) fn tell_head(&mut self, now: Time) {
         if !self.files.is_usable() {
             return;

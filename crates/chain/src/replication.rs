@@ -1,7 +1,8 @@
 //! Entries go down the chain, acknowledgements come back up, and the tail commits.
 //!
-//! A replica forwards entries before syncing them, along with the index that it and all its predecessors have synced.
-//! The disks therefore work in parallel, and the tail commits only what all of them have.
+//! A replica forwards entries before syncing them, along with the index that it and all its
+//! predecessors have synced. The disks therefore work in parallel, and the tail commits only
+//! entries that are on all of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ const EARLY_MAX: usize = 10_000;
 pub(crate) struct Above {
     /// All predecessors have synced up to here.
     pub(crate) synced: LogIndex,
-    /// The last index that it has sent.
+    /// The last index that the predecessor has sent.
     seen: LogIndex,
     /// When to ask for entries that are missing.
     pub(crate) ask_at: Option<Time>,

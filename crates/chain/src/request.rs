@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use quorate_contracts::{EntryId, NodeId, Time};
 use quorate_views::{Epoch, Member, View};
 
-/// What a node knows of the chain's view, from the configuration service.
+/// A node's knowledge of the chain's view, as received from the configuration service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Outlook {
-    /// Who belongs to the chain.
+    /// The chain's membership.
     pub view: View,
-    /// Members that certainly hold no lease.
+    /// Members that are known to hold no lease.
     pub silent: BTreeSet<NodeId>,
     /// When this node's lease ends, by its own clock.
     pub lease_until: Time,
@@ -44,27 +44,28 @@ pub enum ChainReply<R> {
 /// A replica's observable state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// The epoch of its view.
+    /// The epoch of the replica's view.
     pub epoch: Epoch,
-    /// Whether it is a full member with all acknowledged writes.
+    /// Whether the replica is a full member with all acknowledged writes.
     pub serving: bool,
-    /// Whether writes enter here.
+    /// Whether the replica is the head, where writes enter the chain.
     pub head: bool,
-    /// Whether writes commit here.
+    /// Whether the replica is the tail, where writes commit.
     pub tail: bool,
     /// The successor, which may be a newcomer.
     pub successor: Option<NodeId>,
-    /// The last entry of its log.
+    /// The last entry in the replica's log.
     pub last: EntryId,
-    /// The last entry that it applied.
+    /// The last entry that the replica applied.
     pub applied: EntryId,
-    /// The last entry that its newest snapshot covers.
+    /// The last entry that the replica's newest snapshot covers.
     pub snapshot: Option<EntryId>,
-    /// When its lease ends.
+    /// When the replica's lease expires.
     pub lease_until: Time,
-    /// How often it has asked the tail what is committed.
+    /// The number of times that the replica has asked the tail for the commit index.
     pub version_queries: u64,
-    /// It has applied entries that the chain has lost, which happens only if the driver reports writes as durable
-    /// early. It cannot join until the driver discards its data.
+    /// Whether the replica has applied entries that the chain has lost. This happens only if the
+    /// driver reports writes as durable too early. The replica cannot join until the driver
+    /// discards its data.
     pub ahead: bool,
 }

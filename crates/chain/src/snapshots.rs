@@ -15,14 +15,15 @@ const LOAD_BYTES: usize = 1 << 20;
 pub(crate) struct Files<M> {
     /// The last entry in the newest snapshot.
     newest: Option<EntryId>,
-    /// A snapshot is wanted, however short the log is.
+    /// A snapshot has been requested, regardless of the log's size.
     wanted: bool,
     /// A snapshot of the state as of this entry is being written.
     taking: Option<(EntryId, Progress)>,
     loading: Loading<M>,
     /// A piece is being read for a newcomer.
     reading: bool,
-    /// The disk has not yet answered an operation on a received file. That transfer may have been abandoned.
+    /// The disk has not yet completed an operation on a received file. That transfer may have been
+    /// abandoned.
     pub(crate) receiving: bool,
 }
 
@@ -40,12 +41,12 @@ impl<M> Files<M> {
         Self { newest, wanted: false, taking: None, loading, reading: false, receiving: false }
     }
 
-    /// The state may be read and changed.
+    /// Whether the state may be read and changed.
     pub(crate) fn is_usable(&self) -> bool {
         matches!(self.loading, Loading::No)
     }
 
-    /// Whether the next wake-up goes on with loading.
+    /// Whether the next wake-up continues loading a snapshot.
     pub(crate) fn is_loading(&self) -> bool {
         matches!(self.loading, Loading::Wanted | Loading::Reading { .. })
     }

@@ -24,11 +24,13 @@ pub struct Config {
     pub small_bytes: u32,
     /// How many bytes one upload may have in flight.
     pub window_bytes: usize,
-    /// Above this many buffered bytes, each upload and each download is limited to one piece in flight.
+    /// While more than this many bytes are buffered, each upload and each download is limited to
+    /// one piece in flight.
     pub memory_bytes: usize,
     /// The limit on concurrent uploads, and on concurrent downloads.
     pub transfers_max: usize,
-    /// Writes are refused if fewer chunkservers can take them, unless the cluster or the file has fewer replicas.
+    /// The minimum number of chunkservers that must be able to accept a write. The minimum is lower
+    /// if the cluster has fewer servers or the file needs fewer replicas.
     pub min_replicas: u8,
     /// The free space below which a disk takes no new chunks.
     pub reserve_bytes: u64,

@@ -23,7 +23,7 @@ pub enum Error {
     TooFewServers {
         /// The smallest acceptable number of replicas.
         needed: u8,
-        /// The number of chunkservers that can take one.
+        /// The number of chunkservers that can accept a replica.
         found: u8,
     },
     /// Too few chunkservers have free space.

@@ -1,4 +1,5 @@
-//! What a master knows about chunkservers and replicas, for `quorate fs health`, `fsck` and the dashboard.
+//! A master's view of the chunkservers and replicas, for `quorate fs health`, `fsck` and the
+//! dashboard.
 
 use std::time::Duration;
 
@@ -24,17 +25,17 @@ pub struct Health {
 pub struct Census {
     /// All chunks.
     pub chunks: u64,
-    /// Their size, counted once.
+    /// The total size of all chunks, not counting replication.
     pub bytes: u64,
     /// Chunks with fewer intact replicas on live servers than they should have, including the missing ones.
     pub under_replicated: u64,
     /// Chunks without an intact replica on a live server.
     pub missing: u64,
-    /// Chunks with all replicas in one rack, although there are several.
+    /// Chunks with all replicas in one rack, although the cluster has several racks.
     pub misplaced: u64,
     /// Replicas that are damaged or too short.
     pub damaged: u64,
-    /// Replicas that wait for deletion.
+    /// Replicas that are awaiting deletion.
     pub surplus: u64,
     /// The bytes to copy until every chunk is fully replicated.
     pub repair_bytes: u64,
@@ -43,30 +44,31 @@ pub struct Census {
 /// The state of one chunkserver.
 #[derive(Clone, Debug)]
 pub struct ServerHealth {
-    /// Its id.
+    /// The server's id.
     pub node: NodeId,
-    /// Its rack.
+    /// The server's rack.
     pub rack: String,
-    /// Whether it sends heartbeats.
+    /// Whether the server is sending heartbeats.
     pub liveness: Liveness,
-    /// Whether its chunks are being moved away. It can leave once `chunks` is 0.
+    /// Whether the server's chunks are being moved away. The server can be removed once
+    /// `chunks` is 0.
     pub draining: bool,
-    /// The number of its replicas.
+    /// The number of replicas on the server.
     pub chunks: u64,
-    /// The number of chunks that it is copying.
+    /// The number of chunks that the server is copying.
     pub copying: usize,
-    /// Its disks, in the order of its configuration.
+    /// The server's disks, in configuration order.
     pub disks: Vec<DiskHealth>,
 }
 
 /// How recently a chunkserver has sent a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Liveness {
-    /// It takes new chunks.
+    /// The server accepts new chunks.
     Live,
-    /// It may be restarting, so its chunks are not copied yet.
+    /// The server may be restarting, so its chunks are not copied yet.
     Stale,
-    /// Its replicas do not count.
+    /// The server's replicas no longer count.
     Dead,
 }
 
@@ -75,26 +77,26 @@ pub enum Liveness {
 pub struct DiskHealth {
     /// The size of the file system.
     pub capacity: u64,
-    /// Its available bytes.
+    /// The available space in bytes.
     pub free: u64,
-    /// The bytes in chunks.
+    /// The number of bytes used by chunks.
     pub used: u64,
-    /// Whether it lacks space for new chunks.
+    /// Whether the disk lacks space for new chunks.
     pub full: bool,
-    /// Whether it is out of service after an I/O error.
+    /// Whether the disk is out of service after an I/O error.
     pub failed: bool,
 }
 
 /// The replicas of one chunk.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Replicas {
-    /// How many there should be. This never exceeds the number of chunkservers.
+    /// The target number of replicas. This never exceeds the number of chunkservers.
     pub wanted: usize,
     /// The live servers with a complete replica.
     pub intact: Vec<NodeId>,
     /// The live servers with a damaged or short replica.
     pub damaged: Vec<NodeId>,
-    /// The silent servers that last reported a replica.
+    /// The unresponsive servers that had a replica when they last reported.
     pub unreachable: Vec<NodeId>,
 }
 

@@ -1,4 +1,4 @@
-//! What chunkservers and masters tell each other outside the log (GFS-2).
+//! The messages that chunkservers and masters exchange outside the log (GFS-2).
 //!
 //! Every node reports to every master, so each master knows the locations and a new leader can act at once. A change is
 //! repeated until the master acknowledges it. A new session starts with a report of all replicas.
@@ -9,16 +9,17 @@ use quorate_namespace::ChunkId;
 use crate::codec::fields;
 use crate::health::DiskHealth;
 
-/// What a chunkserver holds of a chunk.
+/// The state of a chunkserver's replica of one chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Holding {
-    /// The leading bytes that are not known to be damaged.
+    /// The length of the prefix that has no known damage.
     pub(crate) length: u32,
     /// Whether the primary may still append, so that `length` may be out of date.
     pub(crate) growing: bool,
 }
 
-/// Orders a leader's instructions. A chunkserver ignores those that are not newer than the last it obeyed.
+/// A fencing token that orders the leaders' instructions. A chunkserver ignores instructions unless
+/// they are newer than the last ones it followed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Fence {
     pub(crate) term: u64,
@@ -30,15 +31,15 @@ pub(crate) struct Heartbeat {
     /// A random number that changes when the node restarts.
     pub(crate) boot: u64,
     pub(crate) sequence: u64,
-    /// The master's name for what it knows of this node, or 0 to start over.
+    /// The id of the master's session with this node, or 0 to start a new session.
     pub(crate) session: u64,
-    /// The newest instructions whose effects this heartbeat includes.
+    /// The fence of the newest instructions that this heartbeat reflects.
     pub(crate) obeyed: Fence,
     pub(crate) rack: String,
     pub(crate) disks: Vec<DiskHealth>,
     /// Changed replicas; `None` for a deleted one.
     pub(crate) changes: Vec<(ChunkId, Option<Holding>)>,
-    /// Whether no change was left out.
+    /// Whether `changes` includes all pending changes.
     pub(crate) complete: bool,
     /// The open chunks of which this node is the primary.
     pub(crate) leases: Vec<ChunkId>,
@@ -63,7 +64,8 @@ pub(crate) struct Orders {
 pub(crate) struct CopyOrder {
     pub(crate) chunk: ChunkId,
     pub(crate) length: u32,
-    /// The best source first. Damaged replicas are included, because their intact blocks are usable.
+    /// The servers to copy from, best first. Damaged replicas are included, because their intact
+    /// blocks are usable.
     pub(crate) sources: Vec<NodeId>,
 }
 

@@ -5,7 +5,8 @@
 //!
 //! Safety rests on four rules, none of which needs a clock:
 //!
-//! 1. A chunk has one primary for life and only grows. Any replica that has a byte therefore has the right one.
+//! 1. A chunk has one primary for its whole lifetime and is append-only. Replicas can therefore
+//!    differ in length, but never in content.
 //! 2. Bytes are synced on the whole chain before one log entry adds them to a file. Readers see only such bytes.
 //! 3. The log refuses that entry once the chunk is sealed, and only sealed chunks are copied or deleted.
 //! 4. A leader deletes a surplus replica only if the servers that keep the others have stopped obeying older leaders.

@@ -26,7 +26,7 @@ pub(crate) enum Call {
     Commit(Job, Command),
     Seal(ChunkId),
     Locate(ChunkId),
-    /// Ends a [`Notice::Compact`].
+    /// Reports the completion of a [`Notice::Compact`].
     Compacted {
         moved: bool,
     },

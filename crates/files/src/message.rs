@@ -1,4 +1,5 @@
-//! Messages between the data paths of two nodes. The payload stays apart from the header, so it is never copied.
+//! Messages between the data paths of two nodes. The payload is kept separate from the header, so
+//! it is never copied.
 
 use bytes::Bytes;
 use crc32c::crc32c;
@@ -21,7 +22,7 @@ pub struct Message {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Head {
-    /// The payload continues a chunk.
+    /// Appends the payload to a chunk.
     Append {
         route: Route,
         offset: u32,
@@ -38,7 +39,7 @@ pub(crate) enum Head {
         chunk: ChunkId,
         at: NodeId,
     },
-    /// The primary will append no more.
+    /// The primary has finished appending to the chunk.
     Finish {
         chunk: ChunkId,
     },
@@ -46,7 +47,8 @@ pub(crate) enum Head {
         id: u64,
         range: Extent,
     },
-    /// The payload is a prefix of the range, which is empty if the sender has no intact bytes.
+    /// The payload is a prefix of the requested range. It is empty if the sender has no intact
+    /// bytes.
     Fetched {
         id: u64,
     },
@@ -56,7 +58,8 @@ pub(crate) enum Head {
         replication: u32,
         edit: Bytes,
     },
-    /// The record's offset, and whether it was a duplicate. Without them, `in_doubt` tells whether it may yet appear.
+    /// The record's offset, and whether it was a duplicate. If `appended` is `None`, `in_doubt`
+    /// says whether the record may still be appended.
     Recorded {
         id: u64,
         appended: Option<(u64, bool)>,
@@ -70,12 +73,12 @@ pub(crate) enum Head {
     },
 }
 
-/// Where a piece comes from and goes.
+/// The origin of a piece and the servers that it must reach.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Route {
     pub(crate) chunk: ChunkId,
     pub(crate) primary: NodeId,
-    /// The chain after the receiver.
+    /// The servers that follow the receiver in the chain.
     pub(crate) rest: Vec<NodeId>,
 }
 
@@ -118,7 +121,7 @@ impl Message {
         is_intact.then_some(message).ok_or(Malformed("the payload fails its checksum"))
     }
 
-    /// An append needs no sum here, because its receiver verifies the sums of its blocks.
+    /// An append needs no checksum here, because the receiver verifies its block checksums.
     fn payload_sum(&self) -> u32 {
         if matches!(self.head, Head::Append { .. }) { 0 } else { crc32c(&self.payload) }
     }

@@ -25,7 +25,8 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// Continues a chunk. The sum of its last block is extended without reading the block again.
+    /// Creates the piece that follows `tail`. The checksum of the last block is extended without
+    /// reading the block again.
     pub(crate) fn after(mut tail: Tail, bytes: Bytes) -> Self {
         let (offset, mut sums, mut rest) = (tail.length, Vec::new(), &bytes[..]);
         while !rest.is_empty() {

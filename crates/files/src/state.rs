@@ -17,7 +17,7 @@ use crate::codec::{Field, fields};
 
 pub(crate) const FORMAT: u32 = 1;
 const RECOVERY: &[u8] = b"recovered";
-/// How many restarts of a node a delayed batch can outlive and still be recognized.
+/// A delayed batch is still recognized after up to this many restarts of its node.
 const BOOTS_KEPT: usize = 16;
 
 /// The state machine of the masters' Raft group.
@@ -25,7 +25,7 @@ const BOOTS_KEPT: usize = 16;
 pub struct State {
     namespace: Namespace,
     tables: Tables,
-    /// The start of the snapshot in progress, until it is handed out.
+    /// The start of the snapshot in progress, kept until it is written.
     preamble: Bytes,
     restoring: bool,
 }
@@ -38,7 +38,7 @@ struct Tables {
     servers: Vec<(NodeId, bool)>,
 }
 
-/// One run of one master.
+/// Identifies a master process from one start until it stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Proposer {
     pub(crate) node: NodeId,
@@ -121,8 +121,9 @@ impl State {
     }
 }
 
-/// The log entry that follows recovery from one survivor, whose log may be behind. It skips the chunk ids that lost
-/// entries may have allocated, so that no old file can pass for a replica of a new chunk.
+/// The log entry that follows recovery from one survivor, whose log may be behind. It skips the
+/// chunk ids that lost entries may have allocated, so that no old file can be mistaken for a
+/// replica of a new chunk.
 pub fn recovery_entry(node: NodeId) -> Bytes {
     Proposal::encode(node, RequestId(0), |out| out.raw(RECOVERY)).into_data()
 }

@@ -27,13 +27,13 @@ pub type Counters = BTreeMap<String, BTreeMap<String, i64>>;
 pub struct JobSpec {
     /// Chosen at random by the client. A second submission with the same token returns the first job.
     pub token: String,
-    /// A name for lists.
+    /// The name shown in job listings.
     pub name: String,
-    /// The user as whom the tasks use the file system.
+    /// The user on whose behalf the tasks access the file system.
     pub user: String,
-    /// The output folder. Two unfinished jobs cannot have the same.
+    /// The output folder. Two unfinished jobs cannot share an output folder.
     pub output: String,
-    /// What the tasks do. Only task processes see it.
+    /// The definition of the tasks' work. Only task processes interpret it.
     pub definition: String,
     /// The input of each map.
     pub splits: Vec<Split>,
@@ -49,7 +49,7 @@ pub struct JobSpec {
 pub struct Split {
     /// Names the input for the task process and in error messages, as in `/logs/a.txt:0+1024`.
     pub input: String,
-    /// The nodes that store it.
+    /// The nodes that store the input.
     pub nodes: Vec<u64>,
 }
 
@@ -57,9 +57,9 @@ pub struct Split {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Policy {
-    /// For maps.
+    /// The policy for map tasks.
     pub map: TaskPolicy,
-    /// For reduces.
+    /// The policy for reduce tasks.
     pub reduce: TaskPolicy,
     /// An attempt fails if it reports nothing for this long. 0 means no limit.
     pub timeout_ms: u64,
@@ -75,7 +75,7 @@ impl Default for Policy {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskPolicy {
-    /// The job fails when one task has failed this often.
+    /// The job fails when one task has failed this many times.
     pub failures_max: u32,
     /// Whether a slow task gets a backup attempt.
     pub backups: bool,
@@ -93,7 +93,7 @@ impl Default for TaskPolicy {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// Maps or reduces remain.
+    /// Some map or reduce tasks have not finished.
     #[default]
     Running,
     /// The output is being published. It is too late to kill the job.
@@ -102,7 +102,7 @@ pub enum JobState {
     Aborting,
     /// The output is published.
     Succeeded,
-    /// A task failed too often.
+    /// A task failed too many times.
     Failed,
     /// A user killed the job.
     Killed,
@@ -124,27 +124,28 @@ impl JobState {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobStatus {
-    /// Its number.
+    /// The job's number.
     pub id: JobId,
-    /// Its name.
+    /// The job's name.
     pub name: String,
-    /// Its user.
+    /// The job's user.
     pub user: String,
-    /// Its output folder.
+    /// The job's output folder.
     pub output: String,
-    /// Its phase.
+    /// The job's current phase.
     pub state: JobState,
-    /// When it was submitted, in milliseconds since 1970.
+    /// When the job was submitted, in milliseconds since 1970.
     pub submitted_ms: i64,
-    /// How long it has run.
+    /// How long the job has run.
     pub elapsed_ms: u64,
-    /// Its maps.
+    /// The progress of the map tasks.
     pub maps: TaskCounts,
-    /// Its reduces.
+    /// The progress of the reduce tasks.
     pub reduces: TaskCounts,
-    /// While it runs, the slots of all live workers. With 0, the job waits.
+    /// The total number of slots on live workers, reported while the job runs. If it is 0, the job
+    /// waits.
     pub slots: u32,
-    /// The sum over one winning attempt of each task.
+    /// The counters, summed over one winning attempt of each task.
     pub counters: Counters,
     /// The first 20 failed attempts, in order.
     pub failed: Vec<AttemptStatus>,
@@ -162,25 +163,26 @@ pub struct TaskCounts {
     pub done: u32,
     /// Other tasks with a running attempt.
     pub running: u32,
-    /// From 0 to 1, including the progress of running attempts.
+    /// The fraction of the work that is done, from 0 to 1, including the progress of running
+    /// attempts.
     pub progress: f64,
 }
 
-/// What has become of an attempt.
+/// The state of an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AttemptState {
-    /// It is assigned to a worker.
+    /// The attempt is assigned to a worker.
     Running,
-    /// It finished first, so its output counts.
+    /// The attempt finished first, so its output is used.
     Won,
-    /// Its process failed.
+    /// The attempt's process failed.
     Failed,
     /// Another attempt won, or the job was aborted.
     Stopped,
-    /// Its worker died or stopped answering.
+    /// The attempt's worker died or stopped answering.
     Lost,
-    /// It was a winning map, and its output became unavailable.
+    /// The map attempt won, but its output later became unavailable.
     OutputLost,
 }
 
@@ -194,23 +196,23 @@ impl AttemptState {
 /// One attempt.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct AttemptStatus {
-    /// Its name.
+    /// The attempt's id.
     pub id: AttemptId,
-    /// Its worker.
+    /// The node to which the attempt was assigned.
     pub node: u64,
-    /// What has become of it.
+    /// The attempt's state.
     pub state: AttemptState,
-    /// Whether it started while another attempt of its task ran.
+    /// Whether the attempt started while another attempt of the same task was running.
     pub is_backup: bool,
-    /// Whether it is a map on a node that stores its split.
+    /// Whether this is a map attempt on a node that stores its split.
     pub is_local: bool,
-    /// When it started, in milliseconds after the submission.
+    /// When the attempt started, in milliseconds after the submission.
     pub started_ms: u64,
-    /// When it ended, likewise.
+    /// When the attempt ended, in milliseconds after the submission.
     pub ended_ms: Option<u64>,
     /// A map's split; empty for other tasks.
     pub input: String,
-    /// Why it failed.
+    /// Why the attempt failed.
     pub failure: Option<TaskFailure>,
 }
 

@@ -1,5 +1,5 @@
-//! Clients' calls at one node. Each is sent to the leader, as a proposal or a read barrier, until it is confirmed or its
-//! time is up.
+//! Clients' calls at one node. Each is sent to the leader, as a proposal or a read barrier, until
+//! it is confirmed or times out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -37,25 +37,25 @@ pub(crate) struct Start {
 /// How an attempt ended on its worker.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Ending {
-    /// It finished.
+    /// The attempt finished successfully.
     Done {
-        /// Its counters.
+        /// The attempt's counters.
         counters: Counters,
-        /// How long its process ran.
+        /// How long the task process ran.
         ran_ms: u64,
         /// For a cleanup, whether the output had been published.
         is_published: bool,
     },
-    /// It failed.
+    /// The attempt failed.
     Failed(TaskFailure),
-    /// It found the output of this map damaged.
+    /// The attempt found that this map's output is damaged.
     BadSegment(AttemptId),
-    /// The worker stopped it.
+    /// The worker stopped the attempt.
     Stopped,
 }
 
 impl Ending {
-    /// Bounds what a task process can put into the log.
+    /// Limits the amount of data that a task process can put into the log.
     pub(crate) fn shortened(mut self) -> Self {
         match &mut self {
             Self::Done { counters, .. } => {
@@ -69,10 +69,10 @@ impl Ending {
     }
 }
 
-/// Why a request was not done.
+/// Why a request was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Rejection {
-    /// The request is malformed or breaks a limit.
+    /// The request is malformed or exceeds a limit.
     #[error("{0}")]
     Invalid(String),
     /// The job is unknown.
@@ -97,7 +97,7 @@ impl Command {
         encode(origin, id, 0, &to_json(self))
     }
 
-    /// The time of day and the command.
+    /// Decodes the time of day and the command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(i64, Self)> {
         let mut input = WireReader::from_slice(bytes);
         input.u8().ok().filter(|version| *version == VERSION)?;

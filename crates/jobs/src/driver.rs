@@ -1,4 +1,4 @@
-//! What the service exchanges with its driver.
+//! The messages that the service exchanges with its driver.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use crate::task::Assignment;
 /// An input from the driver.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// A client's call, with a number for its answer.
+    /// A client's call, with a number that identifies its answer.
     Call(u64, Call),
-    /// News of an attempt on this node.
+    /// An event from an attempt on this node.
     Event(AttemptId, Event),
 }
 
@@ -25,14 +25,14 @@ pub enum Reply {
     Action(Action),
 }
 
-/// What a client asks for. Reads are linearizable.
+/// A client's request. Reads are linearizable.
 #[derive(Clone, Debug)]
 pub enum Call {
     /// Starts a job.
     Submit(Box<JobSpec>),
     /// Aborts a job.
     Kill(JobId),
-    /// A job's status, once it has ended or the time has passed.
+    /// Returns a job's status when the job ends or the timeout expires.
     Status(JobId, Duration),
     /// All jobs.
     List,
@@ -72,7 +72,7 @@ pub enum Action {
     Release(JobId),
 }
 
-/// News of an attempt.
+/// An event from a running attempt.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A fetch has ended.
@@ -82,8 +82,8 @@ pub enum Event {
         /// How many of the maps were copied.
         count: usize,
     },
-    /// The process has done this share of its work.
+    /// The process has done this fraction of its work.
     Progress(f64),
-    /// The process is gone.
+    /// The process has exited.
     Ended(Ending),
 }

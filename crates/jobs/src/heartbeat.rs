@@ -17,18 +17,18 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
 pub struct Heartbeat {
     pub(crate) worker: WorkerId,
     pub(crate) slots: u32,
-    /// How far its replica is.
+    /// The last log index that the worker's replica has applied.
     pub(crate) applied: u64,
     /// The attempts that have all their input.
     pub(crate) attempts: BTreeMap<AttemptId, Pace>,
 }
 
-/// How a task process advances.
+/// The progress and timing of a task process.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Pace {
     pub(crate) progress: f64,
     pub(crate) ran_ms: u64,
-    /// The time since its progress last rose.
+    /// The time since the process last made progress.
     pub(crate) stalled_ms: u64,
 }
 
@@ -65,7 +65,8 @@ impl Workers {
         self.heard.get(&node).map_or(Time::ZERO, |(at, _)| *at)
     }
 
-    /// The workers that get new attempts. One that is halfway to its timeout gets none.
+    /// The workers that can be given new attempts. A worker is excluded once it has been silent for
+    /// half its timeout.
     pub(crate) fn live(&self, now: Time) -> impl Iterator<Item = &Heartbeat> {
         let recent = self.heard.values().filter(move |(at, _)| now.since(*at) < self.timeout / 2);
         recent.map(|(_, beat)| beat)

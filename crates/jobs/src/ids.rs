@@ -45,7 +45,7 @@ pub struct AttemptId {
     pub kind: Kind,
     /// The task's split or partition, from 0.
     pub task: u32,
-    /// Counts the task's attempts, from 0.
+    /// The attempt's number within its task, starting at 0.
     pub number: u32,
 }
 

@@ -6,8 +6,9 @@
 //!   every replica ◀──────────           ◀──End, LoseOutput──── worker (on every node) ──▶ task processes
 //! ```
 //!
-//! The scheduler and the workers send each other no orders. Each compares its own replica with what it knows, and
-//! proposes the difference. Every command can be repeated, so a lost message or a new leader needs no recovery.
+//! The scheduler and the workers do not send each other instructions. Each compares the replicated
+//! state with its local knowledge, and proposes commands to reconcile the two. Every command is
+//! idempotent, so no recovery is needed after a lost message or a leader change.
 //!
 //! | file | what it does |
 //! | --- | --- |

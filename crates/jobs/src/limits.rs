@@ -1,35 +1,36 @@
-//! Bounds on what the coordinator stores. The state machine applies some of them, so all replicas must have the same.
+//! Limits on the data that the coordinator stores. The state machine enforces some of them, so they
+//! must be the same on all replicas.
 
 use crate::api::{Counters, JobSpec, TaskFailure};
 
-/// The size of a submission in bytes.
+/// The maximum size of a submission in bytes.
 pub const SPEC_BYTES_MAX: usize = 2 << 20;
-/// Maps of one job.
+/// The maximum number of map tasks in a job.
 pub const MAPS_MAX: usize = 50_000;
-/// Reduces of one job.
+/// The maximum number of reduce tasks in a job.
 pub const REDUCES_MAX: u32 = 5_000;
-/// Jobs that have not ended.
+/// The maximum number of unfinished jobs.
 pub const ACTIVE_MAX: usize = 32;
-/// Ended jobs in the history.
+/// The maximum number of finished jobs in the history.
 pub const HISTORY_JOBS_MAX: usize = 100;
-/// Tasks of ended jobs in the history. The job that ended last is always kept.
+/// The maximum total number of tasks in the history. The most recently finished job is always kept.
 pub const HISTORY_TASKS_MAX: usize = 50_000;
-/// Counters of one job. Further names are dropped.
+/// The maximum number of counters in a job. Additional counters are dropped.
 pub const COUNTERS_MAX: usize = 500;
-/// Bad records of one task.
+/// The maximum number of bad records that a task can skip.
 pub const SKIPS_MAX: u32 = 1_000;
-/// Attempts of one task, besides those that found bad records.
+/// The maximum number of attempts per task, not counting those that found bad records.
 pub const ATTEMPTS_MAX: usize = 100;
-/// The bytes of stderr in a failure.
+/// The maximum number of bytes of stderr stored with a failure.
 pub const STDERR_BYTES_MAX: usize = 4 << 10;
-/// Maps in one fetch.
+/// The maximum number of map outputs in one fetch.
 pub const FETCH_MAPS_MAX: usize = 1_024;
 
 const NAME_BYTES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 impl JobSpec {
-    /// Says which limit the job breaks, if any.
+    /// Checks the job against the limits. The error says which limit it exceeds.
     pub(crate) fn check(&self) -> Result<(), String> {
         let sizes = [
             ("the length of `token`", self.token.len(), 1, NAME_BYTES_MAX),
@@ -55,7 +56,7 @@ impl JobSpec {
 }
 
 impl TaskFailure {
-    /// A failure that another attempt may not have.
+    /// Creates a retryable failure.
     pub fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), ..Self::default() }
     }

@@ -1,5 +1,5 @@
-//! The job service of one node. Inputs only update its knowledge; one pass after each batch of them does the work.
-//! Without jobs and calls, it has no timer.
+//! The job service of one node. Inputs only update its state, and the work is done in one pass
+//! after each batch of inputs. The service sets no timer while there are no jobs or calls.
 
 use std::time::Duration;
 
@@ -26,23 +26,24 @@ pub struct Config {
     pub session: u64,
     /// How many maps and reduces run here at once.
     pub slots: u32,
-    /// A worker that is silent for this long is lost.
+    /// A worker that is silent for this long is considered lost.
     pub worker_timeout: Duration,
 }
 
-/// One node's worker, its clients' calls, and the scheduler if it leads.
+/// One node's worker, its clients' calls, and the scheduler if the node is the leader.
 pub struct Server {
     node: NodeId,
     members: Vec<NodeId>,
     is_leader: bool,
-    /// An instant, and the time of day at it.
+    /// A monotonic time and the corresponding wall-clock time.
     wall_clock: (Time, i64),
     last_request: RequestId,
     calls: Calls,
     worker: Worker,
     workers: Workers,
     scheduler: Option<Scheduler>,
-    /// The scheduler's unapplied proposal, and until when it waits for it. Each decision must see the one before.
+    /// The scheduler's unapplied proposal, and the deadline for waiting on it. Each decision must
+    /// see the effects of the previous one.
     decision: Option<(RequestId, Time)>,
     heartbeat_at: Option<Time>,
     has_news: bool,

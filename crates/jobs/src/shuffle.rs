@@ -1,5 +1,6 @@
-//! Decides what a reduce fetches from where. It gets each map exactly once, from the attempt that is the winner at the
-//! time. One fetch per node runs at once.
+//! Decides which map outputs a reduce fetches from which nodes. The reduce gets each map's output
+//! exactly once, from the attempt that is the winner at that time. At most one fetch per node runs
+//! at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,13 +14,13 @@ use crate::limits::FETCH_MAPS_MAX;
 use crate::machine::Job;
 
 const RETRY: Duration = Duration::from_millis(150);
-/// After this many fruitless fetches in a row, the output is reported lost.
+/// After this many consecutive failed fetches, the output is reported lost.
 const FAILURES_MAX: u32 = 3;
 /// If this many attempts of one map cannot be fetched, the fault probably lies with this node.
 const REPORTS_MAX: usize = 3;
 
 pub(crate) struct Shuffle {
-    /// The maps that are neither here nor on their way.
+    /// The maps with output that has not been fetched and is not being fetched.
     missing: BTreeSet<u32>,
     sources: BTreeMap<u64, Source>,
     reported: BTreeSet<AttemptId>,

@@ -6,7 +6,7 @@ use crate::heartbeat::Workers;
 use crate::ids::{AttemptId, JobId, Kind};
 use crate::machine::{Job, Jobs};
 
-/// What one node knows at one moment.
+/// One node's view of the jobs and workers at a point in time.
 pub(crate) struct View<'a> {
     pub(crate) jobs: &'a Jobs,
     pub(crate) workers: &'a Workers,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::AttemptId;
 use crate::api::{Counters, TaskFailure};
 
-/// What the coordinator knows about an attempt's work.
+/// The coordinator's description of an attempt's work.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Assignment {
     /// The attempt.
@@ -45,7 +45,8 @@ pub struct TaskOrder {
     pub assignment: Assignment,
     /// The URL of the file system's WebHDFS port.
     pub file_system: String,
-    /// The delegation token for that port. It stands for the job's user until the attempt ends.
+    /// The delegation token for that port. It authenticates the process as the job's user until the
+    /// attempt ends.
     pub token: String,
     /// The working folder, which is deleted when the attempt ends.
     pub folder: PathBuf,
@@ -62,13 +63,13 @@ pub struct TaskOrder {
 /// One partition of one map's output, on the local disk. Several segments can share a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Segment {
-    /// The attempt that wrote it.
+    /// The attempt that wrote the segment.
     pub map: AttemptId,
     /// The file.
     pub path: PathBuf,
-    /// Where it starts in the file.
+    /// The segment's offset in the file.
     pub offset: u64,
-    /// Its size in bytes.
+    /// The segment's size in bytes.
     pub length: u64,
 }
 
@@ -76,14 +77,14 @@ pub struct Segment {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Report {
-    /// The share of the work that is done, from 0 to 1. Sent a few times a second, but only while the task is active,
-    /// because every report resets the timeout.
+    /// The fraction of the work that is done, from 0 to 1. Sent a few times a second, but only
+    /// while the task is active, because every report resets the timeout.
     Progress(f64),
     /// The record that is processed next. It is blamed if the process dies without another report.
     Record(u64),
     /// The attempt has finished.
     Done {
-        /// Its counters.
+        /// The attempt's counters.
         counters: Counters,
         /// For a map of a job with reduces, the size of each partition in `map_output`.
         partitions: Vec<u64>,

@@ -1,5 +1,6 @@
-//! Makes a node's processes match its replica: starts what is assigned here, stops what is not wanted, and reports each
-//! ending until the log has it.
+//! Reconciles a node's task processes with the replicated state. The worker starts attempts
+//! assigned to this node, stops those that are no longer needed, and reports each result until it
+//! is in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,14 +20,14 @@ pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 
 enum Stage {
     Fetching(Shuffle),
-    /// It waits for a slot.
+    /// The attempt is waiting for a slot.
     Queued,
     Running {
         since: Time,
         progress: f64,
         advanced: Time,
     },
-    /// Its process is being killed, and still has the slot.
+    /// The attempt's process is being killed, but still occupies the slot.
     Stopping,
     Ended {
         ending: Ending,
@@ -192,7 +193,7 @@ impl Worker {
     }
 }
 
-/// The attempt's job, if the log has no ending for the attempt.
+/// The attempt's job, if the log has not yet recorded the end of the attempt.
 fn awaiting(jobs: &Jobs, id: AttemptId) -> Option<&Job> {
     jobs.active_job(id.job).filter(|job| job.is(id, AttemptState::Running))
 }

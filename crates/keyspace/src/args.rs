@@ -9,12 +9,12 @@ use crate::number::{parse_double, parse_integer};
 /// A command as the client sent it: its name, then its arguments.
 pub type Args<'a> = &'a [&'a [u8]];
 
-/// Whether `arg` is `word`, in any case.
+/// Whether `arg` is `word`, ignoring case.
 pub(crate) fn is(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// An argument as an error message quotes it: at most 128 bytes.
+/// Truncates an argument to 128 bytes for use in an error message.
 pub(crate) fn shown(arg: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&arg[..arg.len().min(128)])
 }
@@ -43,13 +43,14 @@ pub(crate) fn integer_in(arg: &[u8], range: RangeInclusive<i64>) -> Result<i64> 
     Ok(value)
 }
 
-/// An integer of at least `min`; anything else gives `error`. It can be huge: never allocate by it.
+/// Parses an integer of at least `min`, or fails with `error`. The result can be huge, so never use
+/// it as an allocation size.
 pub(crate) fn at_least(arg: &[u8], min: usize, error: impl Into<Error>) -> Result<usize> {
     let value = parse_integer(arg).and_then(|value| usize::try_from(value).ok());
     value.filter(|value| *value >= min).ok_or_else(|| error.into())
 }
 
-/// For options where zero means no limit.
+/// Converts the value of an option for which zero means no limit.
 pub(crate) fn or_unlimited(limit: usize) -> usize {
     if limit == 0 { usize::MAX } else { limit }
 }
@@ -58,7 +59,8 @@ pub(crate) fn double(arg: &[u8]) -> Result<f64> {
     parse_double(arg).ok_or(Error::NOT_FLOAT)
 }
 
-/// The timeout of a blocking command, given in seconds, as milliseconds. `None` waits for ever.
+/// Parses a blocking command's timeout in seconds and returns it in milliseconds. `None` means no
+/// timeout.
 pub(crate) fn timeout(arg: &[u8], now_ms: i64) -> Result<Option<u64>> {
     let seconds = parse_double(arg).ok_or("ERR timeout is not a float or out of range")?;
     match (seconds * 1000.0).ceil() as i64 {
@@ -93,14 +95,14 @@ pub(crate) fn multi_pop<'a, S>(
     Ok((keys, side, count))
 }
 
-/// An argument in lower case, to match on without allocating.
+/// A lower-case copy of an argument, which can be matched without allocating.
 pub(crate) struct Keyword {
     bytes: [u8; 32],
     length: usize,
 }
 
 impl Keyword {
-    /// An argument that is too long for a keyword becomes the empty word.
+    /// An argument that is too long for a keyword becomes the empty string.
     pub(crate) fn new(arg: &[u8]) -> Self {
         let mut word = Self { bytes: [0; 32], length: 0 };
         if let Some(bytes) = word.bytes.get_mut(..arg.len()) {

@@ -8,7 +8,7 @@ use crate::number::parse_integer;
 use crate::view::View;
 use crate::{Args, Reply};
 
-/// What a command can touch, which decides where it runs.
+/// The state that a command can access, which determines where the command runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
     /// Concerns the connection or the node, not the replicated state.
@@ -38,7 +38,7 @@ pub(crate) mod flag {
     /// Does not count as an access to its keys.
     pub(crate) const NO_TOUCH: u32 = 1 << 10;
 
-    /// The names that COMMAND shows, by bit.
+    /// The flag names that COMMAND shows, indexed by bit position.
     pub(crate) const NAMES: [&str; 10] = [
         "write", "readonly", "denyoom", "admin", "pubsub", "noscript", "blocking", "fast",
         "no_auth", "no_multi",
@@ -69,7 +69,7 @@ pub(crate) mod category {
     pub(crate) const TRANSACTION: u32 = 1 << 19;
     pub(crate) const SCRIPTING: u32 = 1 << 20;
 
-    /// The names, by bit.
+    /// The category names, indexed by bit position.
     pub(crate) const NAMES: [&str; 21] = [
         "keyspace",
         "read",
@@ -114,7 +114,7 @@ pub(crate) enum Access {
     ReadUpdate,
     /// Deletes from the value, as HDEL does.
     Delete,
-    /// Reveals what it deletes, as LPOP does.
+    /// Deletes from the value and returns the deleted data, as LPOP does.
     Take,
     /// Replaces the value, as SET does.
     Overwrite,
@@ -134,7 +134,7 @@ impl Access {
     }
 }
 
-/// Where keys stand among the arguments.
+/// The positions of the keys among a command's arguments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Keys {
     /// A negative `last` counts from the end.
@@ -146,7 +146,7 @@ pub(crate) enum Keys {
 }
 
 impl Keys {
-    /// No positions if the arguments announce more keys than they hold.
+    /// Yields no positions if the declared key count exceeds the number of keys given.
     fn positions(self, args: Args) -> impl Iterator<Item = usize> {
         let (range, step) = match self {
             Self::Fixed { first, last: last @ 0.., step } => (first..last as usize + 1, step),
@@ -163,7 +163,7 @@ impl Keys {
     }
 }
 
-/// Handlers can rely on the arity of their row.
+/// A handler can assume that the argument count has been checked against the command's arity.
 pub(crate) type ReadHandler = fn(View, Args, &mut Reply) -> Result;
 pub(crate) type WriteHandler = fn(&mut Context, Args, &mut Reply) -> Result;
 
@@ -180,12 +180,13 @@ pub(crate) enum Handler {
 pub struct Command {
     /// In lower case: `get`, or `client|list` for a subcommand.
     pub name: &'static str,
-    /// Where it runs.
+    /// Where the command runs.
     pub route: Route,
     /// The number of arguments, the name included. A negative arity is a minimum.
     pub(crate) arity: i32,
     pub(crate) flags: u32,
-    /// The table adds the family's category and those that follow from the flags.
+    /// The command table adds the category of the command's family and the categories implied by
+    /// its flags.
     pub(crate) categories: u32,
     pub(crate) key_specs: [Option<(Keys, Access)>; 3],
     pub(crate) handler: Handler,
@@ -251,7 +252,8 @@ impl Command {
 }
 
 impl Command {
-    /// Its position in [`commands`](crate::commands()). It can differ between builds, so it must not be stored.
+    /// The command's position in [`commands`](crate::commands()). It can differ between builds, so
+    /// it must not be stored.
     pub fn index(&self) -> usize {
         self.index
     }
@@ -286,42 +288,44 @@ impl Command {
         self.flags & flag != 0
     }
 
-    /// Whether [`Keyspace::execute`](crate::Keyspace::execute) can run it.
+    /// Whether [`Keyspace::execute`](crate::Keyspace::execute) can run the command.
     pub fn has_handler(&self) -> bool {
         !matches!(self.handler, Handler::None)
     }
 
-    /// Whether Redis flags it as `write`. The route says whether it goes through the log: EVAL does, without this flag.
+    /// Whether Redis flags the command as `write`. Use the route to tell whether a command goes
+    /// through the log: EVAL does, although it lacks this flag.
     pub fn is_write(&self) -> bool {
         self.has(flag::WRITE)
     }
 
-    /// Whether it is refused while memory is over the limit.
+    /// Whether the command is refused while memory is over the limit.
     pub fn denies_oom(&self) -> bool {
         self.has(flag::DENY_OOM)
     }
 
-    /// Whether it can wait for data.
+    /// Whether the command can block to wait for data.
     pub fn is_blocking(&self) -> bool {
         self.has(flag::BLOCKING)
     }
 
-    /// Whether a client can send it before authenticating.
+    /// Whether a client can send the command before authenticating.
     pub fn allows_no_auth(&self) -> bool {
         self.has(flag::NO_AUTH)
     }
 
-    /// Whether a transaction can hold it.
+    /// Whether the command is allowed in a transaction.
     pub fn allows_multi(&self) -> bool {
         !self.has(flag::NO_MULTI)
     }
 
-    /// Whether it is an administrative command, which MONITOR does not show.
+    /// Whether this is an administrative command, which MONITOR does not show.
     pub fn is_admin(&self) -> bool {
         self.has(flag::ADMIN)
     }
 
-    /// Whether it counts as an access to its keys for LRU and LFU. TTL and TYPE do not, for example.
+    /// Whether the command counts as an access to its keys for LRU and LFU. TTL and TYPE do not,
+    /// for example.
     pub fn touches_keys(&self) -> bool {
         !self.has(flag::NO_TOUCH)
     }

@@ -1,8 +1,8 @@
-//! What a handler can change, and the bookkeeping that goes with it.
+//! A handler's write access to the keyspace, and the bookkeeping for each change.
 //!
-//! A handler changes one key and then calls [`Context::changed`], before it changes the next. Memory accounting, the
-//! deletion of empty collections and waking clients that wait for a new key need nothing more. Keys that the command
-//! names are already deleted if they have expired.
+//! After changing a key, a handler calls [`Context::changed`] before it changes the next one. That
+//! call accounts for memory, deletes empty collections and wakes clients that wait for a new key.
+//! Expired keys among the command's arguments are deleted before the handler runs.
 
 use crate::error::{Error, Result};
 use crate::notify::Class;
@@ -80,12 +80,12 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Replaces the value of any type, and keeps the key's deadline.
+    /// Replaces the key's value, whatever its type, and keeps the deadline.
     pub(crate) fn replace_string(&mut self, key: &[u8], bytes: &[u8]) {
         self.put(Entry::string(key, bytes));
     }
 
-    /// Replaces the value of any type, and the key's deadline.
+    /// Replaces the key's value, whatever its type, and also its deadline.
     pub(crate) fn insert(&mut self, entry: Entry, deadline_ms: Option<i64>) {
         let position = self.put(entry);
         self.database().set_deadline(position, deadline_ms);
@@ -111,7 +111,7 @@ impl<'a> Context<'a> {
         existed
     }
 
-    /// Takes the key out; the caller reports the change.
+    /// Removes the key and returns its entry. The caller must report the change.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
         let position = self.find(key)?;
         let entry = self.database().remove(position);
@@ -146,12 +146,13 @@ impl<'a> Context<'a> {
         self.keyspace.settings.notifications.send(class, event, self.caller.db, key, self.events);
     }
 
-    /// Has clients that are blocked on the key try again.
+    /// Wakes the clients that are blocked on the key, so that they retry.
     pub(crate) fn wake(&mut self, key: &[u8]) {
         self.events.push(Event::Ready { db: self.caller.db, key: key.to_vec() });
     }
 
-    /// Waits for one of `keys`. In a transaction or a script, it answers as after a timeout.
+    /// Waits for one of `keys`. In a transaction or a script, it replies immediately as if it had
+    /// timed out.
     pub(crate) fn block(&self, keys: Args, timeout_ms: Option<u64>, reply: &mut Reply) -> Result {
         if !self.caller.may_block {
             reply.null_array();
@@ -170,7 +171,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Finishes a change in place. Returns whether it deleted a collection that the handler emptied.
+    /// Finishes an in-place change. Returns whether it deleted a collection that the handler
+    /// emptied.
     pub(crate) fn close(&mut self) -> bool {
         let Some(Open { position, memory_before, is_new }) = self.open.take() else { return false };
         self.database().account(position, memory_before);

@@ -1,4 +1,4 @@
-//! Why a handler stops without a reply, and the error texts that several families share.
+//! Handler errors, and the error messages that several command families share.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,7 @@
 //! `maxmemory`: how the use of keys is tracked, and which keys are evicted.
 //!
-//! As in Redis, LRU and LFU evict the worst of a few random keys. Usage is replicated, so all replicas choose alike.
+//! As in Redis, LRU and LFU evict the worst of a few random keys. Usage is replicated, so all
+//! replicas choose the same key.
 
 use std::cmp::Reverse;
 
@@ -14,10 +15,12 @@ use crate::{Caller, Event, Keyspace};
 const FIRST_FREQUENCY: u8 = 5;
 /// The clock of [`Usage`] wraps after 194 days.
 const CLOCK_PERIOD: i64 = 1 << 24;
-/// The last day of the period stands for accesses in the future, which a replica with a slow clock sees.
+/// Idle times in the last day of the clock period are interpreted as accesses in the future. A
+/// replica with a slow clock can see such accesses.
 const IDLE_SECONDS_MAX: i64 = CLOCK_PERIOD - 86_400;
 
-/// The second of a key's last access in the upper 24 bits, and a logarithmic access counter in the lower 8.
+/// Holds the time of a key's last access, in seconds, in the upper 24 bits, and a logarithmic
+/// access counter in the lower 8.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Usage(pub(crate) u32);
 
@@ -31,7 +34,7 @@ impl Usage {
         if idle > IDLE_SECONDS_MAX { 0 } else { idle }
     }
 
-    /// The counter, less one for each decay period that has begun since the last access.
+    /// The counter, decremented once for each decay period that has begun since the last access.
     pub(crate) fn frequency(self, now_ms: i64, policy: &Policy) -> u8 {
         let period =
             |second: i64| second.checked_div(policy.decay_minutes as i64 * 60).unwrap_or(0);
@@ -40,7 +43,7 @@ impl Usage {
     }
 }
 
-/// Which key goes first.
+/// The order in which keys are evicted.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Order {
     #[default]
@@ -87,8 +90,8 @@ impl Keyspace {
         limit > 0 && self.used_memory() > limit
     }
 
-    /// Whether a local read of the key should be followed by a logged TOUCH. That is at most once a second for each
-    /// key, and only under an LRU or LFU policy.
+    /// Whether a local read of the key should be followed by a logged TOUCH. This happens at most
+    /// once a second for each key, and only under an LRU or LFU policy.
     pub fn wants_touch(&self, db: usize, key: &[u8], now_ms: i64) -> bool {
         matches!(self.settings.policy.order, Order::Lru | Order::Lfu)
             && self.databases[db].get(key).is_some_and(|entry| entry.usage.idle_seconds(now_ms) > 0)
@@ -137,7 +140,8 @@ impl View<'_> {
         None
     }
 
-    /// The counter after one more access. The higher it is, the less likely it grows.
+    /// The counter after one more access. The higher the counter, the less likely it is to be
+    /// incremented.
     fn next_frequency(self, usage: Usage) -> u8 {
         let policy = &self.keyspace.settings.policy;
         let frequency = usage.frequency(self.caller.now_ms, policy);

@@ -30,7 +30,7 @@ fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// A class without `]` ends with the pattern.
+/// A class without a closing `]` extends to the end of the pattern.
 fn match_class(mut class: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
     let mut found = false;
     loop {

@@ -38,7 +38,7 @@ pub struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// The caller of expiry and eviction.
+    /// The internal caller used for expiry and eviction.
     pub(crate) fn internal(db: usize, now_ms: i64) -> Self {
         Self { db, user: "default", now_ms, may_block: false }
     }
@@ -49,7 +49,7 @@ impl Caller<'_> {
 pub enum Outcome {
     /// The reply is written. It can be an error.
     Done,
-    /// The command must go through the log, for example because it met an expired key.
+    /// The command must go through the log, for example because it encountered an expired key.
     NeedsLog,
     /// The command waits for data.
     Blocked(Block),
@@ -60,7 +60,7 @@ pub enum Outcome {
 pub struct Block {
     /// Keys in the caller's database.
     pub keys: Vec<Vec<u8>>,
-    /// `None` waits for ever.
+    /// The timeout, or `None` to wait indefinitely.
     pub timeout_ms: Option<u64>,
     /// The arguments for the next attempt, if they differ: XREAD resolves `$`.
     pub retry: Option<Vec<Vec<u8>>>,
@@ -89,7 +89,7 @@ pub enum Event {
     },
 }
 
-/// Figures for INFO and metrics. The counters are local to this replica.
+/// Statistics for INFO and metrics. The counters are local to this replica.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stats {
     /// The bytes that count towards `maxmemory`.
@@ -100,15 +100,16 @@ pub struct Stats {
     pub evicted_keys: u64,
     /// Reads that found their key.
     pub hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub misses: u64,
     /// Changes to keys.
     pub changes: u64,
     /// Scripts in the cache.
     pub cached_scripts: usize,
-    /// The heap of the Lua interpreter, with its garbage.
+    /// The size of the Lua interpreter's heap, including uncollected garbage.
     pub lua_bytes: usize,
-    /// For each database that is not empty: its number, its keys, and its keys with a deadline.
+    /// For each non-empty database: its index, its number of keys, and its number of keys with a
+    /// deadline.
     pub databases: Vec<(usize, usize, usize)>,
 }
 
@@ -137,9 +138,9 @@ pub struct Keyspace {
     pub(crate) users: Users,
     pub(crate) scripts: Scripts,
 
-    /// Seeded anew for each log entry.
+    /// Reseeded for each log entry.
     pub(crate) random: RefCell<Random>,
-    /// The expired keys that the running command has met, with their databases.
+    /// The expired keys that the running command has encountered, with their databases.
     pub(crate) overdue: RefCell<Vec<(usize, Vec<u8>)>>,
 
     // Local to this replica.
@@ -171,7 +172,8 @@ impl Default for Keyspace {
 }
 
 impl Keyspace {
-    /// Runs a command at this replica only. `command` must be what [`lookup`](crate::lookup) returned for `args`.
+    /// Runs a command at this replica only. `command` must be the result of
+    /// [`lookup`](crate::lookup) for `args`.
     pub fn read(
         &self,
         caller: &Caller,
@@ -195,7 +197,8 @@ impl Keyspace {
         Outcome::NeedsLog
     }
 
-    /// Runs a command from the log. `command` must be what [`lookup`](crate::lookup) returned for `args`.
+    /// Runs a command from the log. `command` must be the result of [`lookup`](crate::lookup) for
+    /// `args`.
     pub fn execute(
         &mut self,
         caller: &mut Caller,
@@ -260,8 +263,8 @@ impl Keyspace {
         (0..DATABASES).filter_map(first).min()
     }
 
-    /// Frees a bounded part of what FLUSHALL and FLUSHDB left, and returns whether more is left. Logged commands also
-    /// free it bit by bit. This changes no replicated state.
+    /// Frees a bounded amount of the garbage left by FLUSHALL and FLUSHDB, and returns whether any
+    /// remains. Logged commands also free it incrementally. This does not change replicated state.
     pub fn reclaim(&mut self) -> bool {
         self.garbage.free(64)
     }
@@ -280,7 +283,7 @@ impl Keyspace {
         &self.users
     }
 
-    /// The current figures.
+    /// The current statistics.
     pub fn stats(&self) -> Stats {
         let sizes = self
             .databases
@@ -338,7 +341,7 @@ impl Context<'_> {
     }
 }
 
-/// If the handler failed, replaces what it wrote from `start` on.
+/// If the handler failed, replaces the part of the reply that it wrote, which begins at `start`.
 fn conclude(result: Result, reply: &mut Reply, start: usize) -> Outcome {
     let Err(error) = result else { return Outcome::Done };
     reply.bytes.truncate(start);

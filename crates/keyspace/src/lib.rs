@@ -1,7 +1,7 @@
 //! Redis' data types and commands as a pure, deterministic value.
 //!
-//! Replication is by command: every replica calls [`Keyspace::execute`] with the same arguments, time and seed. Three
-//! rules keep the replicas equal:
+//! Replication is command-based: every replica calls [`Keyspace::execute`] with the same arguments,
+//! time and seed. Three rules keep the replicas equal:
 //!
 //! - Everything that a reply can reveal is part of the snapshot: iteration order, encodings, access times.
 //! - Memory is accounted from lengths, never from capacities or the allocator.

@@ -22,7 +22,7 @@ pub(crate) enum Class {
 
 /// The letter for each bit.
 const LETTERS: &str = "g$lshzxetdnKEm";
-/// What `A` stands for: `g` to `d`.
+/// The classes that `A` selects: `g` through `d`.
 const ALL: u16 = (1 << 10) - 1;
 const KEYSPACE: u16 = 1 << 11;
 const KEYEVENT: u16 = 1 << 12;

@@ -13,7 +13,7 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Accepts `inf`, but neither NaN nor digits that overflow.
+/// Accepts `inf`, but rejects NaN and numbers that overflow.
 pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     let value: f64 = str::from_utf8(text).ok()?.parse().ok()?;
     let overflowed = value.is_infinite() && text.iter().any(u8::is_ascii_digit);
@@ -70,7 +70,8 @@ pub(crate) fn add_decimals(left: &[u8], right: &[u8]) -> Result<String> {
     Ok(exact.map_or_else(|| (a + b).to_string(), format_fixed))
 }
 
-/// Takes the first spelling of the number that has no exponent and few enough places.
+/// Converts a number to fixed point. Tries the original text first, and reformats the value if the
+/// text has an exponent or too many decimal places.
 fn to_fixed(text: &[u8], value: f64) -> Option<i128> {
     parse_fixed(str::from_utf8(text).ok()?)
         .or_else(|| parse_fixed(&value.to_string()))

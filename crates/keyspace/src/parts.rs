@@ -1,4 +1,5 @@
-//! How a collection goes into a snapshot: a head, then parts. This lets a large collection span many slices.
+//! Encodes a collection in a snapshot as a head followed by parts. This lets a large collection
+//! span many slices.
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
@@ -9,16 +10,17 @@ pub(crate) const PART: u8 = 3;
 pub(crate) trait Parts: Sized {
     fn encode_head(&self, out: &mut WireWriter);
 
-    /// Encodes the parts from `cursor` on, which is 0 at first. Returns the cursor of the first part that did not fit.
+    /// Encodes the parts starting at `cursor`, which is 0 on the first call. Returns the cursor of
+    /// the first part that did not fit.
     fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize>;
 
-    /// The collection without its parts.
+    /// Decodes the head, which yields the collection without its parts.
     fn decode_head(input: &mut WireReader) -> Result<Self, Malformed>;
 
     fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed>;
 }
 
-/// A buffer that takes records until it has passed its size.
+/// A buffer that accepts records until it exceeds its target size.
 pub(crate) struct Frame {
     pub(crate) out: WireWriter,
     bytes: usize,

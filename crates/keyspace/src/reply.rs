@@ -5,19 +5,19 @@ use crate::number::format_double;
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Protocol {
-    /// What every connection starts with.
+    /// The default for a new connection.
     #[default]
     Resp2,
-    /// After `HELLO 3`.
+    /// Selected by `HELLO 3`.
     Resp3,
 }
 
 /// A buffer of encoded replies. Every method appends.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
-    /// What goes to the client.
+    /// The encoded bytes to send to the client.
     pub bytes: Vec<u8>,
-    /// How further replies are encoded.
+    /// The protocol used to encode subsequent replies.
     pub protocol: Protocol,
 }
 
@@ -137,7 +137,7 @@ impl Reply {
         self.terminated(text.as_bytes());
     }
 
-    /// A truth value; 1 or 0 in RESP2.
+    /// A boolean, encoded as 1 or 0 in RESP2.
     pub fn boolean(&mut self, value: bool) {
         match self.protocol {
             Protocol::Resp2 => self.integer(value.into()),

@@ -1,7 +1,8 @@
 //! Snapshots, written and restored in slices, and the digest.
 //!
-//! A snapshot shares the databases' copy-on-write chunks, so writes go on while it is written. It releases each chunk
-//! as soon as that is written. Collections span slices; a string, or the consumer groups of a stream, do not.
+//! A snapshot shares the databases' copy-on-write chunks, so the keyspace can change while the
+//! snapshot is written. Each chunk is released as soon as it has been written. A collection can
+//! span several slices, but a string or the consumer groups of a stream cannot.
 //!
 //! ```text
 //! snapshot = format:u32 frame(header) frame(db:u8 record*)* frame()
@@ -25,10 +26,10 @@ use crate::{DATABASES, Keyspace};
 const FORMAT: u32 = 1;
 const ENTRY: u8 = 1;
 const DEADLINE: u8 = 2;
-/// A frame ends with the record that takes it past this size.
+/// A frame ends after the first record that makes it exceed this size.
 const FRAME_BYTES: usize = 64 << 10;
 
-/// What is left to write.
+/// The part of a snapshot that has not been written yet.
 pub(crate) struct Snapshot {
     header: Vec<u8>,
     chunks: VecDeque<(u8, Chunk)>,
@@ -128,7 +129,7 @@ fn read_array<const N: usize>(reader: &mut dyn Read) -> io::Result<[u8; N]> {
     reader.read_exact(&mut bytes).map(|()| bytes)
 }
 
-/// Takes memory as the bytes arrive, since the length can be damaged.
+/// Allocates memory only as bytes arrive, because the length may be corrupt.
 fn read_frame(reader: &mut dyn Read) -> io::Result<Vec<u8>> {
     let length = u64::from_be_bytes(read_array(reader)?);
     let mut frame = Vec::with_capacity(length.min(FRAME_BYTES as u64) as usize);
@@ -200,8 +201,8 @@ impl Keyspace {
         if self.snapshot.is_some() { Progress::More } else { Progress::Done }
     }
 
-    /// Reads about `bytes` more of a snapshot into a keyspace that was the default before the first slice. It never
-    /// reads past the snapshot's end.
+    /// Reads about `bytes` more of a snapshot into the keyspace, which must be in its default state
+    /// before the first slice. Never reads past the snapshot's end.
     pub fn restore_slice(
         &mut self,
         reader: &mut dyn Read,
@@ -220,7 +221,7 @@ impl Keyspace {
         Ok(Progress::Done)
     }
 
-    /// About how many bytes a snapshot would take.
+    /// The estimated size of a snapshot in bytes.
     pub fn snapshot_bytes_estimate(&self) -> u64 {
         self.used_memory()
     }

@@ -6,7 +6,7 @@ use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
 use crate::Keyspace;
 
-/// What a client subscribes to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Subscription {
     /// SUBSCRIBE.
@@ -17,7 +17,8 @@ pub enum Subscription {
     Shard,
 }
 
-/// Subscribers by kind, name and node. No count is zero, and no name is without counts.
+/// Subscriber counts by kind, name and node. Zero counts and names without subscribers are never
+/// stored.
 #[derive(Default)]
 pub(crate) struct Subscriptions([BTreeMap<Vec<u8>, BTreeMap<u64, u64>>; 3]);
 

@@ -104,7 +104,7 @@ pub(crate) fn resolve(args: Args) -> Result<&'static Command, String> {
     }
 }
 
-/// Finds `get` or `config|get`, in any case.
+/// Looks up a name such as `get` or `config|get`, ignoring case.
 pub(crate) fn named(name: &[u8]) -> Option<&'static Command> {
     let mut parts = name.splitn(2, |byte| *byte == b'|');
     let command = top_level(parts.next()?)?;

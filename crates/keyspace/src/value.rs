@@ -1,4 +1,4 @@
-//! What a key holds: a string, or one of the collections.
+//! The value of a key: a string, or one of the collections.
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
@@ -7,13 +7,15 @@ use crate::types::{Hash, List, Set, SortedSet, Stream};
 
 /// A type of value other than string.
 pub(crate) trait Collection: Clone + Default + Parts {
-    /// What OBJECT ENCODING answers.
+    /// The name that OBJECT ENCODING returns.
     fn encoding(&self) -> &'static str;
 
-    /// The approximate bytes on the heap, in constant time. It must follow from the contents, not from capacities.
+    /// Estimates the heap usage in bytes, in constant time. The result must depend on the contents,
+    /// not on allocated capacity.
     fn memory(&self) -> usize;
 
-    /// Whether its key must be deleted. An empty stream keeps its key; other empty collections do not.
+    /// Whether the collection's key must be deleted. An empty stream keeps its key; other empty
+    /// collections do not.
     fn is_exhausted(&self) -> bool;
 }
 
@@ -94,7 +96,7 @@ macro_rules! values {
                 }
             }
 
-            /// A string is all head.
+            /// A string is encoded entirely in the head and has no parts.
             pub(crate) fn encode_head(self, out: &mut WireWriter) {
                 match self {
                     Self::String(bytes) => { out.u8(STRING_TAG); out.bytes(bytes) }

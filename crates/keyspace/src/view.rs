@@ -1,4 +1,4 @@
-//! What a handler can read: the keyspace as one caller sees it at one time.
+//! A read-only view of the keyspace, as one caller sees it at one time.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -25,7 +25,8 @@ impl<'a> View<'a> {
         &self.keyspace.databases[self.caller.db]
     }
 
-    /// Whether the entry is within its deadline. If not, this records that the key must be deleted through the log.
+    /// Returns whether the entry is still live. If it has expired, records that the key must be
+    /// deleted through the log.
     pub(crate) fn check_deadline(self, entry: &Entry) -> bool {
         let expired = self.database().is_expired(entry, self.caller.now_ms);
         if expired {

@@ -13,17 +13,18 @@ use crate::{DATABASES, Keyspace};
 pub struct ClientId {
     /// The node that holds the connection.
     pub node: u64,
-    /// Its number at that node.
+    /// The connection's number on that node.
     pub client: u64,
 }
 
-/// The watchers of one key, and whether the key existed when each began.
+/// The watchers of one key, and whether the key existed when each watch began.
 type Watchers = BTreeMap<ClientId, bool>;
 
 #[derive(Default)]
 pub(crate) struct Watches {
     by_client: BTreeMap<ClientId, BTreeSet<(usize, Vec<u8>)>>,
-    /// Only the watches that are intact. A change to a key removes its watchers here.
+    /// The watches that have not been invalidated. Changing a key removes its watchers from this
+    /// map.
     intact: [BTreeMap<Vec<u8>, Watchers>; DATABASES],
 }
 

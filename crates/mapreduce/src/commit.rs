@@ -1,8 +1,9 @@
 //! Publishes a job's output with one rename.
 //!
-//! The staging folder is created once, before the job starts, and only the files of winning attempts enter it. So a
-//! commit can be repeated, or run twice at once, and it cannot succeed after a cleanup. The folder keeps its file id when
-//! it is renamed, which tells this job's output from any other.
+//! The staging folder is created once, before the job starts, and only the files of winning
+//! attempts enter it. So a commit can be repeated, or run twice at once, and it cannot succeed
+//! after a cleanup. The folder keeps its file id when it is renamed, which distinguishes this job's
+//! output from any other.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};

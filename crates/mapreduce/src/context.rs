@@ -1,4 +1,4 @@
-//! What all parts of one attempt share: its order, counters, progress and log.
+//! The state shared by all parts of one attempt: its task order, counters, progress and log.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -13,7 +13,7 @@ use crate::storage::Storage;
 /// Hadoop's name for the group of built-in counters.
 const FRAMEWORK: &str = "Map-Reduce Framework";
 
-/// The surroundings of a task.
+/// The environment in which a task runs.
 #[derive(Clone, Copy)]
 pub struct Host<'a> {
     /// Holds the input and output.
@@ -82,9 +82,10 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The share of the work that is done, unless nothing has happened since the last call.
+    /// The fraction of the work that is done, or `None` if there has been no activity since the
+    /// last call.
     pub fn poll(&self) -> Option<f64> {
-        /// Sorting and writing remain when the input has been read.
+        /// Reading counts as only part of the work, because sorting and writing follow it.
         const READING: f64 = 0.9;
         let total = self.total.load(Relaxed);
         let share = self.done.load(Relaxed).min(total) as f64 / total.max(1) as f64;

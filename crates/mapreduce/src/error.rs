@@ -27,16 +27,17 @@ pub enum Error {
     Code {
         /// Which command failed, and how.
         message: String,
-        /// The number of the record that makes it fail, if known.
+        /// The number of the record that caused the failure, if known.
         record: Option<u64>,
     },
-    /// A sorted run is damaged. It names the map that wrote it, unless this attempt did.
+    /// A sorted run is damaged. The field is the map attempt that wrote the run, or `None` if this
+    /// attempt wrote it.
     #[error("intermediate data on the worker's disk is missing or fails its checksum")]
     Damaged(Option<AttemptId>),
     /// Reading or writing failed.
     #[error("cannot {what}: {source}")]
     Io {
-        /// Completes "cannot ...".
+        /// The action that failed, worded to follow "cannot".
         what: String,
         /// The cause.
         source: io::Error,

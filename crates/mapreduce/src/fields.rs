@@ -1,6 +1,7 @@
 //! Selects fields of a key with the options of `sort -k`, for partitioning and sorting.
 //!
-//! A key is encoded once so that its bytes sort in the wanted order. Sorting and merging then never parse fields.
+//! A key is encoded once so that its bytes sort in the requested order. Sorting and merging then
+//! never parse fields.
 
 use std::ops::Range;
 
@@ -19,16 +20,17 @@ pub struct KeyFields {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Part {
-    /// Field and byte, from 1.
+    /// The start position as (field, byte), both counted from 1.
     first: (usize, usize),
-    /// Likewise, inclusive. 0 means the last one.
+    /// The inclusive end position as (field, byte). 0 means the last field or byte.
     last: (usize, usize),
     is_numeric: bool,
     is_reversed: bool,
 }
 
 impl KeyFields {
-    /// Parses `-kFIELD[.BYTE][nr][,FIELD[.BYTE][nr]]` options. `-n` and `-r` apply to those without a letter.
+    /// Parses `-kFIELD[.BYTE][nr][,FIELD[.BYTE][nr]]` options. `-n` and `-r` apply to each `-k`
+    /// option that has no modifier of its own.
     pub fn parse(options: &str, separator: &str) -> Result<Self> {
         if separator.is_empty() {
             return Err(Error::Invalid("the field separator is empty".into()));
@@ -46,7 +48,8 @@ impl KeyFields {
         self.parts.iter().fold(0, |hash, part| java_hash(hash, self.select(part, key)))
     }
 
-    /// Appends bytes that sort as the key must. No such encoding is a prefix of another.
+    /// Appends an encoding of the key that sorts bytewise in the requested order. No such encoding
+    /// is a prefix of another.
     pub(crate) fn encode(&self, key: &[u8], out: &mut Vec<u8>) {
         for part in &self.parts {
             let (start, text) = (out.len(), self.select(part, key));
@@ -106,7 +109,7 @@ fn parse_part(text: &str, default_letters: &str) -> Option<Part> {
     })
 }
 
-/// Where the field with this number (from 1) lies.
+/// The byte range of the field with this number, counted from 1.
 #[inline]
 fn field(line: &[u8], separator: &[u8], number: usize) -> Option<Range<usize>> {
     let find = |start: usize| match separator {
@@ -120,7 +123,8 @@ fn field(line: &[u8], separator: &[u8], number: usize) -> Option<Range<usize>> {
     Some(start..find(start).map_or(line.len(), |length| start + length))
 }
 
-/// Cuts a line after `key_fields` fields. With 0, or too few fields, the whole line is the key.
+/// Splits a line after `key_fields` fields. If `key_fields` is 0 or the line has too few fields,
+/// the whole line is the key.
 #[inline]
 pub(crate) fn cut<'a>(line: &'a [u8], separator: &str, key_fields: usize) -> (&'a [u8], &'a [u8]) {
     let end = field(line, separator.as_bytes(), key_fields).map_or(line.len(), |last| last.end);

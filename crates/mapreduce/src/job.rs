@@ -1,4 +1,4 @@
-//! The definition of a job, which travels to every task as JSON.
+//! The definition of a job, which is sent to every task as JSON.
 //!
 //! Unknown fields are refused, so an older worker fails instead of ignoring a setting.
 
@@ -18,9 +18,9 @@ const VERSION: u32 = 1;
 pub struct Job {
     /// The version of this format.
     pub version: u32,
-    /// A name for lists.
+    /// The name shown in job listings.
     pub name: String,
-    /// How input files are cut into records.
+    /// How input files are split into records.
     pub format: Format,
     /// If set, an input record's key is the text before this separator.
     pub key_separator: Option<String>,
@@ -32,7 +32,8 @@ pub struct Job {
     pub reducer: Step,
     /// Assigns keys to reduces.
     pub partitioner: Partitioner,
-    /// The sort order. Keys that it finds equal, or all keys without it, are sorted by their bytes.
+    /// The custom sort order. Keys are compared bytewise if they are equal in this order, or if no
+    /// order is set.
     pub order: Option<KeyFields>,
     /// The size of a map's sort buffer.
     pub sort_bytes: u64,
@@ -44,7 +45,8 @@ pub struct Job {
     pub output: OutputSettings,
     /// The folder for uploads and the files of attempts. Set when the job is planned.
     pub temporary: String,
-    /// The file id of the staging folder, which identifies the output as this job's. Set likewise.
+    /// The file id of the staging folder, which identifies the output as this job's. Set when the
+    /// job is planned.
     pub staging_id: u64,
 }
 
@@ -96,7 +98,7 @@ impl Job {
     }
 }
 
-/// How input files are cut into records.
+/// How input files are split into records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Format {
@@ -136,7 +138,7 @@ pub enum Builtin {
     Identity,
     /// Adds the integer values of each key.
     Sum,
-    /// Adds likewise, and keeps this many keys with the largest sums.
+    /// Sums the values of each key, and keeps this many keys with the largest sums.
     Top(usize),
     /// Joins the postings of each word.
     Index,
@@ -152,11 +154,11 @@ pub struct Command {
     pub text: String,
     /// The executable and its arguments.
     pub words: Vec<String>,
-    /// Separates key and value in its input.
+    /// Separates key and value in the command's input.
     pub input_separator: String,
-    /// Separates the fields of its output.
+    /// Separates the fields of the command's output.
     pub output_separator: String,
-    /// How many of those fields form the key. With 0, the whole line does.
+    /// The number of output fields that form the key. If it is 0, the whole line is the key.
     pub key_fields: usize,
     /// Whether any exit code counts as success.
     pub ignores_exit_code: bool,
@@ -205,11 +207,11 @@ pub enum Partitioner {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SideFile {
-    /// Where it is stored.
+    /// Where the file is stored.
     pub path: String,
-    /// Its name in the working folder.
+    /// The file's name in the working folder.
     pub name: String,
-    /// Whether it is unpacked into a folder of that name.
+    /// Whether the file is an archive to unpack into a folder called `name`.
     pub is_archive: bool,
 }
 
@@ -234,6 +236,6 @@ pub struct OutputSettings {
     pub compression: Option<Compression>,
     /// The number of copies, if not the file system's default.
     pub replication: Option<u16>,
-    /// Whether a task without output leaves no file.
+    /// Whether to skip creating a file for a task that has no output.
     pub is_lazy: bool,
 }

@@ -1,6 +1,6 @@
 //! Runs a whole job in this process, with the same task code as a worker (MapReduce, §4.7).
 //!
-//! A task is only repeated to skip a bad record, so the first failure ends the job.
+//! A task is retried only to skip a bad record. Any other failure ends the job.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -49,7 +49,7 @@ struct Runner<'a> {
     spec: &'a JobSpec,
     host: Host<'a>,
     scratch: Scratch<'a>,
-    /// The first attempt that failed for good.
+    /// The first attempt that failed permanently.
     cause: &'a OnceLock<AttemptStatus>,
 }
 
@@ -62,7 +62,8 @@ struct Winner {
 
 impl Runner<'_> {
     fn run(&self, job: &Job, threads: usize) -> Result<Counters> {
-        // A file cannot be executed while a process that another thread has forked holds it open for writing.
+        // A file cannot be executed while it is open for writing, and a process forked by another
+        // thread could inherit such a descriptor.
         let first = self.scratch.order(Kind::Map, 0, 0)?;
         side_files::fetch_all(&Context::new(job, &first, self.host, Arc::default()))?;
 
@@ -80,7 +81,7 @@ impl Runner<'_> {
         Ok(total)
     }
 
-    /// Runs a task over the results of the phase before.
+    /// Runs a task over the results of the previous phase.
     fn task(&self, kind: Kind, task: usize, before: &[Winner]) -> Result<Winner> {
         let policy = if kind == Kind::Map { self.spec.policy.map } else { self.spec.policy.reduce };
         let mut skip = Vec::new();

@@ -6,12 +6,12 @@ use quorate_jobs::{AttemptId, JobId, Kind};
 
 use crate::storage::LOCAL;
 
-/// Prints as the numbers in `job_1700000000000_0001`.
+/// Displays as the numeric part of a name such as `job_1700000000000_0001`.
 #[derive(Clone, Copy)]
 pub struct JobName {
     /// When the job was submitted.
     pub submitted_ms: i64,
-    /// Its number. Only four digits are shown, because mrjob accepts no more.
+    /// The job's number. Only four digits are shown, because mrjob accepts no more.
     pub id: JobId,
 }
 

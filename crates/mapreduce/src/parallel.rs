@@ -6,7 +6,7 @@ use std::thread;
 
 use crate::error::Result;
 
-/// How many requests go to the file system at once. They share its syncs.
+/// The number of concurrent requests to the file system. Concurrent requests can share a disk sync.
 pub(crate) const REQUESTS: usize = 8;
 
 /// The results of `work(0)` to `work(count - 1)`. After an error, nothing more is started.

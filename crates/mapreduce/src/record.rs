@@ -9,7 +9,7 @@ use crate::error::Result;
 /// The longest line or record.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// How much is collected before a write to a pipe or file.
+/// The number of bytes to buffer before writing to a pipe or file.
 pub(crate) const BATCH_BYTES: usize = 64 << 10;
 
 /// A cursor over records. It starts before the first one.

@@ -25,7 +25,7 @@ impl<'a> Scratch<'a> {
         Ok(Self { spec, root })
     }
 
-    /// Creates the working folder of an attempt, and returns its order.
+    /// Creates the working folder of an attempt, and returns its task order.
     pub fn order(&self, kind: Kind, task: u32, number: u32) -> Result<TaskOrder> {
         let id = AttemptId { job: 0, kind, task, number };
         let folder = self.root.join(id.to_string());

@@ -23,7 +23,8 @@ pub(crate) fn link(context: &Context<'_>) -> Result<()> {
     })
 }
 
-/// Attempts that start together each download a copy, and the first rename wins. A paused attempt thus blocks nobody.
+/// Attempts that start together each download a copy, and the first rename wins. A paused attempt
+/// therefore cannot block the others.
 pub(crate) fn fetch_all(context: &Context<'_>) -> Result<PathBuf> {
     let cache = context.order.shared.join("files");
     if cache.exists() {

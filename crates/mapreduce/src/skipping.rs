@@ -1,4 +1,4 @@
-//! Numbers a task's input, skips bad records, and finds them (MapReduce, §4.6).
+//! Numbers a task's input records, and finds and skips bad ones (MapReduce, §4.6).
 //!
 //! A command buffers its input, so the record that crashed it cannot be seen from outside. Bisection finds it without
 //! any help from the command. For a reduce, all values of a key count as one record.
@@ -18,7 +18,7 @@ pub(crate) struct Selection<'a> {
     skip: &'a [u64],
     /// For a reduce, the current key.
     key: Option<Vec<u8>>,
-    /// How many numbers have been given out.
+    /// How many records have been numbered so far.
     pub(crate) numbered: u64,
     /// How many records have been passed on.
     pub(crate) passed: u64,

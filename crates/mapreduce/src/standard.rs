@@ -4,7 +4,7 @@ use crate::fields::KeyFields;
 use crate::job::{Builtin, Job, Partitioner, Step};
 use crate::plan::Request;
 
-/// Counts the words between whitespace, or only the word at position `field` (from 1) of each record.
+/// Counts whitespace-separated words, or only the word at position `field` (from 1) of each record.
 pub fn wordcount(field: Option<usize>) -> Request {
     counting("wordcount", Builtin::Words(field), Builtin::Sum)
 }
@@ -37,7 +37,8 @@ pub fn index() -> Request {
     request
 }
 
-/// These mappers add in a hash table. The combiner catches the keys that overflow it.
+/// These mappers sum their counts in a hash table. If the table overflows, the combiner merges the
+/// partial sums.
 fn counting(name: &str, mapper: Builtin, reducer: Builtin) -> Request {
     let mut request = request(name, mapper, reducer);
     request.job.combiner = Some(Step::Builtin(Builtin::Sum));

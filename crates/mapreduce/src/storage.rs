@@ -22,13 +22,13 @@ pub type Records = Box<dyn Iterator<Item = io::Result<Vec<u8>>> + Send>;
 /// A file or folder.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its full path.
+    /// The full path.
     pub path: String,
-    /// Whether it is a folder.
+    /// Whether the entry is a folder.
     pub is_folder: bool,
     /// A file's size in bytes.
     pub length: u64,
-    /// A number that stays the same when it is renamed.
+    /// An id that does not change when the entry is renamed.
     pub id: u64,
 }
 
@@ -46,7 +46,8 @@ pub trait Storage: Sync {
     /// The entries of a folder, sorted by name.
     fn list(&self, folder: &str) -> io::Result<Vec<Entry>>;
 
-    /// Reads from the start of `range`. The caller may read a little past its end.
+    /// Opens a file at the start of `range`. The caller may read a little past the end of the
+    /// range.
     fn open(&self, path: &str, range: Range<u64>) -> io::Result<Reader>;
 
     /// Creates or replaces a file, and creates its parent folders.

@@ -5,7 +5,7 @@ use hashbrown::hash_map::Entry;
 
 use crate::record::first_word;
 
-/// The table asks to be drained when its entries take this much memory.
+/// The table should be drained when its entries use this much memory.
 const BYTES_MAX: usize = 8 << 20;
 
 /// Keys shorter than this are stored in the table itself, followed by their length.

@@ -18,7 +18,7 @@ use crate::sort::{self, MapOutput, Merge, Run};
 use crate::steps::{self, Role};
 use crate::{commit, side_files};
 
-/// Runs an attempt to its end, and returns its last report.
+/// Runs an attempt to completion, and returns its last report.
 pub fn run(order: &TaskOrder, host: Host<'_>, progress: Arc<Progress>) -> Report {
     attempt(order, host, progress).unwrap_or_else(|error| match error {
         Error::Damaged(Some(map)) => Report::BadSegment(map),
@@ -77,7 +77,7 @@ fn reduce(context: &Context<'_>) -> Result<()> {
         Ok(sort::restored(context.job, Box::new(Merge::open(&runs, &context.progress)?)))
     };
     let mut part = Part::new(context, &context.job.reducer)?;
-    // Hadoop drops what a reducer without input prints, and many scripts rely on that.
+    // Hadoop discards the output of a reducer that has no input, and many scripts rely on that.
     if !runs.is_empty() {
         Work { context, step: &context.job.reducer, role: Role::Reducer, open: &open }
             .run(&mut part)?;
@@ -122,7 +122,8 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Adds the record that causes a failure to its message, if there is one.
+    /// Looks for the record that causes a failure, and adds it to the error message if one is
+    /// found.
     fn blame(&self, mut message: String, records: u64) -> Result<Error> {
         let Context { job, order, host, progress, .. } = self.context;
         let quiet = Context::new(job, order, Host { log: &|_| {}, ..*host }, progress.clone());

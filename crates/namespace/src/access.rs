@@ -42,7 +42,7 @@ impl Caller {
         Ok(())
     }
 
-    /// In a sticky directory, only the owners of an entry and of the directory may remove the entry.
+    /// In a sticky directory, only the entry's owner or the directory's owner may remove the entry.
     pub(crate) fn check_sticky(&self, parent: (&Inode, &str), child: (&Inode, &str)) -> Result<()> {
         ensure!(
             !self.is_held_by_sticky_bit(parent.0) || self.acts_for(&child.0.owner),

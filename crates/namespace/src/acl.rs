@@ -7,7 +7,7 @@ use std::fmt;
 use crate::codec::{fields, variants};
 use crate::error::{Result, ensure};
 
-/// The limit for access entries, and again for default entries.
+/// The maximum number of entries. It applies separately to access entries and default entries.
 const ENTRIES_MAX: usize = 32;
 
 pub(crate) const STICKY: u16 = 0o1000;
@@ -67,7 +67,7 @@ pub struct AclEntry {
 fields!(AclEntry: default, tag, name, bits);
 
 impl AclEntry {
-    /// Parses an entry. An entry that names what to remove needs no bits.
+    /// Parses an entry. The permission bits are optional when the entry is being removed.
     pub fn parse(text: &str, needs_bits: bool) -> Option<Self> {
         let default = text.strip_prefix("default:");
         let mut parts = default.unwrap_or(text).splitn(3, ':');
@@ -88,7 +88,8 @@ impl fmt::Display for AclEntry {
     }
 }
 
-/// A change of an ACL. Unless it names the mask, the mask becomes the union of the entries that it limits.
+/// A change to an ACL. Unless the change sets the mask explicitly, the mask becomes the union of
+/// the entries that it limits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AclChange {
     /// Replaces the access entries if any are given, and likewise the default entries.

@@ -105,7 +105,7 @@ impl<T: Field> Field for Vec<T> {
         self.iter().for_each(|item| item.put(out));
     }
 
-    /// The list grows as items are decoded, so a false length allocates nothing.
+    /// The list grows as items are decoded, so a corrupt length cannot cause a large allocation.
     fn get(input: &mut &[u8]) -> Decoded<Self> {
         (0..usize::get(input)?).map(|_| T::get(input)).collect()
     }

@@ -34,11 +34,11 @@ pub struct CallId {
 }
 fields!(CallId: client, sequence);
 
-/// A change of the namespace or the chunk table.
+/// A change to the namespace or the chunk table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Command {
-    /// A user's change of a path.
+    /// A change that a user makes at a path.
     Edit(Box<Edit>),
     /// Creates an open chunk. The result is [`Done::Chunk`].
     Allocate { replication: u16 },
@@ -48,7 +48,8 @@ pub enum Command {
     Relocate { from: Extent, to: Extent },
     /// Does a bounded amount of garbage collection, including trash that expired at `unix_ms` or earlier.
     Collect { unix_ms: i64 },
-    /// Skips 2^32 chunk ids and file ids. After a recovery from an older state, the next ones may already be in use.
+    /// Skips 2^32 chunk ids and file ids. After a recovery from an older state, the next ids may
+    /// already be in use.
     SkipIds,
 }
 variants!(Command:
@@ -62,10 +63,10 @@ impl From<Edit> for Command {
     }
 }
 
-/// A user's change of a path. It is applied completely or not at all.
+/// A change that a user makes at a path. It is applied atomically.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Edit {
-    /// With an id, a retry has no effect and gets the first outcome.
+    /// If an id is set, a retry has no effect and returns the original outcome.
     pub id: Option<CallId>,
     /// The time of day at the proposer.
     pub unix_ms: i64,
@@ -73,7 +74,7 @@ pub struct Edit {
     pub caller: Caller,
     /// An absolute path.
     pub path: String,
-    /// What to do there.
+    /// The change to make at the path.
     pub change: Change,
 }
 fields!(Edit: id, unix_ms, caller, path, change);
@@ -87,7 +88,7 @@ impl Edit {
     }
 }
 
-/// What to do at a path. The result is `Done::Bool(true)` unless the variant names another.
+/// An operation on a path. The result is `Done::Bool(true)` unless the variant names another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Change {
@@ -100,9 +101,11 @@ pub enum Change {
     MakeDirectory { mode: Mode },
     /// Moves a file or directory.
     Rename { destination: String, mode: RenameMode },
-    /// Moves a file or directory to the trash for `keep_ms`, or frees it if that is 0. False if it does not exist.
+    /// Moves a file or directory to the trash for `keep_ms`, or frees it if `keep_ms` is 0. Returns
+    /// false if the path does not exist.
     Delete { recursive: bool, keep_ms: u64 },
-    /// Restores the trash entry `id`, or the newest one deleted at the path. By default it returns to its old place.
+    /// Restores the trash entry `id`, or the newest one deleted at the path. By default the entry
+    /// is restored to its original path.
     Undelete { id: Option<u64>, destination: Option<String> },
     /// Frees the caller's trash entries that were at or below the path.
     Expunge,
@@ -112,7 +115,7 @@ pub enum Change {
     Truncate { length: u64 },
     /// Creates a copy of a file that shares its chunks. The file may lie in a snapshot.
     Clone { destination: String },
-    /// Sets a file's number of replicas. False for a directory.
+    /// Sets a file's number of replicas. Returns false for a directory.
     SetReplication { replication: u16 },
     /// Sets the owner, the group or both.
     SetOwner { owner: Option<String>, group: Option<String> },
@@ -122,7 +125,8 @@ pub enum Change {
     SetTimes { modified_ms: Option<i64>, accessed_ms: Option<i64> },
     /// Changes the access control list.
     SetAcl(AclChange),
-    /// Limits a directory's names and its bytes times replication. `None` keeps a limit, and `Some(None)` removes it.
+    /// Sets a directory's name quota and space quota (bytes times replication). `None` leaves a
+    /// quota unchanged, and `Some(None)` removes it.
     SetQuota { names: Option<Option<u64>>, space: Option<Option<u64>> },
     /// Allows or forbids snapshots of a directory.
     AllowSnapshots { allowed: bool },
@@ -168,7 +172,7 @@ pub struct CreateOptions {
     pub parents: bool,
     /// The permission bits.
     pub mode: Mode,
-    /// The wanted number of replicas.
+    /// The target number of replicas.
     pub replication: u16,
     /// HDFS's block size. It determines splits and the file checksum, and has no effect on chunks.
     pub block_size: u64,
@@ -185,7 +189,8 @@ impl Default for CreateOptions {
 /// How a rename treats its destination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RenameMode {
-    /// Moves into the destination if that is a directory. False if the new name is taken or lies below the source.
+    /// Moves the source into the destination if that is a directory. Returns false if the new name
+    /// is taken or lies below the source.
     Into,
     /// The destination is the new name, and must not exist.
     Exact,
@@ -208,7 +213,8 @@ pub enum Done {
     Snapshot(i64),
     /// The bytes are in the file.
     Appended {
-        /// Their position. For a duplicate, this is the position of the writer's latest record.
+        /// The offset of the bytes in the file. For a duplicate, this is the position of the
+        /// writer's latest record.
         offset: u64,
         /// Whether the record had been appended before.
         duplicate: bool,

@@ -13,11 +13,11 @@ use crate::inode::File;
 use crate::schema::{self, Garbage};
 use crate::state::Namespace;
 
-/// One command copies at most this many extents, which bounds its pause.
+/// One command copies at most this many extents, which bounds how long it blocks the state machine.
 const COPIED_EXTENTS_MAX: usize = 32_768;
 
 impl Namespace {
-    /// The extents of a range within the file, cut to that range.
+    /// The extents of a range within the file, trimmed to that range.
     pub(crate) fn extents(&self, file: File, range: Range<u64>) -> impl Iterator<Item = Extent> {
         let rows = self.store.scan(schema::extents(file.content), &(range.start + 1).encoded());
         rows.map_while(move |row| {
@@ -29,7 +29,7 @@ impl Namespace {
         })
     }
 
-    /// All extents of some files, if one command may handle that many.
+    /// Returns all extents of the given files. Fails if there are too many for one command.
     pub(crate) fn all_extents(&self, files: &[File]) -> Result<Vec<Extent>> {
         let extents = files.iter().flat_map(|&file| self.extents(file, 0..file.length));
         let extents: Vec<_> = extents.take(COPIED_EXTENTS_MAX + 1).collect();
@@ -41,7 +41,7 @@ impl Namespace {
         Ok(extents)
     }
 
-    /// A file like this one, with a new content.
+    /// Returns a copy of `like` with a new content made of `extents`.
     pub(crate) fn new_content(&mut self, like: File, extents: &[Extent]) -> File {
         let empty = File { content: self.new_id(), length: 0, ..like };
         self.extend_content(empty, extents)
@@ -93,7 +93,8 @@ impl Namespace {
         }
     }
 
-    /// Passes a file's replication on to its chunks. A chunk that others use too is never lowered.
+    /// Applies a file's replication factor to its chunks. The factor of a shared chunk is never
+    /// lowered.
     pub(crate) fn replicate_content(&mut self, file: File, extents: &[Extent]) {
         let shared = self.store.get(&schema::shares(file.content)).is_some();
         let mut bytes = BTreeMap::new();

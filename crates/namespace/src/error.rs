@@ -1,4 +1,5 @@
-//! Refusals. Where HDFS has a message, ours has the same words, because clients search for them.
+//! Errors for refused requests. Messages use HDFS's wording where HDFS has an equivalent, because
+//! clients match on the text.
 
 use std::fmt;
 
@@ -7,9 +8,9 @@ use crate::codec::{fields, variants};
 /// Why a command or query was refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
-    /// The cause, for programs.
+    /// The machine-readable cause.
     pub kind: ErrorKind,
-    /// The cause, for people.
+    /// The human-readable message.
     pub message: String,
 }
 fields!(Error: kind, message);
@@ -29,17 +30,17 @@ pub enum ErrorKind {
     Denied,
     /// The path is not a legal name.
     InvalidPath,
-    /// An argument does not fit the file.
+    /// An argument is not valid for this file.
     InvalidArgument,
     /// A name is too long.
     NameTooLong,
-    /// A directory would exceed its quota of names.
+    /// A directory would exceed its name quota.
     NameQuota,
-    /// A directory would exceed its quota of bytes.
+    /// A directory would exceed its space quota.
     SpaceQuota,
     /// The access control list is invalid.
     Acl,
-    /// A snapshot is missing or in the way.
+    /// A snapshot is missing, or an existing snapshot prevents the operation.
     Snapshot,
     /// The path lies in a snapshot.
     ReadOnly,

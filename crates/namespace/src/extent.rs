@@ -15,7 +15,7 @@ impl fmt::Display for ChunkId {
     }
 }
 
-/// What the master records about a chunk. A chunk is forgotten once it is sealed and has no live bytes.
+/// The master's metadata for a chunk. A chunk is forgotten once it is sealed and has no live bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Chunk {
     /// The end of the last committed extent. A shorter replica is stale.
@@ -23,7 +23,8 @@ pub struct Chunk {
     /// The total length of the extents that files, snapshots and the trash have in this chunk. Bytes shared by clones
     /// count once for each clone.
     pub live_bytes: u64,
-    /// The wanted number of replicas: at least what each of its files asks for.
+    /// The target number of replicas, which is at least the replication factor of every file that
+    /// uses the chunk.
     pub replication: u16,
     /// A sealed chunk accepts no new extents, which fences its writer.
     pub sealed: bool,

@@ -6,7 +6,8 @@ use crate::schema::{self, Expunge, Garbage};
 use crate::state::Namespace;
 
 impl Namespace {
-    /// The time of day from which a `Collect` has work to do. It is 0 if garbage is waiting.
+    /// The time of day at which a `Collect` next has work to do, or 0 if garbage is already
+    /// waiting.
     pub fn collect_due_ms(&self) -> Option<i64> {
         let waiting = self.store.count(&schema::garbage()) > 0;
         if waiting { Some(0) } else { Some(self.next_expiry()?.0) }
@@ -21,7 +22,7 @@ impl Namespace {
         self.release_content(file);
     }
 
-    /// With the time of day, this also frees expired trash.
+    /// If `unix_ms` is given, this also frees expired trash.
     pub(crate) fn collect(&mut self, steps: usize, unix_ms: Option<i64>) {
         for _ in 0..steps {
             match self.pop_garbage() {

@@ -22,7 +22,7 @@ pub struct Inode {
     pub modified_ms: i64,
     /// The access time. Reads do not update it.
     pub accessed_ms: i64,
-    /// What is specific to files or directories.
+    /// The attributes that are specific to a file or to a directory.
     pub kind: Kind,
 }
 fields!(Inode: born, id, owner, group, permission, acl, modified_ms, accessed_ms, kind);
@@ -44,7 +44,7 @@ pub struct File {
     pub(crate) content: u64,
     /// The number of bytes.
     pub length: u64,
-    /// The wanted number of replicas.
+    /// The target number of replicas.
     pub replication: u16,
     /// HDFS's block size.
     pub block_size: u64,
@@ -58,16 +58,16 @@ pub struct Directory {
     pub children: u64,
     /// The totals of the subtree, including this directory.
     pub usage: Usage,
-    /// The limit of `usage.names()`.
+    /// The limit on `usage.names()`.
     pub name_quota: Option<u64>,
-    /// The limit of `usage.space`.
+    /// The limit on `usage.space`.
     pub space_quota: Option<u64>,
     /// Whether snapshots can be taken.
     pub snapshottable: bool,
 }
 fields!(Directory: children, usage, name_quota, space_quota, snapshottable);
 
-/// The totals of a subtree. What only snapshots or the trash hold is not counted.
+/// The totals of a subtree. Data that exists only in snapshots or the trash is not counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
     /// The number of files.
@@ -89,7 +89,8 @@ impl Usage {
         self.files + self.directories
     }
 
-    /// The totals after the part `old` has become `new`. Clones make huge sums cheap, so sums of bytes wrap.
+    /// The totals after replacing `old` with `new`. Byte totals use wrapping arithmetic, because
+    /// cloning files can easily make them overflow.
     pub(crate) fn replacing(self, old: Self, new: Self) -> Self {
         Self {
             files: self.files - old.files + new.files,

@@ -24,7 +24,7 @@ const FORMAT: u8 = 1;
 /// Every command takes this many steps of garbage collection, so small deletions finish at once.
 const STEPS_PER_COMMAND: usize = 32;
 
-/// The steps of a `Collect`. They take a few milliseconds.
+/// The number of garbage collection steps in one `Collect`. Together they take a few milliseconds.
 const STEPS_PER_COLLECT: usize = 2_048;
 
 impl Namespace {

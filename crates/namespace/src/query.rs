@@ -5,7 +5,7 @@ use crate::command::{CallId, Caller, Change, Done, Edit};
 use crate::extent::{ChunkId, Extent};
 use crate::inode::Inode;
 
-/// A user's question about a path.
+/// A user's query about a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Query {
     /// The user.
@@ -44,13 +44,15 @@ impl Query {
 pub enum Ask {
     /// [`Answer::Status`].
     Status,
-    /// [`Answer::Status`] for its totals. The caller must be able to list a directory.
+    /// [`Answer::Status`] with the totals of the subtree. The caller must be able to list a
+    /// directory.
     Summary,
     /// [`Answer::Status`], if the caller has these `rwx` bits.
     Access { bits: u8 },
     /// [`Answer::Listing`] of the names greater than `after`. A file lists itself with an empty name.
     List { after: String },
-    /// [`Answer::Slice`] of a byte range, cut at the end of the file. With a `file_id`, any other file is not found.
+    /// [`Answer::Slice`] of a byte range, truncated at the end of the file. If `file_id` is set and
+    /// does not match, the file is reported as not found.
     Read { offset: u64, length: u64, file_id: Option<u64> },
     /// [`Answer::Trash`]: the caller's entries that were at or below the path.
     Trash,
@@ -76,9 +78,9 @@ pub enum Answer {
     Slice(Slice),
     /// Up to 10,000 trash entries, newest first.
     Trash(Vec<Trashed>),
-    /// Some files, and the position of the next page.
+    /// One page of files, and the position of the next page.
     Walked { files: Vec<WalkedFile>, next: Option<String> },
-    /// The upload can start, to chunks with this replication.
+    /// The upload can start, and must use chunks with this replication factor.
     Admitted { replication: u16 },
     /// The request has been applied before, so nothing needs to be uploaded.
     Repeated(Done),
@@ -119,15 +121,15 @@ impl Slice {
 pub struct Trashed {
     /// Identifies the entry. Later deletions have greater ids.
     pub id: u64,
-    /// Where it was.
+    /// The original path.
     pub path: String,
-    /// The user who deleted it. Only this user and superusers see the entry.
+    /// The user who deleted the file or directory. Only this user and superusers see the entry.
     pub user: String,
-    /// When it was deleted.
+    /// The time of deletion.
     pub deleted_ms: i64,
-    /// When it will be freed.
+    /// When the entry will be freed.
     pub expires_ms: i64,
-    /// Its attributes.
+    /// The attributes of the deleted file or directory.
     pub inode: Inode,
 }
 fields!(Trashed: id, path, user, deleted_ms, expires_ms, inode);
@@ -139,7 +141,7 @@ pub struct WalkedFile {
     pub path: String,
     /// The number of bytes.
     pub length: u64,
-    /// The wanted number of replicas.
+    /// The target number of replicas.
     pub replication: u16,
     /// The distinct chunks, in the order of their ids.
     pub chunks: Vec<ChunkId>,

@@ -16,7 +16,7 @@ use crate::versions::{CURRENT, Version, successor};
 const PAGE_ENTRIES: usize = 1_000;
 const PAGE_EXTENTS: usize = 16_384;
 
-/// In place of an epoch, this marks a `.snapshot` directory. It has its parent's inode.
+/// A sentinel epoch that marks a `.snapshot` directory. Such a directory uses its parent's inode.
 const SNAPSHOT_LIST: u64 = CURRENT - 1;
 
 type Entries<'a> = Box<dyn Iterator<Item = (&'a str, Version)> + 'a>;

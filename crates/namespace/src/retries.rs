@@ -8,7 +8,7 @@ use crate::state::Namespace;
 /// Beyond this number, the least recently active client is forgotten.
 const CLIENTS_MAX: u64 = 65_536;
 
-/// A remembered error message is cut to this length.
+/// Stored error messages are truncated to this length.
 const MESSAGE_BYTES_MAX: usize = 512;
 
 impl Namespace {

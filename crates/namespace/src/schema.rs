@@ -1,5 +1,6 @@
-//! The tables of the namespace. Each function returns a prefix of keys, and its comment names the rest of the key.
-//! Snapshots contain the rows as they are, so numbers and encodings must not change within a format version.
+//! The tables of the namespace. Each function returns a key prefix, and its comment describes the
+//! rest of the key. Snapshots contain the rows as they are, so numbers and encodings must not
+//! change within a format version.
 
 use crate::codec::{fields, variants};
 use crate::command::Outcome;
@@ -14,27 +15,28 @@ pub(crate) const ABOVE_ROOT: u64 = 0;
 /// The digest omits this table, because the wording of errors may differ between releases.
 pub(crate) const OUTCOMES: usize = 15;
 
-/// Name: a current directory entry.
+/// A directory's current entries, keyed by name.
 pub(crate) fn entries(directory: u64) -> Key<Inode> {
     Key::table(0).number(directory)
 }
 
-/// Name, epoch of its replacement: an old entry that a snapshot can see.
+/// Old entries that a snapshot can see, keyed by name and by the epoch in which they were replaced.
 pub(crate) fn old_entries(directory: u64) -> Key<Inode> {
     Key::table(1).number(directory)
 }
 
-/// Epoch: the directory must stay readable as of that epoch.
+/// A directory's pins, keyed by epoch. The directory must stay readable as of each of these epochs.
 pub(crate) fn pins(directory: u64) -> Key<()> {
     Key::table(2).number(directory)
 }
 
-/// Name: the directory's attributes at the time of a snapshot, and the snapshot's epoch.
+/// A directory's snapshots, keyed by name. Each row holds the directory's attributes at the time of
+/// the snapshot, and the snapshot's epoch.
 pub(crate) fn snapshots(directory: u64) -> Key<(Inode, u64)> {
     Key::table(3).number(directory)
 }
 
-/// Position in the file at which the extent ends: the extent.
+/// The extents of a file's content, keyed by the file offset at which each ends.
 pub(crate) fn extents(content: u64) -> Key<Extent> {
     Key::table(4).number(content)
 }
@@ -44,22 +46,23 @@ pub(crate) fn shares(content: u64) -> Key<u64> {
     Key::table(5).number(content)
 }
 
-/// Writer: the sequence number and position of its latest record.
+/// The sequence number and position of each writer's latest record, keyed by writer.
 pub(crate) fn writers(file: u64) -> Key<(u64, u64)> {
     Key::table(6).number(file)
 }
 
-/// Id: a chunk.
+/// All chunks, keyed by id.
 pub(crate) fn chunks() -> Key<Chunk> {
     Key::table(7)
 }
 
-/// Offset in the chunk, then the key in [`extents`]: the length of an extent. Compaction uses this index.
+/// The length of each extent in a chunk, keyed by its offset in the chunk and then by its key in
+/// [`extents`]. Compaction uses this index.
 pub(crate) fn uses(chunk: ChunkId) -> Key<u32> {
     Key::table(8).number(chunk.0)
 }
 
-/// Id: a trash entry.
+/// Trash entries, keyed by id.
 pub(crate) fn trash() -> Key<Trashed> {
     Key::table(9)
 }
@@ -69,22 +72,22 @@ pub(crate) fn trash_below(path: &str) -> Key<String> {
     Key::table(10).bytes(path.trim_end_matches('/')).bytes("/")
 }
 
-/// Time of expiry, id: a trash entry exists.
+/// An index of trash entries, keyed by expiry time and id.
 pub(crate) fn expiries() -> Key<()> {
     Key::table(11)
 }
 
-/// Height in the stack: unfinished garbage collection.
+/// Unfinished garbage collection tasks, keyed by position in the stack.
 pub(crate) fn garbage() -> Key<Garbage> {
     Key::table(12)
 }
 
-/// Client: the sequence number and the serial number of its latest request.
+/// The sequence number and serial number of each client's latest request, keyed by client.
 pub(crate) fn clients() -> Key<(u64, u64)> {
     Key::table(13)
 }
 
-/// Serial number of a client's latest request: the client.
+/// Clients, keyed by the serial number of their latest request.
 pub(crate) fn clients_by_age() -> Key<u64> {
     Key::table(14)
 }
@@ -103,7 +106,7 @@ pub(crate) enum Garbage {
     Extents(u64),
     /// The writers of a deleted file.
     Writers(u64),
-    /// The old entries, from the key suffix `start` on, that no pin of the directory can see.
+    /// The old entries that no pin of the directory can see, starting at the key suffix `start`.
     OldEntries { directory: u64, start: Vec<u8> },
     /// Expunged trash entries.
     Trash(Expunge),

@@ -1,4 +1,5 @@
-//! Resolves a path for an edit, checks what depends on its ancestors, and writes the result back along the path.
+//! Resolves a path for an edit, runs the checks that depend on its ancestors, and writes the result
+//! back along the path.
 
 use crate::access::{EXECUTE, WRITE};
 use crate::command::Caller;
@@ -53,7 +54,7 @@ pub(crate) fn check_name(name: &str, parent: &str, path: &str) -> Result<()> {
     Ok(())
 }
 
-/// A path and the inodes on it, as far as they exist. Any write makes other trails out of date.
+/// A path and the inodes on it, as far as they exist. Any write invalidates all other trails.
 pub(crate) struct Trail<'a> {
     pub(crate) steps: Vec<Step<'a>>,
     /// Starts with the root.
@@ -77,7 +78,8 @@ impl<'a> Trail<'a> {
         self.target().ok_or_else(|| error!(NotFound, "File does not exist: {}", self.path()))
     }
 
-    /// The target as a file, on which the caller has the `wanted` bits.
+    /// Returns the target, after checking that it is a file and that the caller has the `wanted`
+    /// permissions.
     pub(crate) fn file(&self, caller: &Caller, wanted: u8) -> Result<File> {
         open_file(self.existing()?, caller, wanted, self.path())
     }
@@ -119,7 +121,8 @@ impl<'a> Trail<'a> {
         Ok(())
     }
 
-    /// Checks the ancestors' quotas for a target with the usage `new`, while the targets of `leaving` are removed.
+    /// Checks that the ancestors' quotas still hold if the target's usage becomes `new` and the
+    /// targets of `leaving` are removed.
     pub(crate) fn check_quota(&self, mut new: Usage, leaving: &[Trail<'_>]) -> Result<()> {
         new.directories += self.missing_parents();
         for (inode, Step { path, .. }) in self.inodes[..self.level()].iter().zip(&self.steps) {

@@ -3,9 +3,10 @@
 //! A snapshot *pins* its directory at the current epoch and starts a new epoch. Before an entry that a pin can see is
 //! changed, it is copied to the old entries. If the entry is a subdirectory, the copy pins that subdirectory in turn.
 //!
-//! **Every change rewrites the entries on its path from the root downwards.** So pins reach a directory before it
-//! changes, and an unchanged entry has an unchanged subtree. A change costs the depth of its path, whatever the size
-//! of the directories, and files outside a snapshot are never retained.
+//! **Every change rewrites the entries on its path from the root downwards.** So pins reach a
+//! directory before it changes, and an unchanged entry has an unchanged subtree. The cost of a
+//! change depends on the depth of its path, not on the size of the directories. Files outside a
+//! snapshot are never retained.
 
 use std::ops::Range;
 
@@ -92,7 +93,7 @@ impl Namespace {
     }
 }
 
-/// The first key suffix after those of this name.
+/// The first key suffix that sorts after all suffixes with this name.
 pub(crate) fn successor(name: &str) -> Vec<u8> {
     [name.as_bytes(), &[1]].concat()
 }

@@ -14,7 +14,7 @@ use quorate_keyspace::{Args, Protocol, Subscription};
 
 const VERSION: u8 = 1;
 
-/// What the head decides for an entry, so that all replicas compute the same result.
+/// The values that the head chooses for an entry, so that all replicas compute the same result.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Stamp {
     pub(crate) now_ms: i64,
@@ -23,21 +23,22 @@ pub(crate) struct Stamp {
     pub(crate) evicts: bool,
 }
 
-/// Names the stream of batches from one node. A node opens a new session each time it joins the chain.
+/// Identifies the stream of batches from one node. A node opens a new session each time it joins
+/// the chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct SessionId(pub(crate) u64);
 
-/// Where clients find a node, as `host:port`.
+/// The addresses at which clients reach a node, as `host:port`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Addresses {
-    /// For commands.
+    /// The address for Redis commands.
     pub client: String,
-    /// For Sentinel's protocol; empty if the node does not offer it.
+    /// The address for the Sentinel protocol, or empty if the node does not serve it.
     pub sentinel: String,
 }
 
 pub(crate) enum Entry<'a> {
-    /// A compare-and-set, so that a late duplicate cannot replace a newer session.
+    /// Opens a session by compare-and-set, so that a late duplicate cannot replace a newer session.
     Open {
         node: NodeId,
         session: SessionId,
@@ -74,7 +75,7 @@ pub(crate) enum Operation {
     /// The commands up to `Exec` are one transaction.
     Multi,
     Exec,
-    /// Keys.
+    /// The keys to watch.
     Watch,
     Unwatch,
     /// A position in [`SUBSCRIPTIONS`] as one byte, and a channel or pattern.

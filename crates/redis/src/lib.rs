@@ -15,7 +15,8 @@
 //! | `tags` | the last reply to each client that tags its commands for exactly-once retries |
 //! | `server` | the service of one node: connections, ordering, retries |
 //!
-//! Not here: data types and their commands (`quorate_keyspace`), replication, sockets.
+//! Data types and their commands are in `quorate_keyspace`. Replication and sockets are also
+//! outside this crate.
 
 mod entry;
 mod request;

@@ -14,7 +14,7 @@ const ANONYMOUS_BULK_BYTES_MAX: i64 = 16 << 10;
 /// An idle connection keeps at most this much buffer.
 const KEPT_BYTES: usize = 16 << 10;
 
-/// What a connection may send.
+/// Limits on the requests that a connection may send.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) bulk_bytes: usize,
@@ -22,20 +22,21 @@ pub(crate) struct Limits {
     pub(crate) is_anonymous: bool,
 }
 
-/// The text after `ERR Protocol error: `. The connection closes after it.
+/// The text after `ERR Protocol error: `. The connection closes after this error.
 pub(crate) type ProtocolError = String;
 
 /// The bytes that a client has sent, and the first request in them.
 #[derive(Default)]
 pub(crate) struct Requests {
     buffer: Vec<u8>,
-    /// Where the first request starts in `buffer`. `parsed` and `args` count from here.
+    /// Where the first request starts in `buffer`. `parsed` and `args` are relative to this
+    /// position.
     start: usize,
     parsed: usize,
     args: Vec<Range<usize>>,
     /// The number of arguments, once it is known.
     expected: Option<usize>,
-    /// Bytes of all earlier requests of the connection.
+    /// The total size of all earlier requests on the connection.
     consumed: u64,
 }
 
@@ -47,7 +48,7 @@ impl Requests {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Bytes that are buffered.
+    /// The number of buffered bytes.
     pub(crate) fn len(&self) -> usize {
         self.buffer.len() - self.start
     }
@@ -158,7 +159,7 @@ impl Requests {
         Ok(true)
     }
 
-    /// Unquoted words are never longer than their line, so they replace it in the buffer.
+    /// Unquoting never makes a line longer, so the parsed words overwrite the line in the buffer.
     fn parse_inline(&mut self) -> Result<bool, ProtocolError> {
         let Some(line) = self.line("inline request")? else { return Ok(false) };
         let words = split_words(line).ok_or("unbalanced quotes in request")?;
@@ -188,7 +189,8 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     digits.iter().try_fold(0, append).filter(|_| !digits.is_empty()).map(|value| sign * value)
 }
 
-/// Splits a line as a shell does; `None` if a quote is not closed, or text follows it directly.
+/// Splits a line as a shell does. Returns `None` if a quote is not closed, or if text directly
+/// follows a closing quote.
 fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (mut rest, mut words) = (line.trim_ascii(), Vec::new());
     while !rest.is_empty() {

@@ -11,7 +11,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 const RETENTION_MS: i64 = 3_600_000;
 const TABLE_BYTES_MAX: usize = 16 << 20;
 const REPLY_BYTES_MAX: usize = 64 << 10;
-/// What a client costs besides its name and its reply.
+/// The memory overhead per client, in addition to its name and reply.
 const OVERHEAD_BYTES: usize = 100;
 
 const SUPERSEDED: &[u8] = b"-ERR this client has already sent a higher sequence number\r\n";

@@ -31,7 +31,8 @@ pub struct Keeper {
     terms: LeaseTerms,
     leader: Option<NodeId>,
     next: RequestId,
-    /// This node's newest request for a lease. A new leader gets it at once, before the old lease runs out.
+    /// This node's newest request for a lease. A new leader is sent this request immediately,
+    /// before the old lease expires.
     last_ask: Option<Ask>,
     /// Present only on the leader.
     reign: Option<Reign>,

@@ -21,7 +21,8 @@
 //!    node.
 //! 4. A lease is granted only after a majority has confirmed the leader since the request arrived.
 //! 5. Every grant includes the current views, so a member cannot renew its lease without learning of its removal.
-//! 6. A node ignores updates until its first grant, so its views never go back, even across a restart.
+//! 6. A node ignores updates until its first grant, so its views never regress, even across a
+//!    restart.
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -1,5 +1,6 @@
-//! HDFS's file checksum: the MD5 of the blocks' MD5s, each over the CRC-32Cs of every 512 bytes. The file is cut by its
-//! nominal block size and not by its chunks, so the result equals that of the same file in HDFS.
+//! HDFS's file checksum: the MD5 of the MD5s of all blocks. A block's MD5 covers one CRC-32C for
+//! every 512 bytes. The file is divided by its nominal block size, not by its chunks, so the result
+//! matches that of the same file in HDFS.
 
 use md5::{Digest, Md5};
 use quorate_contracts::hex;
@@ -36,7 +37,8 @@ impl Checksum {
         }
     }
 
-    /// Closes the CRC and the block, each if it is `full`, or else if it is partly filled.
+    /// Finalizes the current CRC and the current block. If `full` is true, only complete units are
+    /// finalized. Otherwise only partial ones are.
     fn close_units(&mut self, full: bool) {
         if self.length.is_multiple_of(CRC_BYTES) == full {
             self.block.update(std::mem::take(&mut self.crc).to_be_bytes());
@@ -46,7 +48,7 @@ impl Checksum {
         }
     }
 
-    /// The response, after the last byte.
+    /// Returns the response. Call this after adding the last byte.
     pub fn finish(mut self) -> Response {
         self.close_units(false);
         // HDFS hashes its whole buffer of digests, which starts at 32 bytes and doubles.

@@ -21,5 +21,5 @@ pub use replies::{Listing, opened};
 pub use request::Request;
 pub use response::Response;
 
-/// The user of a request that names none.
+/// The default user for requests that do not specify one.
 pub const ANONYMOUS: &str = "dr.who";

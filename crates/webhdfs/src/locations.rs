@@ -10,13 +10,13 @@ use crate::response::Response;
 /// A chunkserver that holds a replica.
 #[derive(Clone, Debug)]
 pub struct Location {
-    /// Its member id.
+    /// The server's member id.
     pub node: NodeId,
-    /// Its host name or IP address.
+    /// The server's host name or IP address.
     pub host: String,
-    /// A port that distinguishes it from other nodes on that host.
+    /// A port that distinguishes the server from other nodes on that host.
     pub port: u16,
-    /// Its rack, or empty.
+    /// The server's rack, or empty.
     pub rack: String,
 }
 
@@ -105,7 +105,8 @@ impl LocationsReply {
             blocks.push(Block { form: self, chunk, offset, length, replicas: locate(chunk) });
             offset += length;
         }
-        // Hadoop fails unless the blocks cover the range, so the last one stands for any further pages of extents.
+        // Hadoop fails unless the blocks cover the range, so the last block is extended over any
+        // further pages of extents.
         if let Some(last) = blocks.last_mut() {
             last.length = slice.offset + slice.length - last.offset;
         }

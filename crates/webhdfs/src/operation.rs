@@ -1,4 +1,4 @@
-//! What the server passes in, and what it must do for a request.
+//! The context that the server supplies for a request, and the operation that it must then perform.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{Caller, CreateOptions, Edit, Query};
@@ -8,9 +8,9 @@ use crate::response::Response;
 /// The settings of a node that affect requests.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The replication of a file whose creator names none.
+    /// The default replication factor for new files.
     pub replication: u16,
-    /// How long deleted files can be restored. With 0 there is no trash.
+    /// How long deleted files can be restored. 0 disables the trash.
     pub trash_ms: u64,
 }
 
@@ -29,20 +29,22 @@ pub struct Context<'a> {
     pub unix_ms: i64,
     /// Whether the client uses HTTPS.
     pub tls: bool,
-    /// The `Host` header, or else the socket's local address. Redirects name it, because the client can reach it.
+    /// The `Host` header, or else the socket's local address. Redirects use this address, because
+    /// the client is known to reach it.
     pub host: &'a str,
     /// The node's settings.
     pub settings: &'a Settings,
 }
 
-/// What the server must do. Any [`quorate_namespace::Error`] converts into the [`Response`] to send.
+/// The operation that the server must perform. Any [`quorate_namespace::Error`] converts into the
+/// [`Response`] to send.
 #[derive(Debug)]
 pub enum Operation {
     /// Send this reply without waiting for a body.
     Respond(Response),
     /// Run the query, and pass its result to [`QueryReply::reply`].
     Query(Query, QueryReply),
-    /// Run the query and all its next pages. Pass each answer to a [`Listing`](crate::Listing).
+    /// Run the query and fetch all its pages. Pass each answer to a [`Listing`](crate::Listing).
     List(Query),
     /// Apply the edit, and pass its outcome to [`EditReply::reply`].
     Edit(Edit, EditReply),
@@ -60,13 +62,13 @@ pub enum Operation {
     Health,
     /// Send [`Response::capacity`].
     Capacity,
-    /// Run the query and all its next pages, and report the chunks that lack replicas.
+    /// Run the query over all its pages, and report the chunks that lack replicas.
     Fsck(Query),
     /// Start or stop draining a node. The caller is a superuser.
     Drain {
         /// The chunkserver.
         node: NodeId,
-        /// Whether to stop.
+        /// Whether to stop draining.
         cancel: bool,
     },
 }
@@ -101,7 +103,8 @@ pub enum EditReply {
     Boolean,
     /// 201 with this `Location`.
     Created(String),
-    /// The `Path` of a snapshot of this directory. A missing name is derived from the outcome, so a retry gets the same.
+    /// The `Path` of a snapshot of this directory. A missing name is derived from the outcome, so a
+    /// retry gets the same name.
     Snapshot(String, Option<String>),
     /// `Record`.
     Record,

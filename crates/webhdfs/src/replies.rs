@@ -67,7 +67,7 @@ pub fn opened(query: &Query, result: Result<Answer, Error>) -> Result<Slice, Res
     Ok(slice)
 }
 
-/// HDFS has other words for a missing file in the first step than elsewhere.
+/// HDFS words the error for a missing file differently in the first step of a request.
 fn first_step(query: &Query, result: Result<Answer, Error>) -> Result<(), Response> {
     match result {
         Err(error) if error.message.starts_with("File does not exist") => {

@@ -53,7 +53,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Appends the query of the data step. It holds no state, so it works on any node and any number of times.
+    /// Appends the query string for the data step. The URL is stateless, so it can be used on any
+    /// node and any number of times.
     pub(crate) fn push_data_query(&self, url: &mut String) {
         url.push('?');
         for (name, value) in &self.parameters {
@@ -136,7 +137,8 @@ impl<'a> Request<'a> {
         Err(invalid(name, &why))
     }
 
-    /// The words of a list, in capitals. Each must be `known` as a constant of the Java enum `class`.
+    /// Parses a list of keywords and converts them to upper case. Each must be in `known`, the
+    /// constants of the Java enum `class`.
     pub(crate) fn keywords(
         &self,
         name: &str,

@@ -53,7 +53,8 @@ impl Response {
         Self::exception(503, "org.apache.hadoop.ipc.RetriableException", message)
     }
 
-    /// The `Content-Type` for this client. Hadoop's shaded client 3.5.0 fails on JSON that has one.
+    /// The `Content-Type` for this client. Hadoop's shaded client 3.5.0 fails if a JSON response
+    /// has this header.
     pub fn content_type(&self, user_agent: &[u8]) -> Option<&'static str> {
         (!self.body.is_empty() && !user_agent.starts_with(b"Java/")).then_some("application/json")
     }

@@ -1,4 +1,4 @@
-//! The name of a snapshot whose creator gives none.
+//! The default name for a snapshot.
 
 /// The time in UTC, as in `s20240229-235959.999`.
 pub(crate) fn snapshot_name(unix_ms: i64) -> String {

@@ -89,7 +89,7 @@ impl DiskJob {
         matches!(self.work, Work::Read { .. })
     }
 
-    /// Does the work.
+    /// Runs the job on a volume.
     pub fn run(self, volume: &mut dyn Volume) -> DiskDone {
         let result = self.work.run(volume);
         DiskDone { job: self, result }
@@ -136,7 +136,8 @@ fn scan(volume: &mut dyn Volume) -> io::Result<Done> {
             _ => {}
         }
     }
-    // The previous process may have died before it synced a name. A read-only disk must still offer its chunks.
+    // The previous process may have died before it synced a directory entry. Ignore errors, because
+    // a read-only disk must still serve its chunks.
     let _ = volume.sync_directory();
     measure(volume, listing)
 }

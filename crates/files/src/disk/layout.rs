@@ -34,12 +34,12 @@ pub fn file_name(chunk: ChunkId) -> String {
     format!("{:016x}.chunk", chunk.0)
 }
 
-/// The name of a copy until it is complete.
+/// The temporary file name of an incomplete copy.
 pub(crate) fn staged_name(chunk: ChunkId, serial: u64) -> String {
     format!("{:016x}.{serial:x}{STAGED_SUFFIX}", chunk.0)
 }
 
-/// The id that a name starts with.
+/// Parses the chunk id at the start of a file name.
 pub(super) fn chunk_of(name: &str) -> Option<ChunkId> {
     u64::from_str_radix(name.get(..16)?, 16).ok().map(ChunkId)
 }
@@ -54,12 +54,12 @@ fn slot_bytes(tail: Tail) -> Vec<u8> {
     bytes
 }
 
-/// Where the sum of the block that contains `offset` is stored.
+/// Where the checksum of the block that contains `offset` is stored.
 fn sum_position(offset: u32) -> usize {
     SUMS + (offset / BLOCK_BYTES) as usize * 4
 }
 
-/// A header without block sums.
+/// A header without block checksums.
 fn bare_header(chunk: ChunkId, tails: [Tail; 2]) -> Vec<u8> {
     let mut header = identity(chunk);
     for (position, tail) in SLOTS.into_iter().zip(tails) {
@@ -99,7 +99,8 @@ pub(crate) struct Verified {
     pub(crate) bytes: Bytes,
     /// The offset in the chunk at which verification stopped.
     pub(crate) end: u32,
-    /// Whether it stopped where the last complete append ended, so that any further bytes were never acknowledged.
+    /// Whether verification stopped where the last complete append ended, so that any further bytes
+    /// were never acknowledged.
     pub(crate) at_tail: bool,
 }
 

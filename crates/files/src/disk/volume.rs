@@ -6,14 +6,14 @@ use bytes::Bytes;
 
 /// A flat directory with blocking operations. Several threads may use one directory at a time.
 ///
-/// `StorageFull` and `QuotaExceeded` mark the disk as full. Other errors of writes take it out of service until a test
-/// write succeeds.
+/// `StorageFull` and `QuotaExceeded` mark the disk as full. Other write errors take it out of
+/// service until a test write succeeds.
 pub trait Volume {
     /// The name and size of every file.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
     /// The total and the available bytes of the file system.
     fn space(&mut self) -> io::Result<(u64, u64)>;
-    /// Creates an empty file, replacing any other of that name.
+    /// Creates an empty file, replacing any existing file with that name.
     fn create(&mut self, name: &str) -> io::Result<()>;
     /// Writes consecutive buffers to an existing file.
     fn write(&mut self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()>;
@@ -23,7 +23,7 @@ pub trait Volume {
     fn sync(&mut self, name: &str) -> io::Result<()>;
     /// Makes the names of all files durable.
     fn sync_directory(&mut self) -> io::Result<()>;
-    /// Renames a file, replacing any other of the new name.
+    /// Renames a file, replacing any existing file with the new name.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
     /// Deletes a file.
     fn remove(&mut self, name: &str) -> io::Result<()>;

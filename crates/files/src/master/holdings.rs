@@ -8,7 +8,8 @@ use crate::heartbeat::Holding;
 
 const PAGE_IDS: u64 = 1024;
 
-/// A page is a sorted list of the id within the page, the `growing` flag and the length.
+/// Each page is a sorted list of tuples: the chunk's id within the page, the `growing` flag and the
+/// length.
 #[derive(Default)]
 pub(super) struct Holdings(BTreeMap<u64, Vec<(u16, bool, u32)>>);
 

@@ -1,4 +1,5 @@
-//! The master: the service on each member of the Raft group. Any of them takes any request (GFS-2).
+//! The master: the service on each member of the Raft group. Any master accepts any request
+//! (GFS-2).
 
 mod holdings;
 mod io;
@@ -38,7 +39,7 @@ pub struct Master {
 }
 
 impl Master {
-    /// `first` must be random, because it tells this run of the node from earlier ones.
+    /// `first` must be random, because it distinguishes this run of the node from earlier ones.
     pub fn new(node: NodeId, config: Config, first: RequestId) -> Self {
         Self {
             proposals: Proposals::new(Proposer { node, boot: first.0 }, &config),

@@ -1,4 +1,4 @@
-//! The master's work for the data path: heartbeats, placement, and the leader's chores.
+//! The master's work for the data path: heartbeats, placement, and the leader's background tasks.
 
 use quorate_contracts::{NodeId, Random, Time, Wire};
 use quorate_namespace::{ChunkId, Command};
@@ -119,7 +119,7 @@ impl Overseer {
         Some(Orders { fence, delete, copy, ..Orders::default() })
     }
 
-    /// Continues the sweep, and returns what the leader should propose.
+    /// Continues the sweep, and returns the commands that the leader should propose.
     pub(super) fn wake(&mut self, now: Time, state: &State) -> Vec<Item> {
         self.refresh(now, state);
         let Self { sweep, servers, config, .. } = self;
@@ -167,7 +167,7 @@ impl Overseer {
     }
 }
 
-/// The change that a server calls for in the replicated list.
+/// The command that adds this server to the replicated list or removes it, if either is needed.
 fn listing(server: &Server) -> Option<Item> {
     match (server.registered, server.is_chunkserver()) {
         (true, false) => Some(Item::Forget { node: server.node }),

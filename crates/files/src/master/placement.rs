@@ -7,7 +7,8 @@ use super::servers::{Server, Servers};
 use crate::config::Config;
 use crate::error::Error;
 
-/// A cluster with this many servers more than replicas never acknowledges a write with fewer replicas (GFS-11).
+/// If the number of servers exceeds the replication factor by at least this much, writes are
+/// acknowledged only with full replication (GFS-11).
 const SPARE_SERVERS: usize = 2;
 
 /// The cluster as seen from one node.
@@ -42,7 +43,8 @@ impl Placement<'_> {
         if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }
     }
 
-    /// The fewest replicas with which a write is acknowledged. A master that was never heard may have disks.
+    /// The minimum number of replicas needed to acknowledge a write. A master that has not sent a
+    /// heartbeat yet is counted, because it may have disks.
     fn needed(&self, replication: usize) -> usize {
         let counts =
             |server: &&Server| server.is_chunkserver() || !(server.is_heard() || server.has_left);
@@ -64,7 +66,8 @@ impl Placement<'_> {
         Error::TooFewServers { needed: needed as u8, found: found as u8 }
     }
 
-    /// This node comes first. The rest is random with a bias towards empty disks, so that a new server is not flooded.
+    /// Ranks this node first. The others are biased towards empty disks, but ordered randomly so
+    /// that a new server is not flooded.
     fn ranked<'s>(
         &self,
         servers: impl Iterator<Item = &'s Server>,

@@ -44,7 +44,8 @@ impl Waiter {
             (Self::Stream(id, chain), Ok(Ok(Done::Chunk(chunk)))) => {
                 notice(Notice::Allocated(id, Ok((chunk, chain))))
             }
-            // An allocation that succeeds unnoticed changes no file.
+            // An unknown outcome can be reported as a failure, because an unused allocation changes
+            // no file.
             (Self::Stream(id, _), Err(Error::Unknown) | Ok(_)) => {
                 notice(Notice::Allocated(id, Err(Error::NoLeader)))
             }

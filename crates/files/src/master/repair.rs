@@ -1,4 +1,4 @@
-//! The leader's instructions to a chunkserver, and the progress of repair (GFS-7).
+//! The leader's instructions to a chunkserver, and the repair progress (GFS-7).
 //!
 //! Servers pull work: each heartbeat is answered with the most urgent copies that the sender can take. A lost server's
 //! chunks thus spread over all the others, and faster servers take more.
@@ -26,7 +26,8 @@ pub(super) fn deletions(
     term: u64,
 ) -> Vec<ChunkId> {
     let is_fenced = |other: &Server| other.last.obeyed.term == term && other.last.complete;
-    // A restart resets a server's fence, so a deposed leader gets time to notice.
+    // A restart resets a server's fence, so wait until a deposed leader has had time to notice that
+    // it lost leadership.
     let is_steady = scene.now.since(server.since) >= scene.config.stale_after;
     let is_surplus = |standing: Standing<'_>| {
         is_steady && standing.can_spare(server.node, |other| other.is_live() && is_fenced(other))
@@ -71,7 +72,8 @@ fn copy_order(chunk: ChunkId, standing: &Standing<'_>, random: &mut Random) -> C
     CopyOrder { chunk, length: standing.chunk.length, sources }
 }
 
-/// The next extents to move out of a sparse chunk. They pass through memory, so larger ones stay where they are.
+/// The next extents to move out of a sparse chunk. They pass through memory, so large extents are
+/// not moved.
 pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<Notice> {
     let replication = names.chunk(chunk)?.replication;
     let mut bytes = 0;
@@ -86,7 +88,7 @@ pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<Notice> {
 /// Estimates the end of a repair from how fast its backlog has shrunk.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The last time at which nothing was repaired yet.
+    /// The start of the repair: the latest time at which it had made no progress yet.
     began: Time,
     left: u64,
     pub(super) done: u64,

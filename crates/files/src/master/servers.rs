@@ -1,4 +1,5 @@
-//! What a master has learnt from heartbeats. None of it is in the log (GFS-2).
+//! The chunkserver state that a master learns from heartbeats. This state is not stored in the log
+//! (GFS-2).
 
 use std::collections::BTreeMap;
 
@@ -25,10 +26,11 @@ pub(super) struct Server {
     pub(super) loaded: bool,
     pub(super) registered: bool,
     pub(super) draining: bool,
-    /// Whether it is silent and no member, so that nothing waits for its return.
+    /// Whether the server is silent and is not a cluster member, so it is not expected to return.
     pub(super) has_left: bool,
     pub(super) holdings: Holdings,
-    /// Deletions and copies that were ordered, until a heartbeat shows their effect.
+    /// The deletions and copies that have been ordered. Each is tracked until a heartbeat shows its
+    /// effect.
     pub(super) doomed: BTreeMap<ChunkId, Fence>,
     pub(super) expected: BTreeMap<ChunkId, Fence>,
 }
@@ -69,7 +71,7 @@ impl Server {
         self.last.disks.iter().filter(|disk| !disk.failed)
     }
 
-    /// Whether only a lack of space could keep the server from taking a chunk.
+    /// Whether the server can accept a chunk, provided that it has free space.
     pub(super) fn is_working(&self) -> bool {
         self.is_live() && !self.draining && self.working_disks().next().is_some()
     }
@@ -78,7 +80,7 @@ impl Server {
         self.is_working() && self.working_disks().any(|disk| !disk.full)
     }
 
-    /// The share of the disks that chunks would fill with `extra` more bytes.
+    /// The fraction of disk capacity that chunks would use after adding `extra` bytes.
     pub(super) fn usage(&self, extra: f64) -> f64 {
         let used: f64 = self.working_disks().map(|disk| disk.used as f64).sum();
         (used + extra) / self.working_disks().map(|disk| disk.capacity as f64).sum::<f64>().max(1.0)
@@ -133,7 +135,7 @@ impl Server {
 pub(super) struct Servers {
     pub(super) by_id: BTreeMap<NodeId, Server>,
     pub(super) masters: Vec<NodeId>,
-    /// Whether anything has changed that could call for repair.
+    /// Whether anything has changed that could require a repair.
     pub(super) changed: bool,
     last_session: u64,
 }
@@ -147,7 +149,7 @@ impl Servers {
         self.by_id.values()
     }
 
-    /// Takes in the passage of time and the replicated list of servers.
+    /// Updates the servers from the current time and the replicated server list.
     pub(super) fn refresh(&mut self, now: Time, state: &State, config: &Config) {
         for node in state.servers().iter().map(|(node, _)| node).chain(&self.masters) {
             self.by_id.entry(*node).or_insert_with(|| Server::new(*node, now));
@@ -163,7 +165,7 @@ impl Servers {
         });
     }
 
-    /// Returns false for a heartbeat that a newer one has overtaken.
+    /// Records a heartbeat. Returns false if a newer one has already arrived.
     pub(super) fn hear(&mut self, now: Time, from: NodeId, heartbeat: Heartbeat) -> bool {
         let server = self.by_id.entry(from).or_insert_with(|| Server::new(from, now));
         if heartbeat.boot == server.last.boot && heartbeat.sequence <= server.last.sequence {

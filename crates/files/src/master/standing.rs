@@ -1,4 +1,5 @@
-//! Judges the replicas of one chunk: whether it needs a copy, where that may go, and which replica is surplus (GFS-7).
+//! Evaluates the replicas of one chunk: whether the chunk needs another copy, where to place it,
+//! and which replica is surplus (GFS-7).
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{Chunk, ChunkId};
@@ -16,7 +17,7 @@ pub(super) enum Need {
     UnderAThird,
     TooFew,
     OneRack,
-    /// All replicas are damaged. They may yet add up to the whole chunk.
+    /// All replicas are damaged. Together, their intact blocks may still cover the whole chunk.
     Salvage,
     Balance,
 }
@@ -27,7 +28,7 @@ pub(super) struct Standing<'a> {
     pub(super) chunk: Chunk,
     servers: &'a Servers,
     pub(super) wanted: usize,
-    /// Complete replicas on servers that stay.
+    /// Complete replicas on servers that are not draining.
     pub(super) good: Vec<&'a Server>,
     /// Complete replicas on draining servers.
     pub(super) leaving: Vec<&'a Server>,
@@ -43,7 +44,8 @@ fn includes(servers: &[&Server], node: NodeId) -> bool {
     servers.iter().any(|server| server.node == node)
 }
 
-/// The replica to give up: the one on the fullest server that the spread over racks can spare.
+/// Chooses the replica to delete: the one on the fullest server, among those not needed for rack
+/// diversity.
 fn victim<'a>(holders: &[&'a Server]) -> Option<&'a Server> {
     let others = |node| holders.iter().copied().filter(move |other| other.node != node);
     let rank = |server: &&Server| (spans_racks(others(server.node)), server.usage(0.0).to_bits());
@@ -116,7 +118,8 @@ impl<'a> Standing<'a> {
             && victim(&[&self.good[..], &[receiver]].concat()).is_some_and(is_fuller)
     }
 
-    /// Whether a server's replica can go. Only replicas on `trusted` servers count as remaining.
+    /// Whether a server's replica can be deleted. Only replicas on `trusted` servers count as
+    /// remaining.
     pub(super) fn can_spare(&self, node: NodeId, trusted: impl Fn(&Server) -> bool) -> bool {
         let sure: Vec<&Server> =
             self.good.iter().copied().filter(|server| trusted(server)).collect();

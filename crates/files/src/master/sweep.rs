@@ -1,4 +1,4 @@
-//! A pass over all chunks and replicas, in slices, which counts them and lists the work to do.
+//! An incremental pass that counts all chunks and replicas and lists the work to do.
 //!
 //! Every master sweeps, so any of them can report health. The lists are bounded hints: the leader checks each entry again
 //! before it acts, and the next pass finds what was left out.
@@ -34,7 +34,7 @@ pub(super) struct Findings {
     unsettled: bool,
 }
 
-/// What a pass looks at.
+/// The cluster state that a pass examines.
 pub(super) struct Scene<'a> {
     pub(super) now: Time,
     pub(super) names: &'a Namespace,
@@ -47,7 +47,7 @@ impl<'a> Scene<'a> {
         self.names.chunk(id).map(|chunk| Standing::of(id, chunk, self.servers))
     }
 
-    /// Ids are never reused, so even a master that lags behind is right about this.
+    /// Ids are never reused, so even a master that lags behind identifies orphans correctly.
     pub(super) fn is_orphan(&self, id: ChunkId) -> bool {
         id < self.names.next_chunk_id() && self.names.chunk(id).is_none()
     }

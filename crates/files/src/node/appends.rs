@@ -1,6 +1,7 @@
 //! A chunkserver's part in a chain: it verifies each piece, passes it on, and reports to the primary what is durable.
 //!
-//! Pieces that arrive during a sync share the next one. A replica that misses a piece, or restarts, never grows again.
+//! Pieces that arrive during a sync are batched into the next sync. A replica that misses a piece,
+//! or restarts, never grows again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::disk::Work;
 use crate::message::{Head, Route};
 use crate::piece::{Piece, Tail};
 
-/// The most bytes in one sync, which bounds how long the consensus log can wait behind it.
+/// The maximum number of bytes per sync. This bounds how long a sync can delay the consensus log.
 const SYNC_BYTES: u32 = 8 << 20;
 const OPEN_MAX: usize = 16_384;
 
@@ -74,7 +75,7 @@ impl Appends {
         let is_new =
             !store.replicas.contains_key(&route.chunk) && !store.locked.contains(&route.chunk);
         let Some(disk) = store.choose_disk().filter(|_| is_new) else { return };
-        // The primaries of the oldest chunks have probably died.
+        // At the limit, give up on the oldest open chunk, because its primary has probably died.
         if let Some(&oldest) = self.open.keys().next().filter(|_| self.open.len() >= OPEN_MAX) {
             self.fail(cx, store, oldest);
         }
@@ -108,7 +109,7 @@ impl Appends {
         }
     }
 
-    /// Ends a write. `length` is the replica's durable length, or `None` after an error.
+    /// Completes a write. `length` is the replica's durable length, or `None` after an error.
     pub(super) fn written(
         &mut self,
         cx: &mut Context,
@@ -149,7 +150,8 @@ impl Appends {
         store.stop_growth(chunk);
     }
 
-    /// Closes the chunks whose chain continues at a node that cannot be reached, and tells their primaries.
+    /// Closes each chunk for which the next node in the chain is unreachable, and notifies the
+    /// chunk's primary.
     pub(super) fn lost(&mut self, cx: &mut Context, store: &mut Store, at: NodeId) {
         let cut = self.open.values().filter(|open| open.route.rest.first() == Some(&at));
         for Route { chunk, primary, .. } in cut.map(|open| open.route.clone()).collect::<Vec<_>>() {

@@ -17,11 +17,11 @@ use crate::link::{Call, Job};
 pub(super) struct Compaction {
     replication: u16,
     unread: VecDeque<Extent>,
-    /// What has arrived of the first unread extent.
+    /// The bytes received so far for the first unread extent.
     parts: Vec<Bytes>,
     writing: usize,
     moved: bool,
-    /// The earliest end that the rate limit allows, while a step is running.
+    /// The earliest time at which the rate limit allows the running step to finish.
     paid_until: Option<Time>,
 }
 
@@ -33,7 +33,7 @@ impl Compaction {
     }
 
     pub(super) fn read(&mut self, cx: &mut Context, uploads: &mut Uploads, bytes: Bytes) {
-        // The copy frees the rest of the block that a small file was read with.
+        // Copy the bytes, so that a small file does not keep its whole block in memory.
         self.parts.push(Bytes::copy_from_slice(&bytes));
         let length: usize = self.parts.iter().map(Bytes::len).sum();
         let Some(from) = self.unread.pop_front_if(|it| it.length as usize == length) else {

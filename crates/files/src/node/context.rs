@@ -1,4 +1,4 @@
-//! What all parts of a data node share during a step.
+//! The state that all parts of a data node share during a step.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -74,7 +74,7 @@ impl Context {
         self.blamed.insert(node, self.now);
     }
 
-    /// Blame lasts until the masters would have noticed a dead server themselves.
+    /// A node stays suspect for as long as the masters need to detect a dead server themselves.
     pub(super) fn suspects(&self, node: NodeId) -> bool {
         let is_recent = |at: &Time| self.now.since(*at) < self.config.stale_after;
         self.lost.contains(&node) || self.blamed.get(&node).is_some_and(is_recent)
@@ -90,7 +90,7 @@ impl Context {
     }
 }
 
-/// How long `bytes` take at `rate` bytes per second.
+/// The time needed to transfer `bytes` at `rate` bytes per second.
 pub(super) fn pace(bytes: usize, rate: u64) -> Duration {
     Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate.max(1))
 }

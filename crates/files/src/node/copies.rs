@@ -28,7 +28,7 @@ struct Incoming {
 #[derive(Default)]
 pub(super) struct Copies {
     all: BTreeMap<ChunkId, Incoming>,
-    /// When the bytes copied so far are within the rate limit.
+    /// The time at which the rate limit allows copying to continue.
     paid_until: Time,
 }
 

@@ -25,7 +25,7 @@ pub(super) enum Sink {
 
 struct Part {
     key: u64,
-    /// The memory that it may take. Even a short read holds a whole block.
+    /// The memory that this read may use. Even a short read holds a whole block.
     cost: usize,
     result: Option<Result<Bytes, Error>>,
 }
@@ -89,7 +89,7 @@ impl Downloads {
         self.cost -= self.all.remove(&sink).map_or(0, |download| download.cost());
     }
 
-    /// Takes in the fetches that have ended.
+    /// Collects the results of finished fetches.
     pub(super) fn collect(&mut self, cx: &mut Context, store: &Store) {
         while let Some((key, result)) = self.fetches.ended.pop() {
             let Some(sink) = self.sinks.remove(&key) else { continue };

@@ -1,6 +1,8 @@
-//! Fetches byte ranges from the nearest replica, and turns to the next one after a failure (GFS-3).
+//! Fetches byte ranges from the nearest replica, and falls back to the next one after a failure
+//! (GFS-3).
 //!
-//! Locations are only hints. A server that lacks the bytes says so, and one that has them cannot have wrong ones.
+//! Locations are only hints. A server that lacks the bytes reports that, and any bytes that a
+//! server does have are correct.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,7 @@ enum Step {
 }
 
 struct Fetch {
-    /// The caller's name for the whole range.
+    /// The caller's identifier for the whole range.
     key: u64,
     /// The part that is still missing. Damaged replicas can each supply a prefix.
     range: Extent,
@@ -110,7 +112,8 @@ impl Fetches {
         self.advance_all(cx, |fetch| fetch.step == Step::Locating && fetch.range.chunk == chunk);
     }
 
-    /// Takes an answer. Bytes are welcome even from a server that was given up as slow.
+    /// Handles a reply. The bytes are accepted even if the request to that server has already timed
+    /// out.
     pub(super) fn fetched(&mut self, cx: &mut Context, from: NodeId, id: u64, bytes: Bytes) {
         let Some(fetch) = self.running.get(&id) else { return };
         if (1..=fetch.range.length as usize).contains(&bytes.len()) {
@@ -130,7 +133,8 @@ impl Fetches {
         if fetch.range.length == 0 {
             return self.ended.push((fetch.key, Ok(join(&fetch.parts))));
         }
-        // A late answer for the old range must not be taken for the rest.
+        // A late answer for the old range must not be mistaken for an answer for the remaining
+        // range.
         let id = cx.serial();
         self.running.insert(id, Fetch { tried: Vec::new(), ..fetch });
         self.advance(cx, id);

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::link::Job;
 use crate::message::Head;
 
-/// The next bytes from a client, which are the last if they come with an edit.
+/// The next bytes from a client. An edit marks the end of the upload.
 pub(super) struct Write {
     pub(super) id: Transfer,
     pub(super) replication: u16,
@@ -44,7 +44,8 @@ pub(super) struct Gateway {
     /// The live nodes.
     pub(super) primaries: Vec<NodeId>,
     forwarded: BTreeMap<u64, Forwarded>,
-    /// Records that another node may still append, so that a failure here proves nothing.
+    /// Records that another node may still append. If the local attempt fails, their outcome is
+    /// unknown.
     in_doubt: BTreeSet<Transfer>,
     /// Uploads that have begun and await their commit.
     unfinished: BTreeSet<Transfer>,
@@ -66,7 +67,8 @@ impl Gateway {
             Some(_) => self.unfinished.remove(&write.id),
             None => !self.unfinished.insert(write.id),
         };
-        // These bytes crossed the upload's error. They must not start a new upload that lacks the earlier ones.
+        // These bytes were sent before the client saw that the upload had failed. They must not
+        // start a new upload, which would lack the earlier bytes.
         if has_begun && !uploads.contains(Job::Client(write.id.0)) {
             return;
         }
@@ -114,7 +116,8 @@ impl Gateway {
         Edit::from_bytes(edit).ok().filter(is_record).map(Command::from)
     }
 
-    /// Takes the primary's answer. After a failure the record is appended here, which also yields the exact error.
+    /// Handles the primary's answer. After a failure the record is appended here, which also yields
+    /// the exact error.
     pub(super) fn answered(
         &mut self,
         cx: &mut Context,

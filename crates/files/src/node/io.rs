@@ -28,7 +28,8 @@ pub enum Input {
     Master(FromMaster),
     /// The result of [`DiskJob::run`].
     Disk(DiskDone),
-    /// The next bytes of an upload; the first ones start it. Wait for [`Output::More`] before sending others.
+    /// The next bytes of an upload. The first write starts the upload. Wait for [`Output::More`]
+    /// before sending more.
     Write {
         /// The upload.
         id: Transfer,
@@ -37,7 +38,8 @@ pub enum Input {
         /// The bytes. Pieces of 64 KiB or more are not copied.
         bytes: Bytes,
     },
-    /// Ends an upload, or is all of it. The answer is [`Output::Written`].
+    /// Finishes an upload, or performs a whole upload in one step. The answer is
+    /// [`Output::Written`].
     Commit {
         /// The upload.
         id: Transfer,
@@ -71,6 +73,6 @@ pub enum Output {
     Written(Transfer, Result<Outcome, Error>),
     /// The next verified bytes of a download. An error ends it.
     Data(Transfer, Result<Bytes, Error>),
-    /// Something that the operator should find in the log.
+    /// A warning to log for the operator.
     Warning(String),
 }

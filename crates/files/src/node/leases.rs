@@ -7,10 +7,11 @@ use quorate_namespace::ChunkId;
 use super::context::Context;
 use crate::link::Call;
 
-/// The most leases that fit in a heartbeat: 4 TiB of uncommitted uploads.
+/// The maximum number of leases in a heartbeat, enough for 4 TiB of uncommitted uploads.
 const RENEWED_MAX: usize = 65_536;
 
-/// For each chunk, its stream and the number of its users: the stream itself, and each uncommitted extent.
+/// For each chunk, its stream and a reference count. The stream and each uncommitted extent hold
+/// one reference.
 #[derive(Default)]
 pub(super) struct Leases(BTreeMap<ChunkId, (u64, usize)>);
 
@@ -23,7 +24,7 @@ impl Leases {
         self.0.entry(chunk).and_modify(|(_, users)| *users += 1);
     }
 
-    /// The last user seals the chunk.
+    /// Releasing the last reference seals the chunk.
     pub(super) fn release(&mut self, cx: &mut Context, chunk: ChunkId) {
         let Some((_, users)) = self.0.get_mut(&chunk) else { return };
         *users -= 1;

@@ -63,7 +63,8 @@ pub struct DataNode {
 }
 
 impl DataNode {
-    /// A node with this many disks, which may be none. `seed` must differ at each start.
+    /// Creates a node with the given number of disks, which may be zero. `seed` must be different
+    /// at each start.
     pub fn new(node: NodeId, mut config: Config, disks: usize, seed: u64) -> Self {
         config.chunk_bytes = config.chunk_bytes.clamp(1, CHUNK_BYTES_MAX);
         config.piece_bytes = config.piece_bytes.clamp(1, PIECE_BYTES_MAX);

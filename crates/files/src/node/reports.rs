@@ -1,4 +1,4 @@
-//! Sends heartbeats to all masters, and decides which of their orders count.
+//! Sends heartbeats to all masters, and decides which of their orders to follow.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::message::Head;
 
 const CHANGES_MAX: usize = 4096;
 
-/// What one master has yet to acknowledge.
+/// The changes that one master has not acknowledged yet.
 #[derive(Default)]
 struct Session {
     id: u64,
@@ -30,7 +30,8 @@ impl Session {
 
     fn heartbeat(&mut self, common: &Heartbeat, store: &Store) -> Heartbeat {
         let sequence = common.sequence;
-        // For a master that has long been away, a full report is shorter than the list of deletions.
+        // For a master that has been unreachable for a long time, a full report is shorter than the
+        // list of deletions.
         if self.pending.len() > store.replicas.len() + 4 * CHANGES_MAX {
             *self = Self { acknowledged: sequence, ..Self::default() };
         }
@@ -110,7 +111,7 @@ impl Reports {
         }
     }
 
-    /// Takes a master's answer, and returns whether to follow its instructions.
+    /// Handles a master's answer, and returns whether to follow its instructions.
     pub(super) fn accept(&mut self, from: NodeId, orders: &Orders, store: &mut Store) -> bool {
         let is_new =
             |it: &&mut Session| orders.boot == self.boot && orders.sequence > it.acknowledged;

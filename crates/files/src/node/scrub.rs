@@ -8,7 +8,8 @@ use super::store::{Replica, Store};
 use crate::config::{BLOCK_BYTES, PIECE_BYTES_MAX};
 use crate::disk::{Purpose, Work};
 
-/// A disk that is always busy is still scrubbed, after this many ticks for each read.
+/// A scrub read is deferred for at most this many ticks, so that even a constantly busy disk is
+/// scrubbed.
 const DEFERRALS_MAX: u32 = 20;
 
 #[derive(Default)]
@@ -49,7 +50,8 @@ impl Scrub {
         store.replicas.range(self.chunk..).find_map(|(&chunk, replica)| {
             let offset = if chunk == self.chunk { self.offset } else { 0 };
             let length = replica.intact.saturating_sub(offset).min(PIECE_BYTES_MAX);
-            // A short read has reached the end once. Skip later appends, so that the scrub finishes.
+            // An unaligned offset means that the previous read reached the end of the replica. Skip
+            // bytes appended since then, so that the scrub finishes.
             let is_wanted = length > 0 && offset.is_multiple_of(PIECE_BYTES_MAX);
             is_wanted.then_some((Extent { chunk, offset, length }, *replica))
         })

@@ -1,6 +1,7 @@
 //! A chunkserver's disks, and its table of replicas.
 //!
-//! A damaged replica is kept and reported as short. Its other blocks stay readable, because they may be the last ones.
+//! A damaged replica is kept and reported as short. Its other blocks stay readable, because they
+//! may be the only remaining copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -34,7 +35,7 @@ pub(super) struct Replica {
     pub(super) disk: usize,
     pub(super) serial: u64,
     pub(super) size: u32,
-    /// The leading bytes that are not known to be damaged.
+    /// The length of the prefix that has no known damage.
     pub(super) intact: u32,
     pub(super) growing: bool,
 }
@@ -90,7 +91,7 @@ impl Store {
         !self.disks[disk].health.failed && !self.disks[disk].health.full
     }
 
-    /// The disk for a new replica: the least busy, and then the emptiest.
+    /// Chooses the least busy disk for a new replica, and breaks ties by choosing the emptiest.
     pub(super) fn choose_disk(&self) -> Option<usize> {
         let usable = (0..self.disks.len()).filter(|disk| self.is_ready() && self.has_room(*disk));
         usable.min_by_key(|disk| (self.disks[*disk].jobs, self.disks[*disk].health.used))
@@ -120,7 +121,7 @@ impl Store {
         }
     }
 
-    /// A busy replica stays; the leader will ask again.
+    /// A busy replica is not deleted. The leader will repeat the order.
     pub(super) fn delete(&mut self, cx: &mut Context, chunk: ChunkId) {
         let Some(replica) = self.replicas.get(&chunk).copied() else { return };
         if self.locked.insert(chunk) {
@@ -228,7 +229,7 @@ impl Store {
         });
     }
 
-    /// If two disks have the same chunk, the longer file stays.
+    /// If two disks have the same chunk, the longer file is kept.
     fn adopt(&mut self, cx: &mut Context, disk: usize, chunks: &[(ChunkId, u32)]) {
         for &(chunk, size) in chunks {
             let known = self.replicas.get(&chunk).copied();

@@ -36,7 +36,8 @@ impl Chain {
         replicas.min_by_key(|(_, synced)| **synced).map(|(node, _)| *node)
     }
 
-    /// Since when the chain has stood still, or a replica has trailed another.
+    /// The time since which the chain has made no progress, or one replica has lagged behind
+    /// another.
     fn stuck_since(&self) -> Option<Time> {
         let (_, first_synced) = self.sent.front()?;
         Some(first_synced.map_or(self.progressed, |at| at.min(self.progressed)))
@@ -87,7 +88,7 @@ pub(super) struct Stream {
     owners: VecDeque<(Job, usize)>,
     chain: Option<Chain>,
     allocating: bool,
-    /// The failures since the last progress.
+    /// The number of failures since the stream last made progress.
     strikes: u32,
     retry_at: Time,
     /// When the stream last made progress or stopped being idle.
@@ -119,7 +120,7 @@ impl Stream {
         self.waiting.push_back(bytes);
     }
 
-    /// Sends what the window allows, or asks for a chunk.
+    /// Sends as many bytes as the window allows, or requests a new chunk.
     pub(super) fn flush(&mut self, cx: &mut Context) {
         if let Some(chain) = &mut self.chain {
             while let Some(bytes) = next_piece(&mut self.waiting, chain.room(cx)) {
@@ -144,13 +145,14 @@ impl Stream {
         });
     }
 
-    /// Takes a refused allocation, and returns whether to keep trying. Servers may be about to return.
+    /// Handles a refused allocation, and returns whether to retry. Unavailable servers may come
+    /// back soon.
     pub(super) fn tolerates(&mut self, cx: &Context, error: Error) -> bool {
         (self.allocating, self.retry_at) = (false, cx.now + cx.tick());
         error != Error::NoSpace && cx.now.since(self.active) < cx.config.patience / 2
     }
 
-    /// Takes a replica's report, and returns the extents that it completes.
+    /// Handles a replica's report, and returns the extents that it completes.
     pub(super) fn synced(&mut self, now: Time, from: NodeId, length: u32) -> Vec<(Job, Extent)> {
         let durable = self.chain.as_mut().and_then(|chain| chain.hear(now, from, length));
         let Some(mut durable) = durable else { return Vec::new() };
@@ -180,7 +182,7 @@ impl Stream {
         leases.release(cx, route.chunk);
     }
 
-    /// Gives up the chain if it includes a failed server.
+    /// Abandons the chain if it includes a failed server.
     pub(super) fn replace(&mut self, cx: &mut Context, leases: &mut Leases, failed: NodeId) {
         if self.chain.as_ref().is_some_and(|chain| chain.route.rest.contains(&failed)) {
             cx.counters.replaced_chains += 1;

@@ -1,4 +1,5 @@
-//! All streams of a node. A large upload has its own, and small ones share a *lane*, and so its chunks and syncs.
+//! All streams of a node. A large upload has its own stream. Small uploads share a stream, called a
+//! *lane*, and therefore share chunks and syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +15,15 @@ use crate::link::Job;
 
 const LANES_MAX: usize = 64;
 const WATCHED_FILES_MAX: usize = 1024;
-/// A file gets its own lane after this many appends in a row, each within a lease of the last.
+/// A file gets its own lane after this many appends in a row, each within one lease period of the
+/// previous one.
 const HOT_APPENDS: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     Small,
-    /// Appends to the file with this hash. Its bytes stay adjacent, so its extents merge.
+    /// The lane for appends to the file with this hash. The file's bytes stay adjacent, so its
+    /// extents merge.
     File(u32),
     Compaction,
 }
@@ -60,7 +63,7 @@ impl Streams {
         id
     }
 
-    /// Returns whether the file deserves a lane.
+    /// Counts an append, and returns whether the file should get its own lane.
     fn count_append(&mut self, now: Time, file: u32) -> bool {
         if self.appends.len() >= WATCHED_FILES_MAX {
             self.appends.clear();
@@ -121,7 +124,7 @@ impl Streams {
         }
     }
 
-    /// The stream that is still writing a chunk. It will be flushed.
+    /// Returns the stream that is still writing a chunk, and schedules it for a flush.
     fn touch(&mut self, chunk: ChunkId) -> Option<(&mut Stream, &mut Leases)> {
         let id = self.leases.stream(chunk)?;
         let stream = self.all.get_mut(&id).filter(|stream| stream.chunk() == Some(chunk))?;

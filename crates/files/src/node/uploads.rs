@@ -14,7 +14,7 @@ use crate::config::RECORD_BYTES_MAX;
 use crate::error::Error;
 use crate::link::{Call, Job};
 
-/// How often a body is written again after its chunk was sealed too early.
+/// The maximum number of times that a body is rewritten because its chunk was sealed too early.
 const REWRITES_MAX: u32 = 8;
 
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl Upload {
         last.is_none()
     }
 
-    /// The command with its extents. A relocation needs them in one piece.
+    /// The command with its extents. A relocation requires a single contiguous extent.
     fn completed_command(&self) -> Option<Command> {
         let mut command = self.command.clone()?;
         match (&mut command, &self.extents[..]) {
@@ -87,7 +87,7 @@ impl Uploads {
         self.all.contains_key(&job)
     }
 
-    /// Takes the next bytes of an upload. They are the last if they come with a command.
+    /// Accepts the next bytes of an upload. A command marks the end of the upload.
     pub(super) fn write(
         &mut self,
         cx: &mut Context,
@@ -201,7 +201,8 @@ impl Uploads {
         }
     }
 
-    /// A complete body runs its course, because a lane cannot give back its bytes.
+    /// An upload with a complete body is not aborted, because its bytes cannot be removed from a
+    /// lane.
     pub(super) fn abort(&mut self, cx: &mut Context, job: Job) {
         if self.all.get(&job).is_some_and(|upload| upload.command.is_none()) {
             self.forget(cx, job);

@@ -1,4 +1,5 @@
-//! A job, and the questions that the scheduler and the workers ask about it. `rules` changes it.
+//! A job's state, and the queries that the scheduler and the workers run on it. The `rules` module
+//! changes the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +14,12 @@ use crate::task::Assignment;
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) id: JobId,
-    /// Without the splits, which the tasks hold. The definition is dropped when the job ends.
+    /// The specification without its splits, which are stored in the tasks. The definition is
+    /// dropped when the job ends.
     pub(crate) spec: JobSpec,
     pub(crate) state: JobState,
     pub(crate) submitted_ms: i64,
-    /// The time of the last change, after the submission. It never goes back.
+    /// The time of the last change, relative to the submission. It never decreases.
     pub(crate) clock_ms: u64,
     pub(crate) counters: Counters,
     /// The first failed attempts.
@@ -27,7 +29,7 @@ pub(crate) struct Job {
     pub(crate) strikes: BTreeMap<u64, u32>,
     /// The workers that may run attempts or hold map output.
     pub(crate) workers: BTreeSet<WorkerId>,
-    /// Snapshots hold each task as an item of its own.
+    /// Snapshots store each task as a separate item.
     #[serde(skip)]
     pub(super) phases: [Phase; 4],
 }
@@ -37,7 +39,7 @@ impl Job {
         &self.phases[kind as usize]
     }
 
-    /// How long the job has run at a time of day.
+    /// How long the job has run as of `unix_ms`.
     pub(crate) fn elapsed_ms(&self, unix_ms: i64) -> u64 {
         let since = unix_ms.saturating_sub(self.submitted_ms).max(0) as u64;
         if self.state.has_ended() { self.clock_ms } else { self.clock_ms.max(since) }
@@ -86,7 +88,7 @@ impl Job {
         running.map(move |(number, attempt)| (self.name(kind, task, number), attempt.worker))
     }
 
-    /// The tasks that run and have no winner.
+    /// The running tasks that have no winning attempt yet.
     pub(crate) fn undecided(&self, kind: Kind) -> impl Iterator<Item = u32> {
         let running = self.phase(kind).running.iter().copied();
         running.filter(move |task| self.winner(kind, *task).is_none())

@@ -27,7 +27,7 @@ use snapshot::{Reader, Totals, Writer};
 pub struct Jobs {
     totals: Totals,
     active: BTreeMap<JobId, Rc<Job>>,
-    /// In the order in which they ended.
+    /// Finished jobs, in the order in which they ended.
     history: VecDeque<Rc<Job>>,
     writer: Writer,
     reader: Reader,

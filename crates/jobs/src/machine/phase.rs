@@ -1,4 +1,5 @@
-//! A job's tasks of one kind, with indexes that keep scheduling independent of their number.
+//! A job's tasks of one kind, with indexes that make the cost of scheduling independent of the
+//! number of tasks.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ pub(crate) struct Phase {
     pub(crate) tasks: Vec<Task>,
     /// The tasks that need an attempt.
     pub(crate) pending: BTreeSet<u32>,
-    /// The same, as pairs of a node that stores the split and the task.
+    /// The pending tasks as (node, task) pairs, one for each node that stores the task's split.
     local: BTreeSet<(u64, u32)>,
     /// The tasks with a running attempt.
     pub(crate) running: BTreeSet<u32>,
@@ -42,7 +43,7 @@ impl Phase {
         self.index(self.total() - 1);
     }
 
-    /// The only way to change a task.
+    /// Changes a task. All changes must go through this method.
     pub(super) fn update(&mut self, number: u32, change: impl FnOnce(&mut Task)) {
         self.unindex(number);
         change(&mut self.tasks[number as usize]);

@@ -13,7 +13,7 @@ use crate::command::{Ending, Start};
 use crate::ids::{AttemptId, JobId, Kind, WorkerId};
 use crate::limits::add_counters;
 
-/// This many failures of a job keep their stderr, and so does the one that ends it.
+/// Stderr is kept for this many of a job's failures, and for the failure that ends the job.
 const FAILED_MAX: usize = 20;
 
 impl Job {
@@ -130,7 +130,7 @@ impl Job {
         }
     }
 
-    /// Finished reduces stay, because their output is in the file system (MR-4).
+    /// Finished reduces need not run again, because their output is in the file system (MR-4).
     pub(super) fn lose_worker(&mut self, lost: WorkerId) {
         let on_worker = |(id, worker)| (worker == lost).then_some(id);
         let running: Vec<_> = self.running().filter_map(on_worker).collect();
@@ -147,7 +147,8 @@ impl Job {
         }
     }
 
-    /// A loss is not the task's failure. But a task that takes down every worker must not run forever.
+    /// A lost attempt does not count as a task failure. However, a task that crashes every worker
+    /// must not be retried forever.
     fn lose(&mut self, id: AttemptId, state: AttemptState) {
         self.close(id, state);
         if self.wants(id) && self.is_exhausted(id) {

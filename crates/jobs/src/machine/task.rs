@@ -25,7 +25,7 @@ pub(crate) struct Attempt {
     /// Milliseconds after the job's submission.
     pub(crate) started_ms: u64,
     pub(crate) ended_ms: Option<u64>,
-    /// How long the process of a winner ran.
+    /// How long the task process ran, if this attempt won.
     pub(crate) ran_ms: u64,
     pub(crate) failure: Option<Box<TaskFailure>>,
 }
@@ -48,13 +48,13 @@ impl Task {
         !self.has(AttemptState::Won) && !self.has(AttemptState::Running)
     }
 
-    /// How often the task failed on a node, or its output there was lost.
+    /// The number of times that the task failed or lost its output on a node.
     pub(crate) fn setbacks_on(&self, node: u64) -> usize {
         let setbacks = self.with(AttemptState::Failed).chain(self.with(AttemptState::OutputLost));
         setbacks.filter(|(_, attempt)| attempt.worker.node == node).count()
     }
 
-    /// The record that each failed attempt named.
+    /// The record that each failed attempt blamed.
     fn failed_records(&self) -> impl Iterator<Item = Option<u64>> {
         self.with(AttemptState::Failed).map(|(_, attempt)| attempt.failure.as_ref()?.record)
     }

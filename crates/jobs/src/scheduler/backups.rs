@@ -1,5 +1,5 @@
-//! Chooses tasks for backup attempts by their estimated end, not by their progress (the LATE rule). A task that is
-//! slow but nearly done gains nothing from a second start.
+//! Chooses tasks for backup attempts by their estimated finish time, not by their progress (the
+//! LATE rule). A task that is slow but nearly done gains nothing from a second start.
 
 use std::cmp::Reverse;
 
@@ -7,13 +7,13 @@ use crate::heartbeat::{Pace, Workers};
 use crate::ids::Kind;
 use crate::machine::Job;
 
-/// A younger process gives no usable estimate.
+/// A process must run for this long before its finish time can be estimated.
 const AGE_MIN_MS: u64 = 1_000;
 /// A process has stalled if it makes no progress for three times the mean time of a task, within these bounds.
 const STALL_MS: (u64, u64) = (2_000, 6_000);
 /// A straggler takes at least this many times as long as the typical task.
 const SLOWNESS: u64 = 2;
-/// Attempts of one task that run at once.
+/// The maximum number of concurrent attempts of one task.
 const COPIES_MAX: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,8 @@ fn estimate(Pace { progress, ran_ms, stalled_ms }: Pace, stall_ms: u64) -> Optio
     (ran_ms >= AGE_MIN_MS).then_some(Estimate { left_ms, total_ms: ran_ms.saturating_add(left_ms) })
 }
 
-/// The tasks that a new attempt would probably finish sooner, the one that ends last first.
+/// The tasks that a new attempt would probably finish sooner, ordered by estimated finish time,
+/// latest first.
 pub(super) fn stragglers(job: &Job, kind: Kind, workers: &Workers) -> Vec<u32> {
     if !job.policy(kind).backups {
         return Vec::new();
@@ -55,7 +56,8 @@ pub(super) fn stragglers(job: &Job, kind: Kind, workers: &Workers) -> Vec<u32> {
     tasks.into_iter().map(|(_, task)| task).collect()
 }
 
-/// The median time of a task. Each finished task counts with the mean of them all.
+/// The median duration of a task. Each finished task is assumed to have taken the mean duration of
+/// the finished tasks.
 fn median(mut running: Vec<u64>, won: u32, mean_ms: u64) -> u64 {
     let weight = (won as usize).min(running.len() + 1);
     running.extend(std::iter::repeat_n(mean_ms, weight));

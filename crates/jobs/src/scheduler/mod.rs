@@ -15,9 +15,9 @@ use crate::machine::Jobs;
 /// wherever their input is.
 const GATHER: Duration = Duration::from_millis(30);
 
-/// Exists while this node leads and jobs run.
+/// The scheduler, which exists only while this node is the leader and jobs are running.
 pub(crate) struct Scheduler {
-    /// Since when this node has listened for heartbeats without a pause.
+    /// The time since which this node has been listening for heartbeats without interruption.
     since: Time,
     last_run: Time,
 }
@@ -31,7 +31,8 @@ impl Scheduler {
         Some(self.since + GATHER).filter(|end| self.last_run < *end)
     }
 
-    /// Call this at least once per heartbeat. If this node was paused, the workers' silence means nothing.
+    /// Call this at least once per heartbeat. If this node was paused, missing heartbeats do not
+    /// imply that workers have failed.
     pub(crate) fn observe(&mut self, now: Time, workers: &Workers) {
         if now.since(self.last_run) > workers.timeout / 2 {
             self.since = now;

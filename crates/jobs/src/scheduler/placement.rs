@@ -82,7 +82,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Lost map output is not made again if every reduce has its copy.
+    /// Lost map output is not recomputed if every reduce has already fetched it.
     fn next_map(&self, job: &Job) -> Option<Start> {
         let is_needed = job.spec.reduces == 0
             || !job.phase(Kind::Reduce).pending.is_empty()
@@ -113,7 +113,7 @@ impl Plan<'_> {
             })
     }
 
-    /// The hosts that the job does not leave out, those with the most room first.
+    /// The hosts that the job has not excluded, ordered by free capacity, largest first.
     fn usable(&self, job: &Job, kind: Kind) -> Vec<Host> {
         let is_sound =
             |host: &Host| job.strikes.get(&host.worker.node).is_none_or(|it| *it < STRIKES_MAX);
@@ -125,7 +125,8 @@ impl Plan<'_> {
         hosts
     }
 
-    /// A task goes to a node where it is not running, and has had the fewest setbacks.
+    /// A task is placed on a node where it is not already running and where it has had the fewest
+    /// failures and lost outputs.
     fn fit(&self, job: &Job, id: AttemptId, host: &Host, usable: &[Host]) -> Option<Start> {
         let task = job.task(id).filter(|_| job.may_start(id) && !self.chosen.contains(&id))?;
         let setbacks = |host: &Host| {

@@ -17,7 +17,7 @@ pub(super) struct CommandRules {
 #[derive(Clone)]
 struct Rule {
     allows: bool,
-    /// What follows the sign, in lower case.
+    /// The text after the `+` or `-`, in lower case.
     name: String,
     target: Target,
 }

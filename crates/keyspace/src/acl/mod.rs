@@ -17,7 +17,7 @@ use crate::{Args, Command};
 
 pub(crate) const DEFAULT_USER: &str = "default";
 
-/// The result of applying one rule. The error completes the message of ACL SETUSER.
+/// The result of applying one rule. The error text is appended to the error message of ACL SETUSER.
 type Applied<T = ()> = Result<T, &'static str>;
 
 const SYNTAX: &str = "Syntax error";
@@ -25,7 +25,7 @@ const SYNTAX: &str = "Syntax error";
 /// All users by name. The user `default` always exists.
 pub struct Users(BTreeMap<String, User>);
 
-/// What a user lacks permission for.
+/// The command, key or channel that a user is not permitted to use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Denial<'a> {
     /// The command with this name.
@@ -68,7 +68,7 @@ impl Users {
         self.get(name).is_some_and(|user| user.accepts(password))
     }
 
-    /// Whether a new connection is the default user without AUTH.
+    /// Whether a new connection is logged in as the default user without sending AUTH.
     pub fn is_open(&self) -> bool {
         self.0.get(DEFAULT_USER).is_some_and(User::is_open)
     }
@@ -83,7 +83,8 @@ impl Users {
         self.denial(user, command, args).map_or(Ok(()), |denial| Err(denial.message()))
     }
 
-    /// Why the user may not run a command. A deleted user may only authenticate again.
+    /// The reason why the user may not run a command, if any. A deleted user may only authenticate
+    /// again.
     pub fn denial<'a>(&self, user: &str, command: &Command, args: Args<'a>) -> Option<Denial<'a>> {
         match self.0.get(user) {
             _ if command.allows_no_auth() => None,
@@ -159,7 +160,7 @@ impl Wire for Users {
     }
 }
 
-/// Such a name or pattern could not be written as one word of a rule.
+/// A name or pattern that contains a separator cannot be written as a single word in a rule.
 fn has_separator(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0)
 }

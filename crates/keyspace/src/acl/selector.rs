@@ -42,7 +42,8 @@ impl Selector {
         Ok(selector)
     }
 
-    /// The first thing that is not allowed, and how many checks passed before it.
+    /// Returns the first denied command, key or channel, and the number of checks that passed
+    /// before it.
     pub(super) fn denial<'a>(
         &self,
         command: &Command,
@@ -137,7 +138,8 @@ impl Selector {
             "subscribe" | "ssubscribe" | "psubscribe" => args.get(1..)?,
             _ => return None,
         };
-        // A pattern must be allowed literally: `a?` matches the text `a*`, which covers more channels.
+        // A PSUBSCRIBE pattern must equal an allowed pattern. A glob match is not enough: `a?`
+        // matches the text `a*`, but `a*` covers more channels.
         let covers = |glob: &[u8], channel: &[u8]| {
             if command.name == "psubscribe" { glob == channel } else { glob_matches(glob, channel) }
         };

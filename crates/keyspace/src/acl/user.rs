@@ -12,12 +12,12 @@ use crate::{Args, Command};
 pub(crate) struct User {
     enabled: bool,
     accepts_any_password: bool,
-    /// Only shown: RESTORE always checks its payload.
+    /// This flag is only displayed. RESTORE always checks its payload.
     sanitizing: Option<&'static str>,
     /// SHA-256 in hexadecimal.
     pub(crate) passwords: Vec<String>,
     pub(crate) root: Selector,
-    /// Those in parentheses.
+    /// The additional selectors, which rules write in parentheses.
     pub(crate) selectors: Vec<Selector>,
 }
 
@@ -37,7 +37,7 @@ impl User {
 
     pub(super) fn accepts(&self, password: &[u8]) -> bool {
         let given = hash(password);
-        // Compares every byte, so that the time reveals nothing of the stored hash.
+        // Compares every byte, so that timing reveals nothing about the stored hash.
         let matches = |known: &String| {
             known.bytes().zip(given.bytes()).fold(0, |bits, (a, b)| bits | a ^ b) == 0
         };

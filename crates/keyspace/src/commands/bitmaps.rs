@@ -48,7 +48,7 @@ fn bitpos(view: View, args: Args, reply: &mut Reply) -> Result {
         None => (!wanted).then_some(0),
         Some(bytes) => {
             let bits = Span::parse(&args[3..])?.bits(bytes);
-            // Without an explicit end, the string counts as followed by zeros.
+            // Without an explicit end, the string is treated as padded with zeros.
             let padding = (!wanted && args.len() < 5 && !bits.is_empty()).then_some(bits.end);
             find_bit(bytes, bits, wanted).or(padding)
         }
@@ -111,7 +111,7 @@ impl Span {
 
     fn bits(&self, bytes: &[u8]) -> Range<usize> {
         let units = bytes.len() * 8 / self.unit_bits;
-        // As in GETRANGE, an end that lies before the string moves to its start.
+        // As in GETRANGE, an end position before the start of the string is clamped to the start.
         let range = index_range(self.start, self.stop.max(-(units as i64)), units);
         range.start * self.unit_bits..range.end * self.unit_bits
     }

@@ -34,7 +34,7 @@ fn get(view: View, args: Args, reply: &mut Reply) -> Result {
 /// Sets all parameters or none.
 fn set(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let changes = parse_changes(&args[2..])?;
-    // The raw argument, since a password need not be UTF-8.
+    // Use the raw argument, since a password need not be UTF-8.
     if let Some([_, password]) = args[2..].chunks(2).find(|pair| is(pair[0], "requirepass")) {
         context.keyspace.users.require_password(password)?;
     }

@@ -58,7 +58,7 @@ fn list_keys<'a>(view: View, entries: impl Iterator<Item = &'a Entry>, reply: &m
     );
 }
 
-/// Takes the first key from a random position on that has not expired.
+/// Returns the first unexpired key, searching from a random position.
 fn randomkey(view: View, _: Args, reply: &mut Reply) -> Result {
     let database = view.database();
     let start = view.random_below(database.len());
@@ -75,7 +75,8 @@ fn flushall(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     flush(context, 0..DATABASES, args, reply)
 }
 
-/// With SYNC and ASYNC alike, the keys are gone at once and their memory is freed in steps.
+/// With both SYNC and ASYNC, the keys disappear immediately and their memory is freed
+/// incrementally.
 fn flush(context: &mut Context, dbs: Range<usize>, args: Args, reply: &mut Reply) -> Result {
     match args {
         [_] => {}

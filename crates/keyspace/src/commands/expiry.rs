@@ -27,7 +27,7 @@ const MILLISECONDS: i64 = 1;
 const RELATIVE: bool = true;
 const ABSOLUTE: bool = false;
 
-/// How a client writes a deadline.
+/// The format in which a client specifies a deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct TimeFormat {
     unit_ms: i64,
@@ -49,7 +49,7 @@ impl TimeFormat {
         }
     }
 
-    /// For SET and GETEX, which refuse zero and negative times.
+    /// Parses a deadline for SET and GETEX, which refuse zero and negative times.
     pub(super) fn positive_deadline(self, time: &[u8], now_ms: i64, command: &[u8]) -> Result<i64> {
         let time = integer(time)?;
         self.deadline(time, now_ms).filter(|_| time > 0).ok_or_else(|| invalid_time(command))

@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
     write("hdel", -3, hdel).key(1, Delete).flags(FAST),
 ];
 
-/// The value that `key field` names.
+/// Looks up the value for the arguments `key field`.
 fn field_value<'a>(view: View<'a>, args: Args) -> Result<Option<&'a [u8]>> {
     Ok(view.get::<Hash>(args[1])?.and_then(|hash| hash.get(args[2])))
 }

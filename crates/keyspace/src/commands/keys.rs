@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
 const SAME_OBJECT: Error = Error::new("ERR source and destination objects are the same");
 
-/// Also TOUCH: a read that goes through the log records the access.
+/// Also implements TOUCH, because any read that goes through the log records the access.
 fn exists(view: View, args: Args, reply: &mut Reply) -> Result {
     reply.count(args[1..].iter().filter(|key| view.exists(key)).count());
     Ok(())

@@ -35,7 +35,7 @@ fn parse_end(arg: &[u8]) -> Result<End> {
     }
 }
 
-/// Pops into the reply: one item, or an array if there is a count.
+/// Pops items and writes them to the reply: a single item, or an array if a count was given.
 fn pop(
     context: &mut Context,
     key: &[u8],
@@ -63,7 +63,8 @@ fn pop(
     Ok(())
 }
 
-/// Pops from the first key that exists, and names it in the reply. Returns false if there is none.
+/// Pops from the first key that exists, and includes that key in the reply. Returns false if there
+/// is none.
 fn pop_first(
     context: &mut Context,
     keys: Args,
@@ -127,7 +128,8 @@ fn blmpop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Pushes before it pops, so that a destination of the wrong type loses nothing and a rotated list is never empty.
+/// Pushes before popping, so that no item is lost if the destination has the wrong type, and a list
+/// never becomes empty while it is rotated.
 fn lmove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let (from, to) = (parse_end(args[3])?, parse_end(args[4])?);
     let source = context.view().get::<List>(args[1])?;

@@ -1,4 +1,4 @@
-//! Commands that read, grow and edit lists. Those that pop are in `list_pops.rs`.
+//! Commands that read, grow and edit lists. The pop commands are in `list_pops.rs`.
 
 use std::ops::Range;
 

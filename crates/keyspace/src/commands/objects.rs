@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
     control("debug|set-active-expire", 3, set_active_expire).flags(ADMIN | NO_SCRIPT),
 ];
 
-/// Answers with a figure about a key, or with null if the key is missing.
+/// Replies with a statistic about a key, or with null if the key is missing.
 fn measure(
     view: View,
     key: &[u8],
@@ -141,7 +141,7 @@ fn digest_value(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Lets the authors of clients test how they handle any error.
+/// Lets client authors test how their code handles arbitrary errors.
 fn echo_error(_: View, args: Args, _: &mut Reply) -> Result {
     Err(String::from_utf8_lossy(args[2]).into_owned().into())
 }

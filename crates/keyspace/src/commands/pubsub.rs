@@ -45,7 +45,7 @@ fn message(args: Args, sharded: bool) -> Event {
     Event::Message { channel: args[1].to_vec(), payload: args[2].to_vec(), sharded }
 }
 
-/// What a subcommand of PUBSUB asks about.
+/// The kind of subscription that a PUBSUB subcommand queries.
 fn kind_of(subcommand: &[u8]) -> Subscription {
     let is_sharded = Keyword::new(subcommand).as_str().starts_with("shard");
     if is_sharded { Subscription::Shard } else { Subscription::Channel }

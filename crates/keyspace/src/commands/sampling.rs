@@ -7,7 +7,8 @@ use crate::error::{Error, Result};
 use crate::view::View;
 use crate::{Args, Reply};
 
-/// A negative count asks for a reply of any size from a tiny collection, so such replies are limited.
+/// With a negative count, even a tiny collection can produce an arbitrarily large reply, so the
+/// count is limited.
 const REPEATS_MAX: usize = 1 << 20;
 const REPEATED_BYTES_MAX: usize = 64 << 20;
 

@@ -1,7 +1,8 @@
-//! What SCAN, HSCAN, SSCAN and ZSCAN share.
+//! Code shared by SCAN, HSCAN, SSCAN and ZSCAN.
 //!
-//! A scan walks positions downwards, and its cursor is the number of positions left. Items only ever move down, so it
-//! returns every item that exists from its start to its end. A cursor is valid at every replica.
+//! A scan walks positions downwards, and its cursor is the number of positions left. Items only
+//! ever move down, so every item that exists throughout the scan is returned. A cursor is valid at
+//! every replica.
 
 use std::ops::Range;
 
@@ -38,7 +39,7 @@ pub(crate) fn empty(reply: &mut Reply) -> Result {
 }
 
 impl<'a> Scan<'a> {
-    /// Parses the options for a collection, which has no TYPE.
+    /// Parses the options for scanning a collection. These do not include TYPE.
     pub(crate) fn parse(cursor: usize, args: Args<'a>) -> Result<Self> {
         Some(Self::parse_with_type(cursor, args)?)
             .filter(|scan| scan.type_name.is_none())
@@ -59,7 +60,8 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// The positions to visit; their start is the next cursor. A compact collection is returned whole.
+    /// The positions to visit. The start of the range is the next cursor. A compact collection is
+    /// returned whole.
     pub(crate) fn positions(&self, length: usize, is_compact: bool) -> Range<usize> {
         let end = if self.cursor == 0 { length } else { self.cursor.min(length) };
         if is_compact { 0..length } else { end.saturating_sub(self.count)..end }

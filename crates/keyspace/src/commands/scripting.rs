@@ -70,7 +70,8 @@ fn exists(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// No command runs while a script does. The step budget ends a script instead.
+/// A script cannot be killed, because no other command runs at the same time. The step budget stops
+/// runaway scripts instead.
 pub(super) fn kill(_: View, _: Args, _: &mut Reply) -> Result {
     Err("NOTBUSY No scripts in execution right now.".into())
 }

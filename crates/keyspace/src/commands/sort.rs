@@ -21,7 +21,8 @@ use crate::{Args, Reply, lookup};
 
 pub(super) const CATEGORIES: u32 = LIST | SET | SORTED_SET | DANGEROUS;
 
-/// The keys that BY and GET read are not among the arguments. With this, COMMAND reports that there are unknown keys.
+/// The keys that BY and GET read are not among the arguments. This entry makes COMMAND report that
+/// there are unknown keys.
 const PATTERNS: Keys = Keys::Found(|_| 0..0);
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -73,7 +74,7 @@ fn store_position(args: Args) -> Range<usize> {
 struct Query<'a> {
     by: Option<Pattern<'a>>,
     gets: Vec<Pattern<'a>>,
-    /// BY with a pattern that has no `*`.
+    /// Whether the BY pattern has no `*`, which disables sorting.
     keeps_order: bool,
     is_alphabetical: bool,
     is_descending: bool,
@@ -131,7 +132,8 @@ impl<'a> Query<'a> {
             }
             Some(ValueRef::Set(set)) => {
                 members = set.iter().collect();
-                // A set has no order to keep. Scripts and STORE rely on an alphabetical one.
+                // A set has no order to preserve, so sort it alphabetically. Scripts and STORE rely
+                // on that order.
                 if self.keeps_order {
                     members.sort_unstable();
                 }
@@ -210,7 +212,7 @@ enum Pattern<'a> {
     Element,
     /// `prefix*suffix` for a string, `prefix*suffix->field` for a field of a hash.
     Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
-    /// Any other text, which finds nothing.
+    /// Any other text. Looking it up never finds a value.
     Constant,
 }
 

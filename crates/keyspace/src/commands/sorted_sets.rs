@@ -1,4 +1,4 @@
-//! Commands on sorted sets. This file has those that read single members.
+//! Commands on sorted sets. This file contains the commands that read single members.
 
 pub(super) mod add;
 mod algebra;

@@ -64,7 +64,8 @@ fn strlen(view: View, args: Args, reply: &mut Reply) -> Result {
 fn getrange(view: View, args: Args, reply: &mut Reply) -> Result {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
     let bytes = view.string(args[1])?.unwrap_or_default();
-    // Unlike LRANGE, GETRANGE moves an end that lies before the string to its first byte.
+    // Unlike LRANGE, GETRANGE clamps an end position before the start of the string to the first
+    // byte.
     let stop = if start < 0 && start > stop { stop } else { stop.max(-(bytes.len() as i64)) };
     reply.bulk(&bytes[index_range(start, stop, bytes.len())]);
     Ok(())

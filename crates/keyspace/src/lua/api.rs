@@ -80,7 +80,7 @@ pub(super) fn install(library: &Library) -> Result<()> {
     library.define("set_repl", set_repl)?;
     library.define("log", log)?;
     library.define("replicate_commands", |_| Ok(true))?;
-    // What Redis returns outside a debugging session.
+    // These return the same values as in Redis outside a debugging session.
     library.define("breakpoint", |_| Ok(false))?;
     library.define("debug", |_| Ok(()))
 }
@@ -108,7 +108,8 @@ pub(super) fn acl_check_cmd(call: &Call, journal: &mut Journal) -> Result<Value>
         .ok_or_else(|| error_reply("ERR Invalid command passed to redis.acl_check_cmd()"))
 }
 
-/// Passes the call's values to `run` as a command. The inner error is the reply to values that are no command.
+/// Passes the call's values to `run` as a command. The inner error is the reply to send if the
+/// values do not form a command.
 fn with_args<T>(
     call: &Call,
     run: impl FnOnce(Args) -> T,

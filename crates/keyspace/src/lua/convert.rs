@@ -9,7 +9,7 @@ use super::order;
 use super::run::STEPS_PER_VALUE;
 use crate::{Protocol, Reply};
 
-/// Tables that are nested deeper become an error inside the reply.
+/// Tables nested deeper than this are replaced by an error in the reply.
 const DEPTH_MAX: usize = 128;
 
 /// The fields that make a table something other than an array, in order of precedence.
@@ -81,7 +81,7 @@ fn malformed() -> Error {
     Error::runtime("a command's reply cannot be converted")
 }
 
-/// Appends what a script returned.
+/// Appends a script's return value to the reply.
 pub(super) fn to_reply(call: &Call, value: &Value, reply: &mut Reply, depth: usize) -> Result<()> {
     call.run.spend(STEPS_PER_VALUE)?;
     match value {

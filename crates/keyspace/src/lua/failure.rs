@@ -1,4 +1,4 @@
-//! Errors on their way to a script's `pcall` or to the client.
+//! Converts errors for a script's `pcall` or for the client.
 //!
 //! mlua wraps a Rust error in userdata with a traceback. Scripts must see neither, so every catch calls `explain`.
 
@@ -7,16 +7,16 @@ use mlua::{Error, Lua, Result, Value};
 use super::limits::SHARED_BYTES_MAX;
 use super::run::Run;
 
-/// What Lua raises when an allocation fails.
+/// The error message that Lua raises when an allocation fails.
 const NO_MEMORY: &str = "not enough memory";
 
 /// How far up the call stack to look for the script's own code.
 const FRAMES_MAX: usize = 12;
 
-/// Why a script has no result.
+/// The reason why a script failed.
 pub(crate) enum Failure {
     Syntax(String),
-    /// `message` starts with an error code. `position` is like `user_script:3`.
+    /// `message` starts with an error code. `position` has the form `user_script:3`.
     Raised {
         message: String,
         position: Option<String>,
@@ -74,7 +74,8 @@ pub(super) fn locate(lua: &Lua, error: Error) -> Error {
 
 /// Converts a caught error to the value that a script sees in Redis, and records a failed allocation.
 pub(super) fn explain(lua: &Lua, run: &Run, caught: Value) -> Result<Value> {
-    // If a stack cannot double in size, Lua reports an ordinary error. That needs a heap that is about half full.
+    // If a stack cannot double in size, Lua reports an ordinary error. This can happen only once
+    // the heap is about half full.
     if run.is_shared && lua.used_memory() > SHARED_BYTES_MAX / 3 {
         run.out_of_memory.set(true);
     }

@@ -50,7 +50,7 @@ pub(super) struct Interpreter {
 
 /// Compiled chunks of one kind.
 struct Chunks {
-    /// What error messages call them.
+    /// The name of these chunks in error messages.
     name: &'static str,
     by_sha: Table,
 }
@@ -137,7 +137,8 @@ impl Interpreter {
         let compiled = chunk.set_environment(self.environment.clone()).into_function()?;
         chunks.by_sha.raw_set(source.sha, &compiled)?;
         if !self.run.is_shared {
-            // The compiler's garbage must not count: a shared interpreter may have had the chunk already.
+            // Garbage from compilation must not count towards the limit, because a shared
+            // interpreter may already have had the chunk cached.
             collect(&self.lua)?;
         }
         Ok(compiled)
@@ -149,7 +150,8 @@ impl Interpreter {
         Ok(array)
     }
 
-    /// Calls an entry point in a new coroutine, whose stack size and instruction count have no history.
+    /// Calls an entry point in a new coroutine, so that the stack size and instruction count do not
+    /// depend on earlier runs.
     fn enter(&self, entry: &Function, arguments: impl IntoLuaMulti) -> mlua::Result<Value> {
         let (ok, result): (bool, Value) =
             self.lua.create_thread(entry.clone())?.resume(arguments)?;
@@ -179,7 +181,7 @@ fn install_libraries(lua: &Lua, run: &Rc<Run>) -> mlua::Result<()> {
     Ok(())
 }
 
-/// What the sandbox's Lua code needs from Rust. Scripts cannot reach this table.
+/// Installs the Rust functions that the sandbox's Lua code needs. Scripts cannot reach this table.
 fn install_support(library: &Library) -> mlua::Result<()> {
     let Library { lua, table, .. } = library;
     table.raw_set("HOOK_INSTRUCTIONS", HOOK_INSTRUCTIONS)?;

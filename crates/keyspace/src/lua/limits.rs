@@ -1,4 +1,5 @@
-//! The hook that counts instructions, the memory limits, and when the collector runs during a script.
+//! The hook that counts instructions, the memory limits, and the scheduling of garbage collection
+//! during a script.
 //!
 //! The shared interpreter never collects during a script, because its heap differs between replicas. Once a script
 //! has outgrown it, all replicas run that script in a new interpreter. Their heaps are then equal, so the size of the
@@ -17,7 +18,7 @@ pub(super) const HOOK_INSTRUCTIONS: u32 = 1000;
 /// The heap limit of the interpreter that is kept between scripts.
 pub(super) const SHARED_BYTES_MAX: usize = 16 << 20;
 
-/// The heap limit of a new interpreter, and so of a script.
+/// The heap limit of a new interpreter, which is also the memory limit of a script.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 256 << 20;
 
 /// A script with a heap of this size cannot fit into any shared interpreter.
@@ -38,7 +39,7 @@ pub(super) fn enforce(lua: &Lua, run: Rc<Run>) -> Result<()> {
     })
 }
 
-/// Runs a full cycle and leaves the collector stopped.
+/// Runs a full garbage collection cycle and leaves the collector stopped.
 pub(super) fn collect(lua: &Lua) -> Result<()> {
     lua.gc_collect()?;
     lua.gc_stop();

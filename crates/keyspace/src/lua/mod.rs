@@ -75,7 +75,7 @@ pub(crate) struct Job<'a> {
     pub steps_max: i64,
 }
 
-/// What a library passed to `redis.register_function`.
+/// The arguments that a library passed to `redis.register_function`.
 pub(crate) struct Registration {
     pub name: String,
     pub description: Option<Vec<u8>>,
@@ -123,9 +123,9 @@ impl Engine {
 
     /// Does `work` in the shared interpreter. If that runs out of memory, repeats the work in a new one.
     ///
-    /// Where the shared interpreter fails depends on its history, so that failure must have no visible effect. A new
-    /// interpreter fails at the same allocation on every replica, and its limit is so much higher that it always gets
-    /// further than the shared one.
+    /// The point at which the shared interpreter runs out of memory depends on earlier scripts, so
+    /// that failure must have no visible effect. A new interpreter fails at the same allocation on
+    /// every replica. Its limit is much higher, so it always gets further than the shared one.
     fn attempt<T>(
         &mut self,
         mut work: impl FnMut(&Interpreter) -> Result<T, Failure>,

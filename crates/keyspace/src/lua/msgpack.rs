@@ -6,7 +6,7 @@ use super::native::{Call, Library, as_integer, as_number, push_result};
 use super::order;
 use super::run::STEPS_PER_VALUE;
 
-/// Tables that are nested deeper are packed as nil. This also ends cycles.
+/// Tables nested deeper than this are packed as nil, which also breaks cycles.
 const PACK_DEPTH_MAX: usize = 16;
 const UNPACK_DEPTH_MAX: usize = 256;
 
@@ -26,7 +26,8 @@ fn pack(call: &Call) -> Result<Value> {
     call.new_string(&packer.out)
 }
 
-/// Without a limit and an offset, returns all values. Otherwise the next offset, or -1 at the end, comes first.
+/// Without a limit and an offset, returns all values. Otherwise the values are preceded by the next
+/// offset, which is -1 at the end of the input.
 fn unpack(call: &Call, limit: i64, offset: i64) -> Result<MultiValue> {
     let data = call.string(0)?;
     let data = data.as_bytes();

@@ -1,4 +1,5 @@
-//! How a Rust function becomes part of a Lua library: argument checks with Lua's messages, and a charge for each call.
+//! Exposes Rust functions in a Lua library. Argument checks use Lua's error messages, and each call
+//! is charged to the budget.
 //!
 //! A native function never calls back into Lua and never triggers a metamethod.
 
@@ -9,7 +10,7 @@ use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value
 use super::failure::locate;
 use super::run::{Run, STEPS_PER_VALUE};
 
-/// The most values that one call returns, as in stock Lua 5.1.
+/// The maximum number of values that one call returns, as in stock Lua 5.1.
 pub(super) const RESULTS_MAX: usize = 8000;
 
 /// A table that is being filled with native functions.
@@ -111,7 +112,7 @@ pub(super) fn push_result(results: &mut MultiValue, value: Value) -> Result<()> 
     Ok(())
 }
 
-/// Lua 5.1 has one type of number, which mlua splits in two.
+/// Lua 5.1 has a single number type, which mlua represents as either an integer or a float.
 pub(super) fn as_number(value: &Value) -> Option<f64> {
     match *value {
         Value::Integer(integer) => Some(integer as f64),
@@ -120,12 +121,12 @@ pub(super) fn as_number(value: &Value) -> Option<f64> {
     }
 }
 
-/// The number as an integer, if that loses nothing.
+/// The number as an integer, if the conversion is lossless.
 pub(super) fn as_integer(number: f64) -> Option<i64> {
     (number < i64::MAX as f64 && number as i64 as f64 == number).then_some(number as i64)
 }
 
-/// What Lua's `type` returns.
+/// The type name, as Lua's `type` function returns it.
 pub(super) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Integer(_) => "number",

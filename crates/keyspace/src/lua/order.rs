@@ -42,7 +42,8 @@ pub(super) fn keys(call: &Call, table: &Table) -> Result<Table> {
     Ok(keys)
 }
 
-/// Like `keys`, but keeps the order `known` unless the table has a new key. A traversal may delete keys as it goes.
+/// Like `keys`, but reuses the order in `known` unless the table has a new key. A traversal may
+/// delete keys as it goes.
 pub(super) fn refresh(call: &Call, table: &Table, known: &Table) -> Result<Table> {
     let mut complete = true;
     table.for_each(|key: Value, _: Value| {
@@ -66,7 +67,7 @@ pub(super) fn for_each(
     Ok(())
 }
 
-/// What an encoder needs to choose between an array and a map.
+/// The information that an encoder needs to choose between an array and a map.
 pub(super) struct Shape {
     pub entries: usize,
     /// The highest key, if all keys are positive integers.

@@ -236,7 +236,7 @@ fn take_repetition<'a>(text: &mut &'a [u8]) -> Result<Item<'a>> {
     Ok(item)
 }
 
-/// Takes what follows `[`. A `]` in first place is a member.
+/// Parses the character set after a `[`. A leading `]` is a literal member of the set.
 fn take_set<'a>(text: &mut &'a [u8]) -> Result<Class<'a>> {
     let negated = skip(text, b"^");
     let mut length = 0;

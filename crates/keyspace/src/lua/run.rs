@@ -1,4 +1,5 @@
-//! The state of one run of a script, shared by all native functions: the budget, and what a script can configure.
+//! The state of one run of a script, shared by all native functions: the budget, and the settings
+//! that a script can configure.
 //!
 //! The budget is counted in steps. A step is one Lua instruction, or other work that takes about as long.
 

@@ -1,4 +1,5 @@
-//! The functions of `string` that search. `stdlib.lua` builds `gmatch` and the rest of `gsub` on `search`.
+//! The search functions of the `string` library. `stdlib.lua` builds `gmatch` and the rest of
+//! `gsub` on `search`.
 
 use std::ops::Range;
 
@@ -10,7 +11,8 @@ use super::pattern::{Capture, Pattern};
 /// A pattern without these characters matches only itself.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
 
-/// What a search returns besides the captures. The whole text of the match is returned only if there are none.
+/// Selects the values that a search returns besides the captures. The full text of the match is
+/// returned only if the pattern has no captures.
 #[derive(PartialEq)]
 enum Wanted {
     Bounds,
@@ -24,7 +26,8 @@ pub(super) fn install(library: &Library) -> Result<()> {
     library.define("gsub", gsub)
 }
 
-/// Returns the bounds of a match, then what `string.match` returns. There is no match beyond the end of the text.
+/// Returns the bounds of a match, followed by the results of `string.match`. There is no match
+/// beyond the end of the text.
 pub(super) fn search(call: &Call) -> Result<MultiValue> {
     let from = (call.integer(2)? - 1) as usize;
     first_match(call, from, Wanted::Both)
@@ -91,7 +94,7 @@ fn expand(
     Ok(())
 }
 
-/// The offset that the third argument names. A negative one counts from the end.
+/// The offset given by the third argument. A negative one counts from the end.
 fn start(call: &Call) -> Result<usize> {
     let (length, position) = (call.string(0)?.as_bytes().len() as i64, call.integer_or(2, 1)?);
     Ok((if position < 0 { length + position } else { position - 1 }).clamp(0, length) as usize)

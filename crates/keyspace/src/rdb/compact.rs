@@ -22,7 +22,8 @@ impl<'a> Cursor<'a> {
         Some(signed_decimal(self.bits(width)?, 8 * width))
     }
 
-    /// Reads a 16-bit count, then items up to the end marker. The highest count stands for any number.
+    /// Reads a 16-bit count, then items up to the end marker. The maximum count means that the
+    /// number of items is unknown.
     pub(super) fn items(mut self, item: fn(&mut Self) -> Option<Vec<u8>>) -> Option<Items> {
         let (count, mut items) = (self.unsigned(2)?, Vec::new());
         while self.0 != [END] {
@@ -35,7 +36,7 @@ impl<'a> Cursor<'a> {
         Some(self.take(width)?.iter().rfold(0, |bits, &byte| bits << 8 | u64::from(byte)))
     }
 
-    /// One byte, or a marker and four bytes.
+    /// Reads a length, encoded as one byte or as a marker followed by four bytes.
     fn zip_length(&mut self) -> Option<usize> {
         match self.unsigned(1)? {
             255 => None,

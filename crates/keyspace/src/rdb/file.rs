@@ -28,7 +28,7 @@ const END: u8 = 255;
 const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
-/// What an RDB file holds.
+/// A record in an RDB file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
     /// A key with its value.
@@ -60,8 +60,9 @@ pub struct ReadError {
 
 /// Iterates over an RDB file with one value in memory at a time, and ends after the first error.
 ///
-/// The structure of each value is checked before it is returned, but the file's checksum only at the end. The reader
-/// takes no byte beyond that. It makes many small reads, so the source should be buffered.
+/// The structure of each value is checked before it is returned, but the file's checksum only at
+/// the end. The reader never reads past the checksum. It makes many small reads, so the source
+/// should be buffered.
 pub struct Reader<R> {
     source: R,
     parser: Parser,
@@ -75,14 +76,14 @@ struct Parser {
     checksum: Digest<'static, u64, Table<16>>,
     limits: Limits,
     db: usize,
-    /// Of the next key.
+    /// The deadline of the next key.
     deadline_ms: Option<i64>,
     /// The key whose value could not be read.
     failed_key: Option<Vec<u8>>,
 }
 
 impl<R: Read> Reader<R> {
-    /// Starts at the header.
+    /// Creates a reader. The source must be positioned at the file header.
     pub fn new(source: R) -> Self {
         let (checksum, limits) = (CHECKSUM.digest(), Limits::default());
         let parser = Parser {

@@ -58,7 +58,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A score as versions before 8 store it. An invalid one is NaN.
+    /// Reads a score in the text format of RDB versions before 8. An invalid score becomes NaN.
     pub(super) fn text_score(&mut self) -> Result<f64> {
         Ok(match self.byte()? {
             253 => f64::NAN,

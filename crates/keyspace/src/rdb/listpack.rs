@@ -34,7 +34,8 @@ fn read_item(input: &mut Cursor) -> Option<Vec<u8>> {
     input.take(length).map(<[u8]>::to_vec)
 }
 
-/// A trailer holds seven bits in each byte. Beyond one byte, Redis widens it one size earlier than it must.
+/// A trailer holds seven bits in each byte. For trailers of two or more bytes, Redis' thresholds
+/// for adding another byte are one lower than necessary.
 fn trailer_width(size: usize) -> usize {
     1 + [1 << 7, (1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1]
         .iter()

@@ -15,7 +15,7 @@ pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
             (short, high) => {
                 let count = 2 + short + if short == 7 { input.unsigned(1)? } else { 0 };
                 let start = out.len().checked_sub(1 + (high << 8 | input.unsigned(1)?))?;
-                // The source can overlap what is being appended.
+                // The source range can overlap the bytes being appended.
                 (start..start + count).for_each(|at| out.push(out[at]));
             }
         }

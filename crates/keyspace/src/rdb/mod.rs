@@ -38,7 +38,7 @@ static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS)
 /// Why RDB data cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
-    /// The source failed.
+    /// Reading from the source failed.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The data does not start with `REDIS` and a version.
@@ -50,7 +50,7 @@ pub enum Problem {
     /// The data is incomplete.
     #[error("the data ends too early")]
     Truncated,
-    /// The data breaks the format.
+    /// The data violates the format.
     #[error("the data is damaged: {0}")]
     Damaged(&'static str),
     /// The data belongs to the module type with this name.

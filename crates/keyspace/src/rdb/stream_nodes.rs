@@ -22,7 +22,8 @@ const SAME_FIELDS: i64 = 2;
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
-/// Shared field names let a node stand for much more data than it holds. This bounds the factor.
+/// Because entries share field names, a node can expand to much more than its encoded size. This
+/// limits the expansion factor.
 const EXPANSION_MAX: usize = 2 * NODE_ENTRIES;
 
 pub(super) fn write(entries: &Entries, out: &mut Output) {

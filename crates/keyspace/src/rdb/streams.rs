@@ -1,7 +1,7 @@
 //! A stream in RDB: its nodes, its counters, and its consumer groups.
 //!
-//! `STREAM_2` (Redis 7.0) added the counters behind a group's lag. `STREAM_3` (7.2) added each consumer's time of last
-//! activity, which is lost when we write.
+//! `STREAM_2` (Redis 7.0) added the counters used to compute a group's lag. `STREAM_3` (7.2) added
+//! each consumer's time of last activity, which is lost when we write.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,7 @@ fn known(value: i64) -> Option<i64> {
     (value > UNKNOWN).then_some(value)
 }
 
-/// Never negative, so that computing an idle time cannot overflow.
+/// The result is never negative, so that computing an idle time cannot overflow.
 fn read_time(input: &mut Input) -> Result<i64> {
     Ok(input.time_ms()?.max(0))
 }

@@ -2,12 +2,12 @@
 
 use crate::error::Result;
 
-/// What a script or function declares about itself.
+/// The flags that a script or function declares.
 #[derive(Clone, Copy)]
 pub(crate) struct Flags(u8);
 
 impl Flags {
-    /// By bit. Only the first two have an effect here.
+    /// The flag names, indexed by bit position. Only the first two have an effect here.
     const NAMES: [&str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
@@ -85,7 +85,7 @@ fn length(text: &[u8]) -> Option<usize> {
     text.starts_with(b"#!").then(|| memchr::memchr(b'\n', text))?
 }
 
-/// The engine and the options, without quotes. No valid option holds a space.
+/// The engine and the options, without quotes. No valid option contains a space.
 fn parse(text: &[u8]) -> Option<(String, Vec<String>)> {
     let line = String::from_utf8_lossy(&text[..length(text)?]);
     let mut words = line.split_ascii_whitespace().map(|word| word.replace(['"', '\''], ""));

@@ -57,7 +57,8 @@ impl<'a> Invocation<'a> {
         result.map_err(|failure| failed(failure, function.unwrap_or(&script.sha)))
     }
 
-    /// A script that declares flags is refused before it starts. Any other is refused at its first write.
+    /// A script that declares flags is checked before it starts. A script without flags is checked
+    /// at its first write.
     fn admit<'c>(&self, context: &'c mut Context, flags: Option<Flags>) -> Result<Session<'c>> {
         let out_of_memory = context.keyspace.is_out_of_memory();
         match flags.filter(|flags| flags.may_write()) {

@@ -14,7 +14,7 @@ pub(crate) struct Libraries(BTreeMap<String, Arc<Library>>);
 pub(crate) struct Library {
     pub(crate) name: String,
     pub(crate) script: Script,
-    /// By name in lower case.
+    /// The functions, keyed by lower-case name.
     pub(crate) functions: BTreeMap<Vec<u8>, Function>,
 }
 
@@ -33,7 +33,7 @@ impl Libraries {
         self.iter().map(|library| library.functions.len()).sum()
     }
 
-    /// The library that has a function, whose name must be in lower case.
+    /// Finds the library that defines a function. The function name must be in lower case.
     pub(crate) fn owner(&self, function: &[u8]) -> Option<&Arc<Library>> {
         self.iter().find(|library| library.functions.contains_key(function))
     }

@@ -21,7 +21,7 @@ const EVICTABLE_MAX: usize = 10_000;
 #[derive(Default)]
 pub(crate) struct Scripts {
     cache: BTreeMap<String, Arc<Script>>,
-    /// The cached scripts that only EVAL has sent, the oldest first.
+    /// The scripts that were cached only through EVAL, oldest first.
     evictable: VecDeque<String>,
     pub(crate) libraries: Libraries,
     /// Local to this replica.

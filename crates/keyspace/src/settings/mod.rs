@@ -11,10 +11,10 @@ use crate::eviction::{Order, Policy};
 use crate::notify::Notifications;
 pub(crate) use parameters::Parameter;
 
-/// Snapshots write the length of a string in 32 bits, whatever `proto-max-bulk-len` says.
+/// Snapshots write the length of a string in 32 bits, regardless of `proto-max-bulk-len`.
 const STRING_BYTES_MAX: usize = i32::MAX as usize;
 
-/// The longest string, and the sizes up to which collections keep their compact encodings.
+/// The maximum string length, and the sizes up to which collections keep their compact encodings.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) string_bytes: usize,
@@ -36,7 +36,7 @@ impl Default for Limits {
     }
 }
 
-/// What CONFIG SET has set, normalized, by the parameter's name.
+/// The normalized values set by CONFIG SET, keyed by parameter name.
 #[derive(Default)]
 struct Values(BTreeMap<&'static str, String>);
 
@@ -111,7 +111,7 @@ impl Settings {
         self.values.get(name)
     }
 
-    /// Takes values from [`Parameter::normalize`].
+    /// The values must come from [`Parameter::normalize`].
     pub(crate) fn update(&mut self, changes: BTreeMap<&'static str, String>) {
         self.values.0.extend(changes);
         *self =
@@ -125,7 +125,7 @@ impl Keyspace {
         self.settings.get(name).map(str::to_owned)
     }
 
-    /// Grows with each CONFIG SET, so that callers can cache parameters.
+    /// A version number that increases with each CONFIG SET, so that callers can cache parameters.
     pub fn settings_version(&self) -> u64 {
         self.settings.version
     }

@@ -13,7 +13,7 @@ pub(crate) struct Parameter {
 #[derive(Clone, Copy)]
 enum Kind {
     Integer(i64, i64),
-    /// A size of at least this, which can have a unit.
+    /// A size in bytes with an optional unit. The field is the minimum.
     Bytes(i64),
     Choice(&'static [&'static str]),
     Events,
@@ -42,7 +42,7 @@ const fn row(name: &'static str, default: &'static str, kind: Kind) -> Parameter
 }
 
 const PARAMETERS: &[Parameter] = &[
-    // The keyspace acts on these.
+    // Parameters that the keyspace uses.
     row("maxmemory", "0", BYTES),
     row("maxmemory-policy", "noeviction", POLICY),
     row("maxmemory-samples", "5", Kind::Integer(1, 64)),
@@ -62,12 +62,12 @@ const PARAMETERS: &[Parameter] = &[
     row("stream-node-max-bytes", "4096", BYTES),
     row("requirepass", "", Kind::Text),
     row("script-max-steps", "50000000", Kind::Integer(10_000, INT_MAX)),
-    // The connection layer acts on these.
+    // Parameters that the connection layer uses.
     row("slowlog-log-slower-than", "10000", Kind::Integer(-1, i64::MAX)),
     row("slowlog-max-len", "128", COUNT),
     row("timeout", "0", SMALL_COUNT),
     row("maxclients", "10000", Kind::Integer(1, INT_MAX)),
-    // Clients ask for these.
+    // Parameters that exist because clients query them.
     row("databases", "16", Kind::Immutable),
     row("cluster-enabled", "no", Kind::Immutable),
     // These tune parts of Redis that Quorate does not have. Tools set them, so they are stored, without any effect.

@@ -100,7 +100,7 @@ impl Database {
         self.deadlines.len()
     }
 
-    /// The deadline and position of such a key. Slot 0 has the earliest.
+    /// The deadline in a heap slot, and the position of its key. Slot 0 has the earliest deadline.
     pub(crate) fn volatile(&self, slot: usize) -> Option<(i64, usize)> {
         self.deadlines.get(slot).map(|deadline| (deadline.at_ms, deadline.position))
     }
@@ -126,7 +126,7 @@ impl Database {
         self.get(key).is_some_and(|entry| !self.is_expired(entry, now_ms))
     }
 
-    /// Setting the deadlines of a heap in the order of their slots rebuilds the same heap.
+    /// Setting deadlines in slot order reproduces the original heap.
     pub(crate) fn set_deadline(&mut self, position: usize, at_ms: Option<i64>) {
         match (self.at(position).deadline_slot(), at_ms.map(|at_ms| Deadline { at_ms, position })) {
             (None, None) => {}
@@ -197,7 +197,7 @@ impl Garbage {
         self.0.is_empty()
     }
 
-    /// Returns whether more is left.
+    /// Returns whether any garbage remains.
     pub(crate) fn free(&mut self, chunks: usize) -> bool {
         self.0.truncate(self.0.len().saturating_sub(chunks));
         !self.0.is_empty()

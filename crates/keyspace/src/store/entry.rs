@@ -11,9 +11,10 @@ use crate::value::{Value, ValueRef};
 
 /// Longer strings get a buffer of their own.
 const INLINE_BYTES_MAX: usize = 1024;
-/// What Redis calls `embstr`.
+/// The maximum length of a string that Redis reports as `embstr`.
 const EMBEDDED_BYTES_MAX: usize = 44;
-/// The accounted bytes beyond key and value: the entry, its index slot and the allocator's headers.
+/// The overhead counted in addition to the key and value: the entry, its index slot and the
+/// allocator's headers.
 const INLINE_OVERHEAD: usize = 48;
 const SHARED_OVERHEAD: usize = 128;
 const NO_DEADLINE: u32 = u32::MAX;
@@ -22,7 +23,7 @@ const NO_DEADLINE: u32 = u32::MAX;
 pub(crate) struct Entry {
     data: Data,
     pub(crate) usage: Usage,
-    /// Its slot in the database's heap of deadlines.
+    /// The entry's slot in the database's heap of deadlines.
     deadline_slot: u32,
 }
 
@@ -30,7 +31,8 @@ const _: () = assert!(size_of::<Entry>() <= 24);
 
 #[derive(Clone)]
 enum Data {
-    /// One byte for the length of the key, the key, the string. Copying a chunk during a snapshot shares them.
+    /// A one-byte key length, followed by the key and the string. These bytes stay shared when a
+    /// chunk is copied during a snapshot.
     Inline(triomphe::Arc<[u8]>),
     /// Shared with a running snapshot until the first change.
     Shared(Rc<(Box<[u8]>, Value)>),

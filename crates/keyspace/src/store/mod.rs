@@ -1,7 +1,8 @@
 //! How keys are stored.
 //!
-//! Entries stand in a dense sequence, with a hash index beside it. Iteration, SCAN and random picks use positions in
-//! the sequence. They depend only on the history of commands, so each replica can seed its hash function at random.
+//! Entries are stored in a dense sequence with a separate hash index. Iteration, SCAN and random
+//! picks use positions in the sequence. They depend only on the history of commands, so each
+//! replica can seed its hash function at random.
 
 mod chunks;
 mod database;

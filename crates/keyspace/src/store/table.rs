@@ -89,7 +89,8 @@ impl<T: Keyed + Clone> Table<T> {
         self.items.swap_remove(position)
     }
 
-    /// The shard comes from the middle of the hash, because `HashTable` uses both ends.
+    /// The middle bits of the hash select the shard, because `HashTable` uses the high and low
+    /// bits.
     fn locate(&self, key: &[u8]) -> (usize, u64) {
         let hash = self.hasher.hash_one(key);
         ((hash >> 32) as usize & (self.shards.len() - 1), hash)

@@ -10,7 +10,7 @@ use super::packed::Packed;
 use crate::parts::{Frame, Parts};
 use crate::value::Collection;
 
-/// Only a node with a single item can be larger.
+/// The maximum size of a node, unless it holds only one item.
 const NODE_BYTES: usize = 2048;
 const OVERHEAD: usize = 160;
 
@@ -22,7 +22,7 @@ pub(crate) enum End {
 
 #[derive(Clone, Default)]
 pub(crate) struct List {
-    /// None is empty.
+    /// No node is empty.
     nodes: VecDeque<Rc<Packed>>,
     length: usize,
     bytes: usize,
@@ -96,7 +96,8 @@ impl List {
         if end == End::Left { n } else { self.nodes.len() - 1 - n }
     }
 
-    /// The node and the offset in it, found from the nearer end. The end of the list is offset 0 after the last node.
+    /// Finds an item's node and its offset in that node, searching from the nearer end. The end of
+    /// the list is offset 0 after the last node.
     fn locate(&self, index: usize) -> (usize, usize) {
         let (mut node, mut first) =
             if index < self.length / 2 { (0, 0) } else { (self.nodes.len(), self.length) };

@@ -26,7 +26,7 @@ impl Packed {
         Items(&self.bytes)
     }
 
-    /// The strings that were pushed after the sequence had this size.
+    /// Iterates over the strings that were pushed since the sequence was `size` bytes long.
     pub(super) fn iter_at(&self, size: usize) -> Items<'_> {
         Items(&self.bytes[size..])
     }

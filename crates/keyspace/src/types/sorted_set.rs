@@ -116,7 +116,8 @@ impl SortedSet {
         })
     }
 
-    /// The members at these positions of the order that ZSCAN walks. In an indexed set, a new score moves no member.
+    /// The members at these positions in ZSCAN order. In an indexed set, changing a score does not
+    /// affect that order.
     pub(crate) fn scan(&self, positions: Range<usize>) -> impl Iterator<Item = Scored<'_>> {
         match &self.0 {
             Form::Packed { .. } => either(Some(self.range(positions)), None),
@@ -158,7 +159,7 @@ impl SortedSet {
         }
     }
 
-    /// Inserts without changing the form. A packed set must not hold the member yet.
+    /// Inserts without changing the representation. A packed set must not hold the member yet.
     fn place(&mut self, member: &[u8], score: f64) {
         match &mut self.0 {
             Form::Packed { members, scores } => {

@@ -24,7 +24,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// By name.
+    /// The consumer groups, keyed by name.
     pub(crate) fn groups(&self) -> &BTreeMap<Box<[u8]>, Group> {
         &self.groups
     }

@@ -105,7 +105,8 @@ fn reducer(options: &Options<'_>, text: &str) -> Result<Step> {
     }
 }
 
-/// A combiner must keep its keys, so its output is cut where its input was joined.
+/// A combiner must preserve its keys, so its output is split into key and value at the point where
+/// its input was joined.
 fn combiner(options: &Options<'_>, text: &str) -> Result<Step> {
     match (reducer(options, text)?, mapper(options)?) {
         (Step::Command(mut combiner), Step::Command(mapper)) => {
@@ -135,7 +136,8 @@ fn command(options: &Options<'_>, text: &str, phase: &str) -> Result<Step> {
         ignores_exit_code: settings.parse("stream.non.zero.exit.is.failure")? == Some(false),
         ..Command::direct(text)?
     };
-    // Tutorials name a shipped script by its path on the client, which workers do not have.
+    // Tutorials refer to a shipped script by its path on the client, but that path does not exist
+    // on the workers.
     for word in &mut command.words {
         if let Some(file) =
             options.files.iter().find(|file| file.path.strip_prefix(LOCAL) == Some(word))

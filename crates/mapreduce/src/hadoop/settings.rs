@@ -55,7 +55,7 @@ impl Settings {
         self.text(name).unwrap_or("\t").into()
     }
 
-    /// A number or boolean.
+    /// Parses a setting as a number or boolean.
     pub(super) fn parse<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let parse = |text: &str| {
             let value = text.trim().to_ascii_lowercase().parse();

@@ -1,4 +1,4 @@
-//! Cuts a byte stream into lines or encoded records, without copying them.
+//! Splits a byte stream into lines or encoded records, without copying them.
 
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;

@@ -10,7 +10,7 @@ use crate::storage::LOCAL;
 /// A split holds the records whose first byte is in its range.
 #[derive(Clone, Debug)]
 pub(crate) struct Split {
-    /// The file as the user knows it, even if tasks read an uploaded copy.
+    /// The path that the user specified, even if tasks read an uploaded copy.
     pub(crate) path: String,
     pub(crate) range: Range<u64>,
 }

@@ -30,7 +30,7 @@ pub struct Request {
     pub job: Job,
     /// Files, folders and patterns.
     pub inputs: Vec<String>,
-    /// The number of reduces. By default it follows from the input's size.
+    /// The number of reduces. By default it is derived from the input's size.
     pub reduces: Option<u32>,
     /// The size of splits.
     pub splitting: Splitting,

@@ -22,7 +22,7 @@ const KEYS_MAX: usize = 100_000;
 const KEY_BYTES_MAX: usize = 256;
 const WINDOW_BYTES: u64 = 64 << 10;
 
-/// The first key of each partition but the first.
+/// Returns the lower boundary key of every partition except the first.
 pub(super) fn boundaries(
     spec: &JobSpec,
     job: &Job,

@@ -1,4 +1,4 @@
-//! Finds the input files, and cuts them into splits.
+//! Finds the input files, and divides them into splits.
 
 use std::io;
 
@@ -14,7 +14,7 @@ use crate::storage::{Entry, Storage, name};
 /// Half a chunk, which fits into the sort buffer without a spill.
 const SPLIT_BYTES: u64 = 32 << 20;
 
-/// Splits grow when there would be more than this.
+/// The split size is increased if there would otherwise be more splits than this.
 const SPLITS_WANTED_MAX: u64 = 8192;
 
 /// Bounds for the size of splits.
@@ -24,7 +24,7 @@ pub struct Splitting {
     pub bytes_min: Option<u64>,
     /// The upper bound.
     pub bytes_max: Option<u64>,
-    /// Asks for about this many maps at least.
+    /// A hint for the minimum number of maps.
     pub maps: Option<u64>,
 }
 
@@ -40,7 +40,8 @@ impl Splitting {
     }
 }
 
-/// The files that the inputs name. Names that start with `_` or `.` are left out, unless they are given in full.
+/// Lists the input files. Names that start with `_` or `.` are skipped, unless they are specified
+/// explicitly.
 pub(super) fn files(storage: &dyn Storage, inputs: &[String]) -> Result<Vec<Entry>> {
     let is_visible = |entry: &Entry| !name(&entry.path).starts_with(['_', '.']);
     let mut files = Vec::new();
@@ -109,7 +110,7 @@ fn starts(job: &Job, storage: &dyn Storage, file: &Entry, bytes: u64) -> Result<
     if let Format::NLines(lines) = job.format {
         return line_starts(storage, file, lines).doing("read", &file.path);
     }
-    // The last split may be a tenth larger, which avoids a tiny one.
+    // The last split may be up to 10% larger, to avoid a tiny final split.
     let count = file.length.saturating_sub(bytes / 10).div_ceil(bytes).max(1);
     check_count(count)?;
     Ok((0..count).map(|at| at * bytes).collect())
@@ -131,7 +132,7 @@ fn line_starts(storage: &dyn Storage, file: &Entry, lines: u64) -> io::Result<Ve
     Ok(starts)
 }
 
-/// Gives each split the nodes that store its middle.
+/// Assigns to each split the nodes that store its midpoint.
 fn locate(job: &Job, storage: &dyn Storage, path: &str, bounds: &[u64]) -> Result<Vec<api::Split>> {
     let chunks = storage.chunks(&stored_at(job, path)).doing("locate", path)?;
     let split = |pair: &[u64]| {

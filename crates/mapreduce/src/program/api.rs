@@ -24,7 +24,7 @@ pub trait MapReduce: Sized {
     /// Reduces see keys in this type's order. Use tuples and [`Reverse`](std::cmp::Reverse) for other orders.
     type Key: Decode;
 
-    /// What a map says about a key.
+    /// The type of the values that a map emits.
     type Value: Decode;
 
     /// Merges two values of a key in the mapper's memory. It must be associative and commutative.
@@ -48,11 +48,11 @@ type Combine<V> = fn(&mut V, V);
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Record<'a> {
-    /// The URI of its file.
+    /// The URI of the file that contains the record.
     pub file: &'a str,
     /// With `--keyed`, the bytes before the first TAB. Otherwise empty.
     pub key: &'a [u8],
-    /// The rest, without the line end.
+    /// The rest of the record, without the line terminator.
     pub value: &'a [u8],
 }
 
@@ -133,7 +133,7 @@ impl<'a> Output<'a> {
         self.flush_if_full()
     }
 
-    /// Writes any bytes, and a line end.
+    /// Writes arbitrary bytes, followed by a newline.
     pub fn line(&mut self, bytes: impl AsRef<[u8]>) -> Outcome {
         self.send(bytes.as_ref(), &())
     }
@@ -150,7 +150,7 @@ impl<'a> Output<'a> {
         self.reported = Instant::now();
         for ((group, name), amount) in std::mem::take(&mut self.counters) {
             let [group, name] = [group, name].map(|text| text.replace(',', ";"));
-            // The task reads stderr until the attempt has failed.
+            // Ignore write errors: the task stops reading stderr only after the attempt has failed.
             let _ = writeln!(io::stderr(), "reporter:counter:{group},{name},{amount}");
         }
     }

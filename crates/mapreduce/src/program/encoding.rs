@@ -1,4 +1,4 @@
-//! Encodes typed keys and values so that their bytes sort as they do.
+//! An order-preserving byte encoding for typed keys and values.
 
 use std::cmp::Reverse;
 
@@ -6,13 +6,15 @@ use crate::fields::{encode_text, invert};
 
 /// A key or value that can be written. To support your own type, convert it to a tuple and encode that.
 pub trait Encode {
-    /// Appends bytes that sort as the value does. Unless `is_last`, they must also show where they end.
+    /// Appends bytes that sort in the same order as the value. Unless `is_last` is set, the
+    /// encoding must also be self-delimiting.
     fn encode(&self, out: &mut Vec<u8>, is_last: bool);
 }
 
 /// A key or value that can be read.
 pub trait Decode: Encode + Sized {
-    /// Takes what [`Encode::encode`] wrote from the start of `bytes`.
+    /// Decodes a value written by [`Encode::encode`] from the start of `bytes`, and advances past
+    /// it.
     fn decode(bytes: &mut &[u8], is_last: bool) -> Option<Self>;
 }
 

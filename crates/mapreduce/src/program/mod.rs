@@ -1,4 +1,5 @@
-//! Jobs written in Rust. The same program submits the job and, started by a task, maps or reduces.
+//! Jobs written in Rust. The same program submits the job and, when a task starts it, runs the map
+//! or reduce function.
 
 mod api;
 mod encoding;
@@ -18,8 +19,9 @@ use crate::steps::{GREETING, INPUT_FILE, Role};
 
 /// The `main` function of a job.
 ///
-/// Started by a user, it passes its arguments to `quorate mr run`, which it finds in the variable `QUORATE` or else in
-/// `PATH`. Started by a task, it runs `job`. Whatever the job prints goes to the attempt's log.
+/// When a user starts the program, this passes the arguments to `quorate mr run`. It finds that
+/// executable through the variable `QUORATE`, or else in `PATH`. When a task starts the program,
+/// this runs `job`. Anything that the job prints goes to the attempt's log.
 pub fn main(job: impl MapReduce) -> ExitCode {
     let outcome = match env::var(Role::VARIABLE) {
         Ok(role) => work(job, &role),

@@ -40,7 +40,8 @@ pub(super) fn reduce(
 
 struct Groups<'a> {
     input: Scanner<'a>,
-    /// An error waits here until the job returns, because its iterator cannot fail.
+    /// A read error is stored here until the job's function returns, because the iterator over
+    /// values cannot report errors.
     next: io::Result<Option<Span>>,
     key: Vec<u8>,
 }

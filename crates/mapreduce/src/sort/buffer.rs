@@ -7,7 +7,8 @@ use super::prefix::Prefix;
 use crate::error::Result;
 use crate::record::{self, Source, Span};
 
-/// Fewer ties than this, or ties past this depth, are sorted by comparing keys.
+/// Ties are sorted by comparing full keys if the group is smaller than this, or if the depth limit
+/// is exceeded.
 const TIES_MIN: usize = 8;
 const DEPTH_MAX: usize = 20 * Prefix::BYTES;
 
@@ -37,7 +38,7 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
-    /// The largest size for which offsets fit into an entry.
+    /// The largest buffer size for which offsets fit into an entry.
     pub(super) const BYTES_MAX: u64 = 2 << 30;
 
     pub(super) fn new(partitions: usize) -> Self {
@@ -70,7 +71,8 @@ impl Buffer {
     pub(super) fn clear(&mut self) {
         self.records.clear();
         for entries in &mut self.partitions {
-            // With sorted input, each partition in turn would otherwise keep room for a full buffer.
+            // With sorted input, every partition would otherwise end up retaining enough capacity
+            // for a full buffer.
             entries.shrink_to_fit();
             entries.clear();
         }
@@ -78,7 +80,8 @@ impl Buffer {
     }
 }
 
-/// Sorts entries whose keys agree in `depth` bytes, and whose prefixes start there.
+/// Sorts entries with keys that share their first `depth` bytes. The entries' prefixes must start
+/// at that offset.
 fn sort(entries: &mut [Entry], records: &[u8], depth: usize) {
     entries.sort_by_key(|entry| entry.prefix);
     let depth = depth + Prefix::BYTES;

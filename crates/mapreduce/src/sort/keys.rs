@@ -1,4 +1,5 @@
-//! Chooses a record's partition, and stores it so that byte order is the job's order.
+//! Chooses a record's partition, and encodes the record so that bytewise order matches the job's
+//! sort order.
 //!
 //! With a custom order, the stored key is the encoded fields followed by the key. The stored value ends with the length
 //! of those fields.

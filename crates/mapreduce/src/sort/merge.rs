@@ -1,4 +1,4 @@
-//! Merges sorted runs with a tree of losers. Equal keys keep the order of their runs.
+//! Merges sorted runs with a loser tree. Equal keys keep the order of their runs.
 
 use std::hint::select_unpredictable;
 
@@ -11,7 +11,8 @@ use crate::record::Source;
 /// How many runs are merged at once. Each takes a file descriptor and one block of memory.
 const RUNS_MAX: usize = 128;
 
-/// Merges as few neighbouring runs as necessary to leave a number that one [`Merge`] can take.
+/// Merges as few neighbouring runs as possible, until a single [`Merge`] can handle the remaining
+/// runs.
 pub(crate) fn narrow(context: &Context<'_>, mut runs: Vec<Run>) -> Result<Vec<Run>> {
     runs.retain(|run| run.length() > 0);
     let mut start = 0;

@@ -2,7 +2,8 @@
 
 use crate::record::first_word;
 
-/// The first seven bytes, then the key's length up to 8. Prefixes sort as their keys do.
+/// The first seven bytes, then the key's length, capped at 8. Prefixes sort in the same order as
+/// their keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Prefix(u64);
 

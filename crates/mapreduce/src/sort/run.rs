@@ -28,7 +28,8 @@ const SNAPPY: u8 = 2;
 /// Leaves room for the encoded fields of a custom order.
 const BLOCK_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
 
-/// After a block that does not shrink by an eighth, this many are stored without trying.
+/// If compression shrinks a block by less than an eighth, it is skipped for this many subsequent
+/// blocks.
 const BLOCKS_UNTRIED: u32 = 31;
 
 /// A file with runs. A spill is deleted when its last run is dropped.
@@ -40,7 +41,7 @@ struct RunFile {
 impl Drop for RunFile {
     fn drop(&mut self) {
         if self.is_spill {
-            // If this fails, the file goes with the working folder.
+            // If this fails, the file is deleted later with the working folder.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -50,7 +51,7 @@ impl Drop for RunFile {
 pub(crate) struct Run {
     file: Arc<RunFile>,
     range: Range<u64>,
-    /// The map that wrote it, unless this attempt did.
+    /// The map attempt that wrote the run, or `None` if this attempt wrote it.
     origin: Option<AttemptId>,
 }
 
@@ -82,7 +83,7 @@ pub(super) struct RunWriter<'a> {
 }
 
 impl<'a> RunWriter<'a> {
-    /// Writes to `path`, or else to a spill.
+    /// Writes to `path`, or to a spill file if no path is given.
     pub(super) fn create(context: &'a Context<'a>, path: Option<&Path>) -> Result<Self> {
         let name = RunFile {
             path: path.map_or_else(|| context.spill_path(), Path::to_owned),
@@ -134,7 +135,7 @@ impl<'a> RunWriter<'a> {
         Ok(())
     }
 
-    /// Returns the compressed length if compression pays.
+    /// Returns the compressed length if compression saves enough space.
     fn compress(&mut self) -> Option<usize> {
         if self.untried > 0 {
             self.untried -= 1;

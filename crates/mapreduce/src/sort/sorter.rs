@@ -15,7 +15,7 @@ use crate::job::Step;
 use crate::record::{Sink, Source};
 use crate::steps::{self, Role};
 
-/// From this many spills on, the combiner also runs over their merge, as in Hadoop.
+/// With at least this many spills, the combiner also runs on the merged output, as in Hadoop.
 const SPILLS_TO_COMBINE: usize = 3;
 
 pub(crate) struct MapOutput<'a> {

@@ -18,7 +18,8 @@ enum Aggregate {
     FloatSum(f64),
     Max(i64),
     Min(i64),
-    /// Keeps a value that compares in this way to the one so far.
+    /// The minimum or maximum string so far. A new value replaces it if comparing them gives this
+    /// ordering.
     Text(Ordering, Option<Vec<u8>>),
     Distinct(HashSet<Vec<u8>>),
 }

@@ -59,7 +59,7 @@ impl Pattern {
     }
 }
 
-/// Passes on the records that match. A record without a key becomes one.
+/// Emits the matching records. If the input has no keys, each record is emitted as a key.
 pub(super) fn lines(
     job: &Job,
     pattern: Option<&Pattern>,

@@ -1,4 +1,5 @@
-//! What goes through the pipes: lines for a streaming command, and length-prefixed records for a Rust program.
+//! The data formats of the pipes: lines for a streaming command, and length-prefixed records for a
+//! Rust program.
 
 use std::io::ErrorKind;
 

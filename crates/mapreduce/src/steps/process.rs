@@ -31,7 +31,7 @@ pub(super) struct Process<'a> {
 }
 
 impl Process<'_> {
-    /// Runs the process to its end. `read` must consume its stdout.
+    /// Runs the process to completion. `read` must consume its stdout.
     pub(super) fn run(
         &self,
         input: &mut dyn Source,

@@ -1,4 +1,4 @@
-//! The built-in reducers. Numbers are decimal text, so these also work behind a streaming mapper.
+//! The built-in reducers. Numbers are decimal text, so these also work after a streaming mapper.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

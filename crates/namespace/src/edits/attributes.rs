@@ -1,4 +1,4 @@
-//! Changes of owners, permissions, times, replication and quotas.
+//! Changes to owners, permissions, times, replication and quotas.
 
 use crate::access::WRITE;
 use crate::acl::AclChange;

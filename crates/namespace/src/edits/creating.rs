@@ -93,7 +93,8 @@ impl Namespace {
         self.add_new(edit, trail, mode, Kind::empty_directory())
     }
 
-    /// Missing parents pass on the group and the default ACL unchanged, so the deepest existing one decides.
+    /// The new inode inherits its group and default ACL from the deepest existing ancestor, because
+    /// newly created parents would pass both on unchanged.
     fn add_new(&mut self, edit: &Edit, trail: Trail<'_>, mode: Mode, kind: Kind) -> Outcome {
         let parent = trail.parent()?.0;
         let inode = self.new_inode(edit, parent, mode, kind);

@@ -1,4 +1,5 @@
-//! Changes of a file's content: append, record append (GFS paper, 3.3), concatenation and truncation.
+//! Changes to a file's content: append, record append (GFS paper, 3.3), concatenation and
+//! truncation.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::schema;
 use crate::state::Namespace;
 use crate::trail::Trail;
 
-/// The names in the paths of a concatenation's sources, in total. This bounds its pause.
+/// The maximum total number of path components in the sources of a concatenation. This bounds how
+/// long it blocks the state machine.
 const SOURCE_NAMES_MAX: usize = 50_000;
 
 impl Trail<'_> {

@@ -15,7 +15,8 @@ use crate::versions::CURRENT;
 /// A recursive deletion checks the permissions of at most this many entries. Superusers need no check.
 const CHECKED_ENTRIES_MAX: u64 = 100_000;
 
-/// A listing of the trash returns the newest of the first `SEARCHED_MAX` entries in path order.
+/// A trash listing examines the first `SEARCHED_MAX` entries in path order, and returns at most
+/// this many of the newest.
 const LISTED_MAX: usize = 10_000;
 const SEARCHED_MAX: usize = 200_000;
 
@@ -95,7 +96,7 @@ impl Namespace {
         trail.check_entry(&edit.caller)?;
         trail.check_quota(entry.inode.usage(), &[])?;
         self.take_from_trash(entry.id);
-        // The old parents may have been private, so their replacements are.
+        // The original parent directories may have been private, so recreate them as private.
         self.attach(edit, trail, entry.inode, 0o700.into())
     }
 

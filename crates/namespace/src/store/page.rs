@@ -87,7 +87,7 @@ impl Page {
         self.start(index)..self.start(index + 1)
     }
 
-    /// Moves the following rows so that this row has `bytes` bytes, and returns those.
+    /// Moves the following rows so that this row has `bytes` bytes, and returns the row's bytes.
     fn resize(&mut self, index: usize, bytes: usize) -> &mut [u8] {
         let (old, total) = (self.span(index), self.bytes.len());
         if old.len() != bytes {

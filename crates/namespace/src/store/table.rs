@@ -8,7 +8,7 @@ use super::page::{Page, Row};
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Table {
-    /// The pages by the lower bound of their keys. No page is empty.
+    /// The pages, keyed by the lower bound of their keys. No page is empty.
     pages: BTreeMap<Box<[u8]>, Arc<Page>>,
     pub(super) totals: Totals,
 }

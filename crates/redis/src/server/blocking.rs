@@ -1,8 +1,8 @@
 //! `BLPOP` and the other blocking commands.
 //!
-//! Blocked clients are not replicated, so a dead node's clients take no elements with them. When a key gets data, each
-//! node proposes the commands of its own waiters again, oldest first. It does so in waves, so that one element does
-//! not wake thousands of clients.
+//! Blocked clients are not replicated, so no elements are lost to the clients of a dead node. When
+//! a key gets data, each node proposes the commands of its own waiters again, oldest first. It does
+//! so in waves, so that one element does not wake thousands of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,15 +18,15 @@ use crate::Store;
 use crate::store::Ending;
 
 const WAVE_CLIENTS: usize = 8;
-/// Longer timeouts count as none.
+/// Longer timeouts are treated as infinite.
 const TIMEOUT_MAX_MS: u64 = 1 << 40;
 
 /// A database and a key in it.
 type Key = (usize, Vec<u8>);
-/// Orders waiters by arrival, from 1.
+/// Numbers waiters in order of arrival, starting at 1.
 type Ticket = u64;
 
-/// The waiters of a key from this ticket on must try again.
+/// A round of retries for the waiters of one key, starting at a given ticket.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Wave {
     key: Key,
@@ -89,7 +89,8 @@ impl Waiters {
         }
     }
 
-    /// An attempt found nothing. The first one tells what to wait for.
+    /// Parks a waiter after an attempt found no data. The first attempt determines the keys to wait
+    /// for.
     fn park(&mut self, now: Time, connection: &Connection, block: Option<Box<Block>>) {
         let id = connection.id;
         let Some(waiter) = self.all.get_mut(&id) else { return };
@@ -108,7 +109,8 @@ impl Waiters {
         self.deadlines.extend(waiter.deadline.map(|at| (at, id)));
     }
 
-    /// The waiters of a wave, and the next wave if more remain. A stream entry is for all readers, so they do not count.
+    /// Returns the waiters to wake, and the next wave if more remain. Stream readers do not count
+    /// towards the wave's size, because they can all read the same entry.
     fn split(&self, wave: &Wave) -> (Vec<ConnectionId>, Option<Box<Wave>>) {
         let (mut woken, mut consumers) = (Vec::new(), 0);
         for (ticket, id) in
@@ -200,7 +202,8 @@ impl Turn<'_> {
     pub(super) fn finish_attempt(&mut self, reply: &[u8], ending: Ending) {
         let Server { waiters, statistics, now, .. } = self.server;
         let Some(waiter) = waiters.all.get(&self.connection.id) else { return };
-        // A key of another type does not end a wait, unless it is a destination or has replaced a consumer group.
+        // A key of the wrong type does not unblock the client, unless it is the destination of a
+        // move or has replaced the stream that XREADGROUP reads.
         let is_other_type = !waiter.keys.is_empty()
             && reply.starts_with(b"-WRONGTYPE")
             && !matches!(waiter.command.name, "blmove" | "brpoplpush" | "xreadgroup");

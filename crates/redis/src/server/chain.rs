@@ -1,4 +1,5 @@
-//! The server's place in the chain: its own session, and the head's duty to expire keys and close sessions.
+//! The server's role in the chain. Each node maintains its own session, and the head also expires
+//! keys and closes sessions.
 
 use std::time::Duration;
 
@@ -8,9 +9,10 @@ use super::{Outputs, Port, Server};
 use crate::Store;
 use crate::entry::{Entry, SessionId};
 
-/// An unanswered proposal of this file is repeated after this long.
+/// The retry interval for this module's unanswered proposals.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
-/// The shortest time between two expiry entries. Each makes all reads ask the tail while it is in flight.
+/// The shortest time between two expiry entries. While one is in flight, every read must query the
+/// tail.
 const EXPIRE_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -18,7 +20,7 @@ pub(super) struct Chain {
     /// The source of the seeds that this node gives to entries as the head.
     pub(super) seed: u64,
     pub(super) head: Option<NodeId>,
-    /// The head that Sentinel's subscribers were last told of.
+    /// The head that was last announced to Sentinel subscribers.
     pub(super) announced_head: Option<NodeId>,
     /// The serving replicas, by id.
     pub(super) serving: Vec<NodeId>,
@@ -37,7 +39,7 @@ impl Chain {
         self.opening.map(|(_, at)| at).into_iter().chain(self.expire_at).min()
     }
 
-    /// The last expiry entry was applied.
+    /// Allows another expiry entry, once the previous one has been applied.
     pub(super) fn allow_expiry(&mut self, now: Time) {
         self.expire_not_before = now + EXPIRE_EVERY;
     }
@@ -81,7 +83,8 @@ impl Server {
         }
     }
 
-    /// This node misses entries, so it cannot tell what became of its clients' writes, watches and subscriptions.
+    /// Ends the session when this node misses entries, because it then cannot know the state of its
+    /// clients' writes, watches and subscriptions.
     pub(super) fn end_session(&mut self) {
         self.close_where(|it| it.peer.port == Port::Data && it.depends_on_session());
         self.pipeline.restart(None);
@@ -89,7 +92,7 @@ impl Server {
         self.chain.opening = self.is_serving().then_some((next, self.now));
     }
 
-    /// Notices that this node's session has opened or ended.
+    /// Checks whether this node's session has opened or ended.
     pub(super) fn check_session(&mut self, store: &Store) {
         let Some(newest) = store.sessions().get(&self.config.node) else { return };
         let has_opened = self.chain.opening.take_if(|(id, _)| *id == newest.id).is_some();
@@ -113,7 +116,7 @@ impl Server {
         self.chain.expire_at = next_ms.map(|at_ms| {
             let delay_ms = at_ms.saturating_sub(self.unix_ms(self.now)).clamp(0, HORIZON_MS) + 1;
             let at = self.now + Duration::from_millis(delay_ms.cast_unsigned());
-            // An overdue key must not be put off again by every entry that is applied.
+            // Applying more entries must not keep postponing the expiry of an overdue key.
             let at = self.chain.expire_at.filter(|_| delay_ms == 1).map_or(at, |old| old.min(at));
             at.max(self.chain.expire_not_before)
         });

@@ -9,7 +9,7 @@ use super::turn::Turn;
 
 const LABEL_BYTES_MAX: usize = 1 << 10;
 
-/// A name that fits into a field of `CLIENT LIST`.
+/// Validates a name for use as a field of `CLIENT LIST`.
 pub(super) fn label(what: &str, text: &[u8]) -> Result<String, String> {
     if text.len() > LABEL_BYTES_MAX {
         return Err(format!("ERR {what} cannot be longer than {LABEL_BYTES_MAX} bytes."));
@@ -87,7 +87,7 @@ impl Turn<'_> {
                 }
                 reply.ok();
             }
-            // Clients are never evicted for their memory.
+            // Clients are never evicted because of their memory usage.
             ("no-evict", [value]) if is(value, "on") || is(value, "off") => reply.ok(),
             ("no-evict", _) => return Err(SYNTAX.into()),
             ("getredir", _) => reply.integer(-1),
@@ -115,7 +115,8 @@ impl Turn<'_> {
         self.connection.reply.verbatim(&text);
     }
 
-    /// Clients parse every field that Redis prints. Those that describe its internals are 0.
+    /// Clients parse every field that Redis prints. Fields that describe Redis internals are
+    /// reported as 0.
     fn describe(&self, connection: &Connection) -> String {
         let Connection { id: ConnectionId(id), peer, db, user, transaction, .. } = connection;
         let Labels { name, library, library_version, last_command } = &connection.labels;

@@ -28,15 +28,15 @@ pub(super) fn borrow(args: &OwnedArgs) -> Vec<&[u8]> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wait {
     Nothing,
-    /// A read barrier.
+    /// Waits for a read barrier.
     Barrier,
-    /// The results of its operations in flight.
+    /// Waits for the results of in-flight operations.
     Results,
-    /// A pipeline that accepts writes.
+    /// Waits until the pipeline accepts writes.
     Pipeline,
-    /// The end of its blocking command.
+    /// Waits for a blocking command to finish.
     Blocked,
-    /// The client, which must read its replies.
+    /// Waits for the client to read its replies.
     Writable,
 }
 
@@ -48,7 +48,7 @@ pub(super) enum Access {
     Authenticated,
 }
 
-/// What `CLIENT` commands set and show.
+/// The connection attributes that `CLIENT` commands set and show.
 #[derive(Default)]
 pub(super) struct Labels {
     pub(super) name: String,
@@ -66,7 +66,8 @@ pub(super) struct Connection {
     pub(super) wait: Wait,
     /// Operations that await their results.
     pub(super) in_flight: usize,
-    /// Those of them that were answered in advance. Nothing is sent until they have committed.
+    /// The number of in-flight operations with replies written in advance. Nothing is sent until
+    /// they have committed.
     pub(super) unconfirmed: usize,
     /// Reads up to this stream offset have passed a barrier.
     pub(super) fresh_until: u64,
@@ -77,7 +78,7 @@ pub(super) struct Connection {
     pub(super) writes_refused_until: u64,
     /// Until this batch is applied, reads go through the log. See `results`.
     pub(super) reads_after_batch: Option<u64>,
-    /// Bytes sent since the driver last confirmed that the client reads.
+    /// Bytes sent since the driver last confirmed that the client is reading.
     pub(super) sent_bytes: usize,
     pub(super) access: Access,
     pub(super) user: String,
@@ -89,7 +90,7 @@ pub(super) struct Connection {
     pub(super) subscriptions: [BTreeSet<Vec<u8>>; 3],
     pub(super) labels: Labels,
     pub(super) opened_at: Time,
-    /// When it last started or finished a command.
+    /// When the connection last started or finished a command.
     pub(super) active_at: Time,
     pub(super) is_runnable: bool,
     pub(super) is_throttled: bool,
@@ -144,12 +145,13 @@ impl Connection {
         !waits && now.since(self.active_at) > duration
     }
 
-    /// Whether it would miss a result, a message or a change if the node's session ended.
+    /// Whether the connection would miss a result, a message or a change if the node's session
+    /// ended.
     pub(super) fn depends_on_session(&self) -> bool {
         self.in_flight > 0 || self.is_watching || self.is_listening()
     }
 
-    /// Whether it waits for what other clients do.
+    /// Whether the connection is waiting for an action by another client.
     pub(super) fn is_listening(&self) -> bool {
         self.is_subscribed() || self.wait == Wait::Blocked
     }
@@ -174,7 +176,7 @@ impl Connection {
         self.is_closing = true;
     }
 
-    /// Sends an error and closes.
+    /// Sends an error and closes the connection.
     pub(super) fn fail(&mut self, error: &str) {
         self.reply.error(error);
         self.close();

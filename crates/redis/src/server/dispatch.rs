@@ -1,4 +1,4 @@
-//! Checks a command, and sends it where it runs: the log, the local state, or the connection.
+//! Checks a command, and routes it to the log, the local state, or the connection.
 
 use std::time::Duration;
 
@@ -89,7 +89,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A read behind unanswered writes joins them in the log. That keeps its place, and costs no extra round trip.
+    /// A read that follows unanswered writes also goes through the log. This preserves the order of
+    /// commands without an extra round trip.
     fn follows_writes(&self) -> bool {
         let is_open = |batch| !self.server.pipeline.has_applied(batch);
         self.connection.in_flight > 0 || self.connection.reads_after_batch.is_some_and(is_open)
@@ -111,7 +112,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Tells all replicas that keys were read, so that they agree on what is least recently used.
+    /// Tells all replicas that keys were read, so that they agree on which keys are least recently
+    /// used.
     fn touch(&mut self, command: &Command, args: Args<'_>, now_ms: i64) {
         command.for_each_key(args, |key| {
             if self.store.keyspace().wants_touch(self.connection.db, key, now_ms) {

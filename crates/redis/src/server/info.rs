@@ -1,4 +1,4 @@
-//! `INFO` and `ROLE`. Every node calls itself a master, because every node takes writes.
+//! `INFO` and `ROLE`. Every node reports itself as a master, because every node accepts writes.
 
 use std::fmt::{Display, Write};
 
@@ -10,7 +10,8 @@ use super::local::is;
 use super::sentinel::{MASTER_NAME, host_and_port};
 use super::turn::Turn;
 
-/// The version of Redis whose commands and replies are offered. Clients choose features by it.
+/// The Redis version that this server emulates. Clients use it to decide which features are
+/// available.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! What the driver tells the server, and what it hears back.
+//! The requests and responses exchanged between the driver and the server.
 
 use std::net::SocketAddr;
 
@@ -12,9 +12,9 @@ use crate::Addresses;
 pub struct Config {
     /// This node.
     pub node: NodeId,
-    /// Where clients find it.
+    /// The addresses at which clients reach this node.
     pub addresses: Addresses,
-    /// With fewer serving replicas, writes wait and are then refused.
+    /// If fewer replicas than this are serving, writes wait and are eventually refused.
     pub replicas_min: usize,
     /// The default user's password, unless ACL commands have given it one.
     pub password: Option<Vec<u8>>,
@@ -22,9 +22,9 @@ pub struct Config {
     pub allows_anonymous: bool,
     /// Whether a write is on disk when it is acknowledged.
     pub is_durable: bool,
-    /// For `INFO`.
+    /// The process id that `INFO` reports.
     pub process_id: u32,
-    /// A monotonic clock in microseconds. It feeds the slow log and statistics, and no decision.
+    /// A monotonic clock in microseconds. It is used only for the slow log and statistics.
     pub stopwatch_us: fn() -> u64,
 }
 
@@ -44,7 +44,7 @@ impl Config {
     }
 }
 
-/// Names a connection. The driver never uses an id twice.
+/// Identifies a connection. The driver never reuses an id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
@@ -68,14 +68,14 @@ pub struct Peer {
     pub port: Port,
 }
 
-/// What happened at the sockets.
+/// A socket event or another input from the driver.
 #[derive(Debug)]
 pub enum Request {
     /// A client connected.
     Connected(ConnectionId, Box<Peer>),
-    /// It sent bytes.
+    /// The client sent bytes.
     Received(ConnectionId, Bytes),
-    /// It will send no more. It still gets the replies to its complete requests.
+    /// The client has closed its sending side. It still gets the replies to its complete requests.
     Ended(ConnectionId),
     /// The connection broke.
     Closed(ConnectionId),
@@ -87,14 +87,14 @@ pub enum Request {
     Drain,
 }
 
-/// What the driver must do.
+/// An action that the driver must perform.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Response {
     /// Send bytes.
     Send(ConnectionId, Vec<u8>),
     /// Close the connection after sending everything.
     Close(ConnectionId),
-    /// Stop reading from it (`true`), or resume.
+    /// Stop reading from the connection (`true`), or resume reading (`false`).
     Throttle(ConnectionId, bool),
     /// Send [`Request::Writable`] once the connection can take more replies.
     AwaitWritable(ConnectionId),

@@ -15,7 +15,7 @@ use crate::request::integer;
 
 pub(super) const SYNTAX: &str = "ERR syntax error";
 
-/// A handler has written its reply, or returns the error to send.
+/// `Ok` if the handler has written its reply, or else the error to send.
 pub(super) type Handled = Result<(), String>;
 
 pub(super) fn is(arg: &[u8], word: &str) -> bool {
@@ -37,7 +37,7 @@ impl Turn<'_> {
         self.require_answered()?;
         match command.name {
             "auth" | "hello" => self.require_fresh_users()?,
-            // `PING` is the health check: a node that cannot read must fail it.
+            // `PING` is the health check: a node that cannot serve reads must fail it.
             "ping" => self.require_fresh(|| Some(USERS))?,
             "exec" | "watch" | "subscribe" | "psubscribe" | "ssubscribe"
                 if self.connection.peer.port == Port::Data =>
@@ -120,7 +120,7 @@ impl Turn<'_> {
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "sync" | "psync" => {
                 return Err("ERR Quorate keeps no RDB or AOF file; use `quorate backup` or `quorate export redis`".into());
             }
-            // Every node takes writes already.
+            // Every node already accepts writes.
             "replicaof" | "slaveof" if is(args[0], "no") && is(args[1], "one") => self.ok()?,
             "replicaof" | "slaveof" | "failover" => {
                 return Err("ERR Quorate manages replication itself; to copy a Redis server, use `quorate import redis`".into());
@@ -203,7 +203,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// The access of a connection that has sent no password.
+    /// The access level of a connection that has sent no password.
     pub(super) fn default_access(&self) -> Access {
         let is_open =
             self.server.config.password.is_none() && self.store.keyspace().users().is_open();

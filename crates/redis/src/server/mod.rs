@@ -1,4 +1,5 @@
-//! The Redis server of one node: it takes any command, and owns the retries of its writes.
+//! The Redis server of one node. It accepts any command and retries writes on behalf of its
+//! clients.
 //!
 //! Invariants:
 //!
@@ -54,7 +55,7 @@ use turn::Turn;
 
 /// How long a write waits for the chain before it is refused, or its connection is closed.
 const WRITE_PATIENCE: Duration = Duration::from_secs(10);
-/// How often connections are checked for that, and for being idle.
+/// How often connections are checked for write timeouts and idleness.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 type Outputs = Vec<ServiceOutput<Server>>;
@@ -84,18 +85,19 @@ pub struct Server {
     is_draining: bool,
 }
 
-/// What waits for a read barrier.
+/// A reader that is waiting for a read barrier.
 #[derive(Clone, Copy)]
 enum Reader {
     /// The connection's requests up to this offset in its stream.
     Connection(ConnectionId, u64),
     Driver(u64),
-    /// Subscribers and blocked clients, who would not notice that their node is cut off.
+    /// Subscribers and blocked clients, which would otherwise not notice that their node is cut
+    /// off.
     Listeners,
 }
 
 impl Server {
-    /// `seed` must differ between the starts of a node.
+    /// `seed` must be different each time the node starts.
     pub fn new(config: Config, seed: u64) -> Self {
         let mut random = Random::new(seed);
         Self {
@@ -120,7 +122,7 @@ impl Server {
         }
     }
 
-    /// Whether writes of this node's clients are unanswered.
+    /// Whether any client of this node has an unanswered write.
     pub fn has_writes_in_flight(&self) -> bool {
         !self.pipeline.is_empty()
     }
@@ -129,7 +131,7 @@ impl Server {
         self.epoch_ms + (at.as_nanos() / 1_000_000).cast_signed()
     }
 
-    /// Ignores rounding noise, which would let a time to live grow between two reads.
+    /// Ignores rounding noise, which could make a TTL increase between two reads.
     fn set_clock(&mut self, unix_ms: i64) {
         let drift_ms = unix_ms - self.unix_ms(self.now);
         if drift_ms.abs() > 1 {
@@ -316,7 +318,8 @@ impl Service for Server {
             }
             ServiceInput::ReadReady { id } => self.finish_barrier(id, true, out),
             ServiceInput::ReadRefused { id, .. } => self.finish_barrier(id, false, out),
-            // Another copy of the proposal may be in the log, so a refusal proves nothing to the client.
+            // Another copy of the proposal may be in the log, so a refusal does not mean that the
+            // write failed.
             ServiceInput::Refused { .. } => self.pipeline.repeat_soon(now),
             ServiceInput::Leader { leader, .. } => self.change_head(leader, store),
             ServiceInput::Members { voters, .. } => self.change_members(voters, store, out),

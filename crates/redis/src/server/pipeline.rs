@@ -11,9 +11,9 @@ use super::connection::{Connection, OwnedArgs};
 use super::{ConnectionId, Outputs};
 use crate::entry::{Batch, Entry, Operation, SessionId, key_hash};
 
-/// A batch takes no more operations beyond this size.
+/// A batch stops accepting operations once it reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// Beyond this many unanswered bytes, writers wait.
+/// Writers must wait while more than this many bytes are in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 /// While this many batches are in flight, the next one keeps growing: fewer, larger batches cost less.
 const IN_FLIGHT_BATCHES: usize = 2;
@@ -47,7 +47,7 @@ pub(super) struct OpenBatch {
     pending: Vec<(ConnectionId, Pending)>,
 }
 
-/// A batch that has its number.
+/// A batch that has been assigned a number.
 pub(super) struct SealedBatch {
     pub(super) proposal: Proposal,
     pub(super) pending: Vec<(ConnectionId, Pending)>,
@@ -59,7 +59,7 @@ pub(super) struct Pipeline {
     next_request: RequestId,
     /// The node's open session, and the value of `applied` when it opened.
     session: Option<(SessionId, u64)>,
-    /// Batches that were applied, over all sessions.
+    /// The number of batches applied, across all sessions.
     applied: u64,
     open: OpenBatch,
     sealed: VecDeque<SealedBatch>,
@@ -78,7 +78,7 @@ impl OpenBatch {
         self.push(Operation::Command, args);
     }
 
-    /// Reads count as well, because they delete the expired keys that they meet.
+    /// Reads count as well, because they delete any expired keys that they encounter.
     pub(super) fn touch_keys(&mut self, command: &Command, args: Args<'_>) {
         self.touches_any |= matches!(command.route, Route::ReadAny | Route::WriteAny);
         command.for_each_key(args, |key| self.touch_key(key));
@@ -161,7 +161,7 @@ impl Pipeline {
         &mut self.open
     }
 
-    /// A proposal that is not a batch, and is not repeated from here.
+    /// Proposes an entry other than a batch. The pipeline does not retry it.
     pub(super) fn propose_entry(&mut self, entry: &Entry<'_>, out: &mut Outputs) {
         let id = self.take_request_id();
         out.push(ServiceOutput::Propose(Proposal::encode(self.node, id, |it| entry.encode(it))));
@@ -172,7 +172,8 @@ impl Pipeline {
         self.next_request
     }
 
-    /// Without a session, the open batch holds only the cleanup of closed connections. The next session does that too.
+    /// Without a session, the open batch holds only the cleanup of closed connections. It can be
+    /// dropped, because opening the next session performs the same cleanup.
     fn seal(&mut self) {
         if let Some((session, first)) = self.session {
             let id = self.take_request_id();
@@ -203,7 +204,8 @@ impl Pipeline {
         self.sealed.back().map(|last| last.proposed_at.map_or(Time::ZERO, |_| self.repeat_at))
     }
 
-    /// Proposes new batches, and all unanswered ones if their time is up.
+    /// Proposes new batches, and proposes all unanswered batches again if the retry timer has
+    /// expired.
     pub(super) fn propose(&mut self, now: Time, out: &mut Outputs) {
         if self.is_seal_due() {
             self.seal();
@@ -224,7 +226,8 @@ impl Pipeline {
         self.repeat_at = self.repeat_at.min(now + REPEAT_SOON);
     }
 
-    /// The chain has changed. The head drops a proposal if it has not heard of the change yet, so repeats come quickly.
+    /// Retries after a change of the chain. The retry interval is short, because the head drops
+    /// proposals until it has learned of the change.
     pub(super) fn repeat_now(&mut self) {
         (self.repeat_at, self.repeat_after) = (Time::ZERO, REPEAT_SOON);
     }

@@ -23,7 +23,7 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 
-    /// `subscribe`, `psubscribe` or `ssubscribe`, and likewise for other words.
+    /// Adds this kind's prefix to a word, as in `subscribe`, `psubscribe` and `ssubscribe`.
     fn word(self, word: &str) -> String {
         [["", "p", "s"][self as usize], word].concat()
     }
@@ -54,7 +54,8 @@ impl Server {
         }
     }
 
-    /// A subscriber that has lost its permission is disconnected instead.
+    /// Sends a message to a subscriber, or disconnects the subscriber if it has lost its
+    /// permission.
     fn send_message(
         &mut self,
         port: Port,
@@ -96,7 +97,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Without names, ends all subscriptions of the kind.
+    /// If `names` is empty, ends all subscriptions of this kind.
     pub(super) fn unsubscribe(&mut self, kind: Kind, names: Args<'_>) {
         let all = &self.connection.subscriptions[kind as usize];
         let names = if names.is_empty() { all.iter().cloned().collect() } else { own(names) };
@@ -133,7 +134,7 @@ impl Turn<'_> {
     fn replicate(&mut self, operation: Operation, kind: Kind, name: &[u8], pending: Pending) {
         if self.connection.peer.port == Port::Data {
             let batch = self.server.pipeline.add(self.connection, pending);
-            // Any dirty object makes `PUBSUB` wait for this batch.
+            // Mark an object as dirty, so that `PUBSUB` waits for this batch. Any object will do.
             batch.touch_key(name);
             batch.push(operation, &[&[kind as u8], name]);
         }

@@ -41,7 +41,8 @@ impl Server {
                     turn.finish(pending, reply, ending, took_us);
                 }
             });
-            // If the connection has closed, a wave that ends with it must still continue.
+            // Even if the connection has closed, start the next wave of retries that was waiting
+            // for its result.
             for (_, pending, ..) in of_connection {
                 if let Pending::Blocking(wave) = pending {
                     self.waiters.continue_wave(wave);
@@ -62,8 +63,9 @@ impl Server {
             }
         }
         if self.run_waves(store) {
-            // In Redis, a client that pushes to a list never sees an element that a blocked client was waiting for.
-            // So the connections that this entry answered read behind the retries.
+            // In Redis, a client that pushes to a list never sees an element that a blocked client
+            // was waiting for. To match that, the next reads of the connections answered by this
+            // entry are ordered after the blocked clients' retries.
             let batch = Some(self.pipeline.open_number());
             for id in &self.runnable {
                 self.connections.entry(*id).and_modify(|it| it.reads_after_batch = batch);

@@ -1,7 +1,7 @@
-//! Sentinel's protocol, by which a client whose node has died finds another.
+//! The Sentinel protocol, which lets a client find another node when its node dies.
 //!
-//! Sentinels name the head as the master, because writes are shortest there. A client that stays with another node
-//! still gets correct answers.
+//! Sentinels report the head as the master, because write latency is lowest there. A client that
+//! stays with another node still gets correct answers.
 
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Command, Reply};
@@ -49,7 +49,8 @@ impl Server {
         others.filter_map(|other| Some((*other, &store.sessions().get(other)?.addresses))).collect()
     }
 
-    /// A node and its address for clients; this node, if the other's address is not known yet.
+    /// Returns a node and its client address. Falls back to this node if the requested node's
+    /// address is not known yet.
     fn locate(&self, node: Option<NodeId>, store: &Store) -> (NodeId, String) {
         let known = node.and_then(|node| Some((node, &store.sessions().get(&node)?.addresses)));
         let (node, addresses) = known.unwrap_or((self.config.node, &self.config.addresses));
@@ -78,7 +79,7 @@ impl Turn<'_> {
         match (command, args) {
             (_, [name, verb, rest @ ..]) if is(name, "sentinel") => {
                 self.require_authenticated()?;
-                // Only a node with a lease knows who serves.
+                // Only a node with a lease knows which replicas are serving.
                 self.require_fresh(|| Some(USERS))?;
                 self.answer_sentinel(&verb.to_ascii_lowercase(), rest)
             }

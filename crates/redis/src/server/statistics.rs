@@ -1,6 +1,7 @@
-//! What this node's clients did: counters, the slow log and `MONITOR`.
+//! Statistics on this node's clients: counters, the slow log and `MONITOR`.
 //!
-//! The duration of a read is its execution time. That of a write runs from its proposal to its commit.
+//! The duration of a read is its execution time. The duration of a write is the time from proposal
+//! to commit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
@@ -14,14 +15,16 @@ use super::turn::Turn;
 use super::{ConnectionId, Server};
 use crate::entry::{Entry, Operation, Origin};
 
-/// Scripts can invent error codes without end.
+/// Limits the error codes that are tracked, because scripts can produce any number of distinct
+/// codes.
 const ERROR_CODES_MAX: usize = 128;
 const SLOW_ARGS_MAX: usize = 32;
 const SLOW_ARG_BYTES_MAX: usize = 128;
-/// All commands of a slow batch are equally slow; this many of its operations stand for them.
+/// All commands in a slow batch have the same duration, so the slow log samples only this many of
+/// its operations.
 const SLOW_OPERATIONS_MAX: usize = 16;
 
-/// Totals since the start or `CONFIG RESETSTAT`, and current levels.
+/// Totals since startup or the last `CONFIG RESETSTAT`, and current gauges.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(missing_docs, reason = "named as in INFO")]
 pub struct Counters {
@@ -48,7 +51,7 @@ pub(super) struct Calls {
 #[derive(Default)]
 pub(super) struct Statistics {
     pub(super) counters: Counters,
-    /// By `Command::index`.
+    /// Indexed by `Command::index`.
     calls: Vec<Calls>,
     pub(super) errors: BTreeMap<String, u64>,
     /// Newest first.
@@ -58,7 +61,7 @@ pub(super) struct Statistics {
 }
 
 struct Slow {
-    /// Its id, the time of day in seconds, and the duration in microseconds.
+    /// The entry's id, the time of day in seconds, and the duration in microseconds.
     numbers: [i64; 3],
     args: OwnedArgs,
     client: Client,
@@ -130,7 +133,7 @@ impl Statistics {
 }
 
 impl Server {
-    /// What this node's clients have done.
+    /// The activity counters for this node's clients.
     pub fn counters(&self) -> Counters {
         Counters {
             connected_clients: self.connections.len(),
@@ -140,7 +143,8 @@ impl Server {
         }
     }
 
-    /// The name of each command that was used, its calls, and their total duration in microseconds.
+    /// For each command that was used: its name, its call count, and the total duration in
+    /// microseconds.
     pub fn calls(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
         self.statistics.calls().map(|(name, calls)| (name, calls.count, calls.total_us))
     }

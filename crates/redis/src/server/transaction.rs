@@ -11,7 +11,7 @@ use crate::entry::Operation;
 use crate::request::REQUEST_BYTES_MAX;
 use crate::store::Ending;
 
-/// More than an argument takes in the log besides its bytes.
+/// An upper bound on the encoding overhead of one argument in the log.
 const ARG_OVERHEAD_BYTES: usize = 12;
 
 #[derive(Default)]
@@ -53,7 +53,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A command was rejected. Returns whether that ended a transaction, and the client has its reply.
+    /// Handles a rejected command. Returns true if the rejection ended a transaction, in which case
+    /// the reply has already been written.
     pub(super) fn abort_transaction(&mut self, command: Option<&Command>, error: &str) -> bool {
         let Some(transaction) = &mut self.connection.transaction else { return false };
         transaction.is_aborted = true;
@@ -87,7 +88,7 @@ impl Turn<'_> {
             self.end_transaction();
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
         }
-        // Only commands that run here need their arguments again.
+        // Keep the arguments only for commands that the connection layer runs.
         let kept = transaction.commands.iter().map(|(command, args)| match command.route {
             Route::Connection => (*command, args.clone()),
             _ => (*command, Vec::new()),
@@ -101,12 +102,13 @@ impl Turn<'_> {
         if !self.server.monitors.is_empty() {
             commands().for_each(|(command, args)| self.feed_monitors(command, &args));
         }
-        // The transaction may select another database for the commands behind it.
+        // The transaction may select another database for the commands that follow it.
         (self.connection.is_watching, self.connection.wait) = (false, Wait::Results);
         Ok(())
     }
 
-    /// Sends the reply to `EXEC`, and runs the commands that concern the connection at their places in it.
+    /// Sends the reply to `EXEC`. Connection-level commands run now, and their results are inserted
+    /// at the right positions in that reply.
     pub(super) fn finish_transaction(
         &mut self,
         commands: &[(&'static Command, OwnedArgs)],

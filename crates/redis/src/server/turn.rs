@@ -1,4 +1,5 @@
-//! A connection's turn: it runs its buffered commands until one must wait, and its replies leave together.
+//! A connection's turn: it runs its buffered commands until one must wait, and its replies are then
+//! sent together.
 
 use quorate_contracts::{Object, ReadOptions, ServiceOutput};
 
@@ -7,12 +8,13 @@ use super::{ConnectionId, Outputs, Reader, Response, Server};
 use crate::Store;
 use crate::request::{Limits, Requests};
 
-/// A waiting connection is not read while this much of its input is buffered.
+/// The server stops reading from a waiting connection while this much of its input is buffered.
 const INPUT_BYTES_MAX: usize = 1 << 20;
-/// After this much output, the driver must confirm that the client reads.
+/// After this much output, the driver must confirm that the client is reading.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// An object that no key hashes to. Only entries that may touch anything make it dirty, and ACL changes are among them.
+/// An object that no key hashes to. It is made dirty only by entries that may change any state,
+/// which include ACL changes.
 pub(super) const USERS: Object = Object(u64::MAX);
 
 pub(super) const NOT_SERVING: &str = "MASTERDOWN this node is not serving: it is joining the chain, or cannot reach a majority of the cluster";
@@ -21,9 +23,9 @@ const PROTECTED: &str = "DENIED the default user has no password, so only client
 
 /// Why a command has not run.
 pub(super) enum Stop {
-    /// It stays in the buffer, and runs after the wait.
+    /// The command stays in the buffer, and runs after the wait.
     Wait(Wait),
-    /// It is answered with this error.
+    /// The command is answered with this error.
     Error(String),
 }
 
@@ -33,7 +35,7 @@ impl<T: Into<String>> From<T> for Stop {
     }
 }
 
-/// The server, and one connection that is taken out of it meanwhile.
+/// The server and one connection, which is removed from the server for the duration of the turn.
 pub(super) struct Turn<'a> {
     pub(super) server: &'a mut Server,
     pub(super) connection: &'a mut Connection,
@@ -173,7 +175,7 @@ impl Turn<'_> {
         Err(Stop::Wait(Wait::Barrier))
     }
 
-    /// Succeeds if the pipeline takes a write.
+    /// Succeeds if the pipeline can accept a write.
     pub(super) fn require_writable(&mut self) -> Result<(), Stop> {
         if self.request_end <= self.connection.writes_refused_until {
             return Err("NOREPLICAS Not enough good replicas to write.".into());

@@ -1,4 +1,5 @@
-//! Runs the operations of one batch. Every replica does this; only the batch's node uses the replies.
+//! Runs the operations of one batch. Every replica does this; only the node that proposed the batch
+//! uses the replies.
 
 use quorate_contracts::{Malformed, NodeId, WireReader};
 use quorate_keyspace::{
@@ -9,7 +10,7 @@ use super::Store;
 use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
 use crate::request::integer;
 
-/// Once the replies of a batch take this much, further large replies are replaced by an error.
+/// Once the replies of a batch reach this size, further large replies are replaced by an error.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 const SMALL_REPLY_BYTES: usize = 1 << 10;
 
@@ -30,8 +31,9 @@ pub(crate) enum Ending {
     Done,
     /// A blocking command found nothing.
     Blocked(Box<Block>),
-    /// A transaction ran and left database `db` selected. Its commands that concern the connection have not run:
-    /// `gaps` has the position of each in the transaction, and the offset in the reply where its result belongs.
+    /// A transaction ran and left database `db` selected. Its connection-level commands have not
+    /// run yet. For each of them, `gaps` holds its position in the transaction, and the offset in
+    /// the reply where its result belongs.
     Transaction {
         db: usize,
         gaps: Vec<(usize, usize)>,
@@ -43,7 +45,8 @@ pub(crate) enum Ending {
 enum Mode {
     MayBlock,
     Immediate,
-    /// It neither blocks nor fails for `maxmemory`, because a transaction must not stop halfway.
+    /// The command never blocks and ignores `maxmemory`, because a transaction must not stop
+    /// halfway.
     InTransaction,
 }
 

@@ -24,7 +24,7 @@ use execution::Execution;
 pub(crate) use execution::{Ending, Results};
 
 const SNAPSHOT_VERSION: u32 = 1;
-/// Keys that one entry expires, so that other work runs in between.
+/// The maximum number of keys that one entry expires, so that other work can run in between.
 const EXPIRED_KEYS_MAX: usize = 2_000;
 
 /// The state machine.
@@ -33,12 +33,14 @@ pub struct Store {
     keyspace: Keyspace,
     sessions: BTreeMap<NodeId, Session>,
     tags: Tags,
-    /// The sessions and tags of a snapshot that has begun, until its first slice.
+    /// The encoded sessions and tags of the snapshot in progress, kept until its first slice is
+    /// written.
     unwritten_tables: Option<Bytes>,
     has_restored_tables: bool,
 }
 
-/// A node's newest session. A closed one stays, for the compare-and-set of the next.
+/// A node's newest session. A closed session is kept, because the next one is opened by
+/// compare-and-set against it.
 pub(crate) struct Session {
     pub(crate) id: SessionId,
     pub(crate) is_open: bool,
@@ -50,7 +52,7 @@ pub(crate) struct Session {
 pub enum Applied {
     /// A batch ran.
     Batch(Results),
-    /// A batch was a duplicate, followed a lost one, or belonged to an ended session.
+    /// A batch was a duplicate, followed a lost one, or belonged to a closed session.
     Skipped,
     /// A session may have opened or closed.
     Session,
@@ -59,12 +61,12 @@ pub enum Applied {
 }
 
 impl Store {
-    /// The data.
+    /// The keyspace.
     pub fn keyspace(&self) -> &Keyspace {
         &self.keyspace
     }
 
-    /// The data, for an import into a store that no cluster replicates yet.
+    /// Mutable access to the keyspace, for importing data into a store that is not replicated yet.
     pub fn keyspace_mut(&mut self) -> &mut Keyspace {
         &mut self.keyspace
     }

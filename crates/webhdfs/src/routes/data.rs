@@ -74,8 +74,9 @@ pub(super) fn append(call: Call<'_>) -> Result<Operation> {
     })
 }
 
-/// The id names the record within its file, and is remembered for as long as the file exists. With `remember`, it
-/// also names the request, so that a retry is recognized after the file has been renamed or replaced.
+/// The id identifies the record within its file, and is remembered for as long as the file exists.
+/// With `remember`, it also identifies the request, so that a retry is recognized after the file
+/// has been renamed or replaced.
 pub(super) fn record_append(call: Call<'_>) -> Result<Operation> {
     let record = call.id()?;
     let id = if call.request.flag("remember", false)? { record } else { None };
@@ -109,7 +110,8 @@ impl Call<'_> {
         let mut url = String::with_capacity(192) + scheme;
         encode(self.context.host, b":[]", &mut url);
         url.push_str(prefix);
-        // Clients remove dot segments from a URL, and would reach another file than the one they named.
+        // Clients remove dot segments from a URL, and would reach a different file from the one
+        // they named.
         let has_dots = self.path.split('/').any(|name| matches!(name, "." | ".."));
         url.push('/');
         encode(&self.path[1..], if has_dots { b"" } else { b"/" }, &mut url);

@@ -57,7 +57,7 @@ pub(super) fn undelete(call: Call<'_>) -> Result<Operation> {
 
 pub(super) fn concat(call: Call<'_>) -> Result<Operation> {
     let list = call.request.required("sources")?;
-    // Sources are absolute, so a comma that no slash follows is part of a name.
+    // Sources are absolute, so a comma that is not followed by a slash is part of a name.
     let mut sources: Vec<_> = list.split(",/").map(str::to_owned).collect();
     sources[1..].iter_mut().for_each(|source| source.insert(0, '/'));
     call.change(Change::Concat { sources })
@@ -92,7 +92,7 @@ pub(super) fn set_times(call: Call<'_>) -> Result<Operation> {
     call.change(Change::SetTimes { modified_ms, accessed_ms })
 }
 
-/// Java's `Long.MAX_VALUE` keeps a quota, and -1 removes it.
+/// Java's `Long.MAX_VALUE` leaves a quota unchanged, and -1 removes it.
 pub(super) fn set_quota(call: Call<'_>) -> Result<Operation> {
     let limit = |given: i64| (given != i64::MAX).then(|| given.try_into().ok());
     let names = call.request.signed("namespacequota")?.and_then(limit);

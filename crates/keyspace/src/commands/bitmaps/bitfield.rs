@@ -109,7 +109,8 @@ fn parse_steps(view: View, args: Args) -> Result<Vec<(Field, Action)>> {
                 let action = match word {
                     "incrby" => Action::Increment(value.into(), overflow),
                     _ if field.is_signed => Action::Set(value.into(), overflow),
-                    // For Redis, a negative value is too large for an unsigned field, not too small.
+                    // Redis treats a negative value for an unsigned field as an overflow, not an
+                    // underflow.
                     _ => Action::Set(value.cast_unsigned().into(), overflow),
                 };
                 steps.push((field, action));

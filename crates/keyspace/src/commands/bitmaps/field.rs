@@ -18,7 +18,7 @@ pub(super) enum Overflow {
 }
 
 impl Field {
-    /// The bytes that hold a part of the field: nine at most.
+    /// The range of bytes that the field overlaps, at most nine.
     pub(super) fn bytes(self) -> Range<usize> {
         self.offset / 8..(self.offset + self.width).div_ceil(8)
     }

@@ -23,7 +23,7 @@ pub(super) fn encode(point: Point) -> u64 {
     interleave(LONGITUDE.cell(point.longitude), LATITUDE.cell(point.latitude))
 }
 
-/// The center of the cell that a score names.
+/// The center of the cell that a score encodes.
 pub(super) fn decode(score: f64) -> Point {
     let hash = score as u64;
     Point {

@@ -95,7 +95,7 @@ impl<'a> Query<'a> {
 }
 
 impl Output<'_> {
-    /// How many values accompany each member.
+    /// The number of extra values returned with each member.
     pub(super) fn details(&self) -> usize {
         usize::from(self.with_distance) + usize::from(self.with_hash) + usize::from(self.with_point)
     }

@@ -14,7 +14,7 @@ use crate::{Args, Reply};
 struct Match<'a> {
     member: &'a [u8],
     score: f64,
-    /// In the unit of the query.
+    /// The distance, in the query's unit.
     distance: f64,
 }
 

@@ -83,7 +83,8 @@ impl Area {
         (reach_m / EARTH_RADIUS_M).to_degrees()
     }
 
-    /// How many degrees the area extends to the east and to the west, at the latitude where that is most.
+    /// How many degrees the area extends to the east and to the west, at the latitude where it is
+    /// widest.
     pub(super) fn longitude_reach(&self) -> f64 {
         let reach = |arc_m: f64, latitude: f64| {
             let sine = sin((arc_m / EARTH_RADIUS_M).min(FRAC_PI_2)) / cos(latitude.to_radians());

@@ -12,7 +12,8 @@ pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
 /// A decoded sketch: one byte per register, each below 64.
 pub(super) type Registers = [u8; REGISTERS];
 
-/// The register that an element selects, and the value that the register must at least have.
+/// Returns the register that an element hashes to, and the minimum value that this register must
+/// then have.
 pub(super) fn observe(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, 0xadc8_3b19);
     let zeros = (hash >> INDEX_BITS | 1 << RUN_BITS).trailing_zeros();

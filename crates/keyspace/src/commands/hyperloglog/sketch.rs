@@ -14,7 +14,7 @@ const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
-/// In the last byte of the header.
+/// The bit that marks the cache as stale, in the last byte of the header.
 const STALE: u8 = 0x80;
 
 /// Validates a string as a sketch. The error is the reply's text.
@@ -82,7 +82,7 @@ pub(super) fn decode(sketch: &[u8]) -> Registers {
     registers
 }
 
-/// A sparse sketch if that fits into `sparse_bytes_max`, otherwise a dense one.
+/// Encodes a sparse sketch if it fits in `sparse_bytes_max`, and a dense one otherwise.
 pub(super) fn encode(registers: &Registers, sparse_bytes_max: usize) -> Vec<u8> {
     if registers.iter().all(|&value| value <= sparse::VALUE_MAX) {
         let runs = sparse::encode(registers.iter().map(|&value| Run { value, len: 1 }));

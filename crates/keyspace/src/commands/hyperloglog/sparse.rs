@@ -19,7 +19,8 @@ pub(super) struct Run {
     pub(super) len: usize,
 }
 
-/// Decodes runs up to the end of `bytes` or an incomplete run. Each comes with its place in `bytes`.
+/// Decodes runs up to the end of `bytes` or an incomplete run. Yields each run with its range in
+/// `bytes`.
 fn runs(bytes: &[u8]) -> impl Iterator<Item = (Run, Range<usize>)> {
     let mut at = 0;
     std::iter::from_fn(move || {

@@ -21,7 +21,8 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// A member and its score. A set of integers has no text to borrow.
+/// A member and its score. Members of an integer set are owned, because they are not stored as
+/// text.
 type Scored<'a> = (Cow<'a, [u8]>, f64);
 
 /// Combines two scores of one member.
@@ -114,7 +115,7 @@ fn intersection(mut inputs: Vec<Input>, aggregate: Aggregate) -> impl Iterator<I
 }
 
 fn difference<'a>(first: Input<'a>, others: &[Input<'a>]) -> Vec<Scored<'a>> {
-    // Small inputs are merged, so that many of them cost one lookup per member.
+    // Merge the small inputs, so that together they cost only one lookup per member.
     let (small, large): (Vec<Input>, _) =
         others.iter().partition(|other| other.len() < first.len());
     let merged: HashSet<_> =
@@ -161,12 +162,12 @@ fn sum(a: f64, b: f64) -> f64 {
     to_score(a + b)
 }
 
-/// Turns NaN, from ∞ - ∞ or ∞ × 0, and -0 into 0.
+/// Replaces -0 and NaN (the result of ∞ - ∞ or ∞ × 0) with 0.
 fn to_score(value: f64) -> f64 {
     if value.is_nan() { 0.0 } else { value + 0.0 }
 }
 
-/// A set, a sorted set or a missing key. Its scores come multiplied by `weight`.
+/// A set, a sorted set or a missing key. Its scores are multiplied by `weight`.
 #[derive(Clone, Copy)]
 struct Input<'a> {
     value: Option<ValueRef<'a>>,

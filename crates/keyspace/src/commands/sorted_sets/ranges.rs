@@ -62,7 +62,8 @@ struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses `key start stop [options]`. If the command's name gives `by`, options can change neither it nor the direction.
+    /// Parses `key start stop [options]`. If the command's name implies `by`, the options cannot
+    /// override `by` or the direction.
     fn parse(args: Args<'a>, mut by: Option<By>, mut is_reverse: bool) -> Result<Self> {
         let (mut options, allows_rev) = (Options::new(&args[3..]), by.is_none());
         let (mut with_scores, mut offset, mut count) = (false, 0, -1);

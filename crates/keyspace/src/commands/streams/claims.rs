@@ -72,7 +72,7 @@ struct Claim<'a> {
     is_forced: bool,
     /// JUSTID: returns no fields, so the claim does not count as a delivery.
     ids_only: bool,
-    /// LASTID: the group's position moves at least this far.
+    /// LASTID: the group's position advances at least to this ID.
     last_id: StreamId,
 }
 

@@ -1,4 +1,4 @@
-//! XGROUP and XACK, and how all commands reach a consumer group.
+//! XGROUP and XACK, and the helpers through which all commands access a consumer group.
 //!
 //! As in Redis, a change to a group does not abort transactions that watch the stream.
 

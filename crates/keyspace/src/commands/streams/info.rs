@@ -189,7 +189,8 @@ fn reply_delivery(id: StreamId, delivery: &Delivery, time_ms: i64, reply: &mut R
     reply.integer(delivery.count);
 }
 
-/// Seven fields. Our index of nodes is flat, which is a tree with one root above the nodes.
+/// Writes seven fields. Our node index is flat, so it is reported as a radix tree with a single
+/// root above the nodes.
 fn counter_fields(entries: &Entries, reply: &mut Reply) {
     field(reply, "length").count(entries.len());
     field(reply, "radix-tree-keys").count(entries.node_count());
@@ -200,7 +201,7 @@ fn counter_fields(entries: &Entries, reply: &mut Reply) {
     field(reply, "recorded-first-entry-id").bulk(&entries.first_id().text());
 }
 
-/// Three fields.
+/// Writes three fields.
 fn position_fields(entries: &Entries, group: &Group, reply: &mut Reply) {
     field(reply, "last-delivered-id").bulk(&group.last_delivered_id.text());
     for (name, value) in [("entries-read", group.entries_read), ("lag", group.lag(entries))] {

@@ -1,4 +1,4 @@
-//! Commands that read the entries of streams, alone or as a consumer of a group.
+//! Commands that read the entries of streams, directly or as a consumer of a group.
 
 use std::ops::Range;
 
@@ -126,7 +126,7 @@ struct Request<'a> {
     reader: Option<(&'a [u8], &'a [u8])>,
     no_ack: bool,
     count: usize,
-    /// 0 waits for ever.
+    /// The BLOCK timeout. 0 means no timeout.
     block_ms: Option<u64>,
     keys: Args<'a>,
     ids: Args<'a>,

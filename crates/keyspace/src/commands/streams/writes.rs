@@ -163,7 +163,7 @@ struct Trim {
 }
 
 impl Trim {
-    /// Consumes options until one is not about trimming.
+    /// Consumes options up to the first one that is not a trimming option.
     fn parse(&mut self, options: &mut Options) -> Result {
         while options.rest.len() >= 2 {
             if options.accept("limit") {

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::view::View;
 use crate::{Args, Reply};
 
-/// Bytes that are adjacent in both strings.
+/// A run of matching bytes that is contiguous in both strings.
 struct Run {
     starts: [usize; 2],
     length: usize,

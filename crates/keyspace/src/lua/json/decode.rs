@@ -73,7 +73,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// The rest of an array or object.
+    /// Parses the rest of an array or object.
     fn entries(&mut self, close: u8, depth: usize) -> Result<Table> {
         let table = self.new_table(depth)?;
         self.skip_space();
@@ -193,7 +193,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    /// One `\uXXXX`, or two that form a surrogate pair.
+    /// Parses one `\uXXXX` escape, or two that form a surrogate pair.
     fn code_point(&mut self) -> Option<char> {
         char::decode_utf16(std::iter::from_fn(|| self.code_unit())).next()?.ok()
     }

@@ -9,7 +9,8 @@ use mlua::{IntoLuaMulti, Result, Value};
 
 use super::native::{Call, Library};
 
-/// Bounds the recursion, whatever the settings say. CJSON's default of 1000 could overflow a thread's stack.
+/// Limits the recursion depth regardless of the settings. CJSON's default of 1000 could overflow a
+/// thread's stack.
 const DEPTH_MAX: usize = 256;
 
 const INTEGER_MAX: usize = i32::MAX as usize;
@@ -19,7 +20,8 @@ pub(super) struct Settings {
     encode_depth_max: usize,
     decode_depth_max: usize,
     precision: usize,
-    /// An array is too sparse if its last index is above `sparse_safe` and above `sparse_ratio` times its entries.
+    /// An array is too sparse if its last index is above `sparse_safe` and above `sparse_ratio`
+    /// times its number of entries.
     sparse_ratio: usize,
     sparse_safe: usize,
     sparse_as_object: bool,
@@ -73,7 +75,8 @@ fn with_one_argument<'a>(call: &'a Call<'a>) -> Result<&'a Call<'a>> {
     if call.values.len() == 1 { Ok(call) } else { Err(call.bad_argument(0, "expected 1 argument")) }
 }
 
-/// Defines a function that changes the settings for which it has arguments, and returns their values.
+/// Defines a Lua function that updates a setting for each argument given, and returns the current
+/// values.
 fn setting<R: IntoLuaMulti + 'static>(
     library: &Library,
     name: &'static str,

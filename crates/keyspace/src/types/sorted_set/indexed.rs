@@ -22,7 +22,7 @@ struct Member {
     score: f64,
 }
 
-/// It repeats the score, so that a search reads the table only to break ties.
+/// A link holds a copy of the score, so that a search reads the table only to break ties.
 #[derive(Clone, Copy)]
 pub(super) struct Link {
     score: f64,

@@ -6,7 +6,7 @@
 use std::mem;
 use std::ops::Range;
 
-/// The most items in a leaf, and the most children of a branch.
+/// The maximum number of items in a leaf, or of children in a branch.
 const WIDTH_MAX: usize = 63;
 /// A narrower node is merged with a sibling.
 const WIDTH_MIN: usize = WIDTH_MAX / 4;

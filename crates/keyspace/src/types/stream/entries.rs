@@ -18,7 +18,7 @@ pub(crate) struct Entries {
     nodes: VecDeque<Rc<Node>>,
     len: usize,
     memory: usize,
-    /// The next entry must have a greater ID. No stored entry has one.
+    /// An upper bound on all stored IDs. The next entry must have a greater ID.
     pub(crate) last_id: StreamId,
     /// The greatest ID that XDEL removed. Trimming does not count.
     pub(crate) max_deleted_id: StreamId,
@@ -131,7 +131,8 @@ impl Entries {
         removed
     }
 
-    /// How many entries were ever added up to and including `id`, if the counters reveal that.
+    /// How many entries were ever added up to and including `id`, if that can be derived from the
+    /// counters.
     pub(crate) fn added_up_to(&self, id: StreamId) -> Option<i64> {
         if self.added == 0 || id == self.last_id || (self.len == 0 && id < self.last_id) {
             return Some(self.added);

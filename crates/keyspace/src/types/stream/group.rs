@@ -11,7 +11,8 @@ const GROUP_BYTES: usize = 160;
 const CONSUMER_BYTES: usize = 128;
 const DELIVERY_BYTES: usize = 112;
 
-/// An ID is in `pending` exactly if it is in the `pending` of the consumer that its delivery names.
+/// An ID is in the group's `pending` if and only if it is in the `pending` of the consumer to which
+/// it was last delivered.
 #[derive(Clone, Default)]
 pub(crate) struct Group {
     pub(crate) last_delivered_id: StreamId,
@@ -27,15 +28,15 @@ pub(crate) struct Group {
 pub(crate) struct Delivery {
     pub(crate) consumer: Rc<[u8]>,
     pub(crate) at_ms: i64,
-    /// How often the entry was delivered.
+    /// How many times the entry was delivered.
     pub(crate) count: i64,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Consumer {
-    /// When it last tried to read or claim.
+    /// When the consumer last tried to read or claim.
     pub(crate) seen_ms: i64,
-    /// When it last received a new or a claimed entry.
+    /// When the consumer last received a new or a claimed entry.
     pub(crate) active_ms: Option<i64>,
     pub(crate) pending: BTreeSet<StreamId>,
 }
@@ -50,7 +51,7 @@ impl Group {
         &self.pending
     }
 
-    /// One consumer's part of the PEL, from the ID `first` on.
+    /// One consumer's part of the PEL, starting at the ID `first`.
     pub(crate) fn pending_of<'a>(
         &'a self,
         consumer: &[u8],
@@ -64,12 +65,12 @@ impl Group {
         ids.filter_map(|id| self.pending.get_key_value(id))
     }
 
-    /// By name.
+    /// The consumers, keyed by name.
     pub(crate) fn consumers(&self) -> &BTreeMap<Rc<[u8]>, Consumer> {
         &self.consumers
     }
 
-    /// How many entries await their first delivery. Deletions can make that unknown.
+    /// How many entries await their first delivery. The number may be unknown after deletions.
     pub(crate) fn lag(&self, entries: &Entries) -> Option<i64> {
         if entries.len() == 0 {
             return Some(0);

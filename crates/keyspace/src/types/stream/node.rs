@@ -9,7 +9,8 @@ use crate::Args;
 use crate::settings::Limits;
 use crate::types::packed::Packed;
 
-/// Bounds the cost of a deletion and the offsets in [`Slot`], whatever `stream-node-max-bytes` says.
+/// Bounds the cost of a deletion and the offsets in [`Slot`], regardless of
+/// `stream-node-max-bytes`.
 const BYTES_MAX: usize = 1 << 20;
 const NODE_OVERHEAD: usize = 144;
 const SLOT_OVERHEAD: usize = 32;
