@@ -126,7 +126,8 @@ pub struct Connection {
     /// Most connections have one stream at a time, so a B-tree would keep allocating and freeing a large node.
     /// Deliberate hash collisions gain little, because `limits` bounds the number of streams.
     pub(crate) streams: FxHashMap<StreamId, Stream>,
-    /// The peer's newest stream, and our next one.
+    /// The id of the last stream that the peer opened, and the id of the next one that we will
+    /// open.
     last_theirs: StreamId,
     pub(crate) next_ours: StreamId,
     pub(crate) forgotten: VecDeque<StreamId>,
@@ -139,7 +140,7 @@ pub struct Connection {
     pub(crate) events: VecDeque<Event>,
     pub(crate) output: Vec<u8>,
     pub(crate) written: usize,
-    /// Streams with something to send, each once.
+    /// The queue of streams that have data to send. A stream appears at most once.
     pub(crate) line: VecDeque<StreamId>,
     pub(crate) queued_bytes: usize,
 }
@@ -342,7 +343,8 @@ impl Connection {
         if !self.receiving.came(payload.len()) {
             return Err(Fatal(ErrorCode::FLOW_CONTROL_ERROR, "more data than was allowed"));
         }
-        // The stream windows bound memory use, so the connection window is replenished immediately.
+        // Memory use is already limited by the stream windows, so the connection window is
+        // replenished immediately.
         if let Some(more) = self.receiving.taken(payload.len()) {
             put(kind::WINDOW_UPDATE, 0, CONNECTION, &more.to_be_bytes(), &mut self.output);
         }

@@ -5,9 +5,11 @@ use crate::hpack::TABLE_BYTES;
 /// The maximum header list size, including 32 bytes per field, as in `SETTINGS_MAX_HEADER_LIST_SIZE` (RFC 9113, 6.5.2).
 pub(crate) const LIST_BYTES_MAX: usize = 64 << 10;
 const OVERHEAD_BYTES: usize = 32;
-/// The expansion allowed for table references: enough to use every entry twice.
+/// How many decoded bytes a block may gain from table references. This is enough to use every entry
+/// twice.
 const TABLE_SAYS_BYTES: usize = 2 * TABLE_BYTES;
-/// The expansion allowed per compressed byte, which covers the overhead of short fields.
+/// How many decoded bytes are allowed per compressed byte. This covers the overhead of short
+/// fields.
 const BYTES_PER_PACKED: usize = 4;
 
 /// A block's fields in order, stored in one buffer. Names are lowercase.
@@ -26,17 +28,17 @@ impl Fields {
         Self { bytes: Vec::with_capacity(256), ends: Vec::with_capacity(12), overflowed: false }
     }
 
-    /// The value of the first field of this name.
+    /// The value of the first field with this name.
     pub fn get(&self, name: &str) -> Option<&[u8]> {
         self.iter().find(|(other, _)| *other == name.as_bytes()).map(|(_, value)| value)
     }
 
-    /// The value of the first field of this name, if it is text.
+    /// The value of the first field with this name, if it is text.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.get(name).and_then(|value| std::str::from_utf8(value).ok())
     }
 
-    /// Names and values.
+    /// Iterates over the fields as name-value pairs.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut from = 0;
         self.ends.iter().map(move |(name, value)| {

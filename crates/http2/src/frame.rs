@@ -30,7 +30,7 @@ pub(crate) mod kind {
     pub(crate) const CONTINUATION: u8 = 9;
 }
 
-/// Flags, whose meaning depends on the kind.
+/// Frame flags. Their meaning depends on the frame type.
 pub(crate) mod flag {
     pub(crate) const ACK: u8 = 0x1;
     pub(crate) const END_STREAM: u8 = 0x1;
@@ -53,7 +53,7 @@ pub(crate) mod setting {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ErrorCode(pub u32);
 
-#[allow(missing_docs)] // the standard's names
+#[allow(missing_docs)] // the names come from the RFC
 impl ErrorCode {
     pub const NO_ERROR: Self = Self(0);
     pub const PROTOCOL_ERROR: Self = Self(1);

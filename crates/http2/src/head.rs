@@ -6,7 +6,7 @@ use crate::fields::Fields;
 const CONNECTION_FIELDS: [&[u8]; 5] =
     [b"connection", b"proxy-connection", b"keep-alive", b"transfer-encoding", b"upgrade"];
 
-/// How many of each pseudo-header there are.
+/// The number of times that each pseudo-header occurs in a block.
 #[derive(Default)]
 struct Pseudo {
     method: u32,

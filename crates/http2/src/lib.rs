@@ -11,7 +11,7 @@
 //! | file | what it is | RFC 9113 |
 //! | --- | --- | --- |
 //! | `frame` | frames on the wire, error codes | 4, 6, 7 |
-//! | `fields`, `hpack` | header fields, and how they are packed | 4.3, RFC 7541 |
+//! | `fields`, `hpack` | header fields, and their compression | 4.3, RFC 7541 |
 //! | `known`, `recent` | caches of recent header blocks | |
 //! | `head` | header validation | 8 |
 //! | `stream` | per-stream state and windows | 5 |

@@ -9,7 +9,7 @@ use crate::fields::Field;
 /// The state of the peer's side of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Theirs {
-    /// A client's stream that has no response yet.
+    /// The client has opened the stream and is waiting for the response headers.
     Awaited,
     /// The peer's headers have arrived.
     Begun,
@@ -83,7 +83,7 @@ pub(crate) struct Stream {
     pub(crate) end: End,
     /// Whether the stream is in the connection's ready queue.
     pub(crate) in_line: bool,
-    /// Whether data had to be queued, so that the caller needs an event when it drains.
+    /// Whether data had to be queued. If so, the caller gets an event when the queue drains.
     pub(crate) has_waited: bool,
 }
 

@@ -91,7 +91,7 @@ mod tests {
         Some(Time::from_millis(millis))
     }
 
-    /// RAFT-23: the groups of a process share the timers.
+    /// RAFT-23: all groups in a process share one timer queue.
     #[test]
     fn groups_are_due_in_the_order_of_their_deadlines_and_once() {
         let mut deadlines = Deadlines::default();

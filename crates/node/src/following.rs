@@ -1,5 +1,6 @@
-//! Tracks the newest roster and the groups' progress towards it, and requests confirmation of the roster before each
-//! step. The `roster` crate chooses the steps.
+//! Tracks the newest roster (member list) and how far the groups have got in applying it. The
+//! roster is confirmed before each step of a membership change. The `roster` crate chooses the
+//! steps.
 
 use std::time::Duration;
 
@@ -8,25 +9,26 @@ use quorate_roster::{Roster, RosterVersion, Standing};
 
 /// The interval between steps during a membership change.
 const STEP: Duration = Duration::from_millis(50);
-/// The slower interval after [`SOON`], by which time a new member has probably failed to start.
+/// The longer interval that is used once [`SOON`] has passed. By then, a new member has probably
+/// failed to start.
 const LATE_STEP: Duration = Duration::from_secs(1);
-/// How long a new roster is followed at the fast interval.
+/// How long the short interval is used after a new roster arrives.
 const SOON: Duration = Duration::from_secs(10);
 /// The interval between checks after a change completes. A lagging or partitioned node may have mistaken an older
 /// membership for the final one.
 const REVIEW: Duration = Duration::from_secs(1);
-/// After this time, a removed node that knows no leader considers its removal complete. The other nodes may have
-/// finished and stopped contacting it.
+/// A removed node that knows of no leader considers its removal complete after this long. The other
+/// nodes may have finished the change and stopped contacting it.
 const PARTING: Duration = Duration::from_secs(5);
 
 /// How a received roster compares with the known one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Taken {
-    /// It is identical or older.
+    /// The received roster is identical or older.
     Known,
-    /// It has the same version, with more member details.
+    /// The received roster has the same version, but more member details.
     Amended,
-    /// It has a newer version.
+    /// The received roster has a newer version.
     Newer,
 }
 
@@ -39,7 +41,7 @@ pub struct Due {
     pub tell: bool,
 }
 
-/// A node's newest roster and its progress towards it.
+/// The newest roster that a node knows of, and the node's progress in applying it.
 #[derive(Clone, Debug)]
 pub struct Following {
     node: NodeId,
@@ -54,7 +56,7 @@ pub struct Following {
 }
 
 impl Following {
-    /// Starts with the configured roster or a later, saved one.
+    /// Creates the tracker from the configured roster, or from a newer one that was saved to disk.
     pub fn new(node: NodeId, roster: Roster) -> Self {
         // A node that restarted during a change checks its progress and resumes.
         let (standing, look_at) = match roster.version {
@@ -85,7 +87,8 @@ impl Following {
         self.roster.members.contains_key(&self.node)
     }
 
-    /// Whether a progress check is due. It always is during a change, and periodically afterwards.
+    /// Whether a progress check is due. A check is always due during a membership change, and
+    /// periodically after it.
     pub fn is_due(&self, now: Time) -> bool {
         self.look_at.is_some_and(|at| at <= now || self.standing != Standing::Complete)
     }
@@ -111,8 +114,8 @@ impl Following {
         Taken::Newer
     }
 
-    /// Records the groups' progress and returns the actions that are due. `is_led` is whether any group has a known
-    /// leader.
+    /// Records the groups' progress and returns the actions that are due. `is_led` says whether any
+    /// group has a known leader.
     pub fn reached(&mut self, now: Time, standing: Standing, is_led: bool) -> Due {
         let parted = !is_led && !self.is_member() && self.taken_at + PARTING <= now;
         self.standing = if parted { Standing::Complete } else { standing };

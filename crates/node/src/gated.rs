@@ -9,8 +9,8 @@ pub trait Outlet<P: Process> {
     /// Writes a record. [`Gated::persisted`] must be called once it is durable.
     fn persist(&mut self, process: &P, mark: WriteMark, record: P::Record);
 
-    /// Called when the process emits a message, which [`send`](Self::send) may receive later. For checks and traces
-    /// only.
+    /// Called when the process emits a message. The message may reach [`send`](Self::send) later.
+    /// This hook is only for checks and traces.
     fn made(&mut self, _process: &P, _when: When, _message: &P::Message) {}
 
     /// Sends a message to a member, without a delivery guarantee. `when` is the condition that it waited for.
@@ -41,7 +41,7 @@ impl<P: Process> Leaving<P> {
     }
 }
 
-/// A process, and its outputs that wait for the disk.
+/// A process, together with the outputs that are held back until a disk write completes.
 pub struct Gated<P: Process> {
     process: P,
     gate: Gate<Leaving<P>>,

@@ -16,8 +16,8 @@ use quorate_roster::{Act, Roster, Seats, Standing, View, next_act, standing};
 
 use crate::gated::{Gated, Outlet};
 
-/// The capacity that the request buffer keeps between rounds. Regrowing it each round would allocate and free large
-/// blocks, which makes the allocator scan all its small ones.
+/// The capacity that the request buffer keeps between rounds. Regrowing it each round would
+/// allocate and free large blocks, which makes the allocator scan all its small blocks.
 const KEPT: usize = 1024;
 
 /// The I/O available to a node's groups. `server` implements it with real sockets and files, and `sim` with virtual
@@ -41,7 +41,7 @@ pub trait Environment {
 
 /// The adapter between a group's service and its client connections.
 pub trait Front<S: Service> {
-    /// Adds the requests that came since the last call.
+    /// Appends the requests that have arrived since the last call.
     fn requests(&mut self, requests: &mut Vec<S::Request>);
 
     /// Accepts a reply that is ready to be sent.
@@ -53,7 +53,7 @@ pub trait Front<S: Service> {
     /// Called once, when the replica has caught up and can serve clients.
     fn open(&mut self) {}
 
-    /// Host information for the service, polled about once a second.
+    /// Returns information about the host for the service. It is polled about once a second.
     fn facts(&self, _replica: &Replica<S>, _uptime: Duration) -> Option<S::Request> {
         None
     }
@@ -127,7 +127,7 @@ pub trait Probe<S: Service, E> {
     fn flushed(&mut self) {}
 }
 
-/// An input to a group that is independent of its service.
+/// An input that any group accepts, regardless of its service.
 pub enum Event {
     /// The group's deadline has passed.
     Wake,
@@ -174,7 +174,7 @@ pub enum Event {
     Members(Rc<Roster>),
     /// Stop accepting client requests.
     Drain,
-    /// Tell these members that this node awaits the group's bootstrap.
+    /// Tell these members that this node is waiting for the group to be bootstrapped.
     Announce(Vec<NodeId>),
     /// Bootstrap the group with these members, unless it has already started.
     Bootstrap(Membership),
@@ -203,18 +203,18 @@ pub trait Hosted<E> {
     /// Sends client replies at the end of a round.
     fn flush(&mut self) {}
 
-    /// The group's progress towards the roster.
+    /// The group's progress in applying the roster.
     fn standing(&self, _wanted: &Roster) -> Standing {
         Standing::Complete
     }
 
-    /// Whether this group is done with the members that the roster removes. A lagging server cannot tell, because it
-    /// may see an older membership.
+    /// Whether this group has finished removing the members that are no longer in the roster. A
+    /// lagging server cannot tell, because it may see an older membership.
     fn is_through(&self, _wanted: &Roster) -> bool {
         true
     }
 
-    /// Whether it has a leader, as far as this node knows.
+    /// Whether the group has a leader, as far as this node knows.
     fn is_led(&self) -> bool {
         false
     }
@@ -223,7 +223,8 @@ pub trait Hosted<E> {
     /// `may_part` allows removing members.
     fn follow(&mut self, _now: Time, _wanted: &Roster, _may_part: bool, _environment: &mut E) {}
 
-    /// Whether the group was added to an existing cluster and still awaits its bootstrap on this node.
+    /// Whether the group was added to an existing cluster and has not been bootstrapped yet on this
+    /// node.
     fn is_waiting(&self) -> bool {
         false
     }
@@ -258,7 +259,7 @@ pub struct Group<S: Service, F, P> {
 }
 
 impl<S: Service, F, P> Group<S, F, P> {
-    /// A group whose log is durable up to `durable`.
+    /// Creates a group whose log is durable up to `durable`.
     pub fn new(id: GroupId, replica: Replica<S>, durable: WriteMark, front: F, probe: P) -> Self {
         Self {
             id,

@@ -7,7 +7,7 @@
 //! | `group` | one Raft group: a replica behind its gate, and its client-facing front |
 //! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
-//! | `following` | how a node follows the list of members |
+//! | `following` | applies changes in the member list to the groups |
 //! | `younger` | adds groups to an existing cluster |
 //!
 //! ```text

@@ -27,7 +27,7 @@ pub struct Node<G: ?Sized> {
     noted: usize,
     due: Vec<Slot>,
     following: Following,
-    /// When to announce the groups that await their bootstrap, if any.
+    /// The time of the next announcement, if any group is waiting to be bootstrapped.
     pub(crate) announce_at: Option<Time>,
 }
 
@@ -67,7 +67,7 @@ impl<G: ?Sized> Node<G> {
         Some(&mut *self.groups[slot])
     }
 
-    /// This node's roster and its progress towards it.
+    /// This node's roster, and its progress in applying that roster.
     pub fn following(&self) -> &Following {
         &self.following
     }
@@ -208,7 +208,7 @@ impl<G: ?Sized> Node<G> {
         }
     }
 
-    /// The progress of the slowest group towards the roster.
+    /// The slowest group's progress in applying the roster.
     pub fn standing<E>(&self) -> Standing
     where
         G: Hosted<E>,

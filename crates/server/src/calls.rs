@@ -1,7 +1,8 @@
 //! Remote calls between members (`rpc`), over their existing connections. The event loop hosts them under a reserved
 //! group id.
 //!
-//! They carry requests that are not logged: status, dashboard data and leadership transfers.
+//! These calls carry requests that do not go through the log: status, dashboard data and leadership
+//! transfers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -169,7 +170,7 @@ pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<St
     }
 }
 
-/// The caller and the callee of this process.
+/// This process's RPC endpoint, which both makes and serves calls.
 pub(crate) struct Calls {
     door: Door<Arrival>,
     teller: Teller,
@@ -301,7 +302,8 @@ impl quorate_node::Hosted<Shared> for Calls {
 mod tests {
     use super::*;
 
-    /// An unknown request gets an error reply and keeps the connection open, which rolling upgrades need.
+    /// An unknown request gets an error reply, and the connection stays open. Rolling upgrades
+    /// depend on this.
     #[test]
     fn questions_come_as_they_were_asked() {
         for ask in [
@@ -315,7 +317,8 @@ mod tests {
         assert_eq!(unknown, Err(Malformed("an unknown request between members")));
     }
 
-    /// RPC-6: a stuck call ends with its caller's timeout. A call that finishes in time is unaffected.
+    /// RPC-6: a stuck call ends when its caller times out. A call that finishes in time is
+    /// unaffected.
     #[test]
     fn a_call_ends_when_its_caller_gives_up() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();

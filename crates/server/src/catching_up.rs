@@ -1,5 +1,5 @@
-//! Throttles background work, such as a follower loading a snapshot or missed entries. If CPUs are scarce, processes
-//! that serve clients need them more.
+//! Throttles background work, such as a follower loading a snapshot or missed entries. When CPU
+//! time is scarce, processes that serve clients take priority.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ const MEMORY: Duration = Duration::from_millis(50);
 pub(crate) struct Pace {
     /// The start of the current step, in wall time and in CPU time.
     began: (Instant, Duration),
-    /// Contention is assumed until then.
+    /// The CPU is assumed to be contended until this time.
     crowded_until: Instant,
 }
 
@@ -36,7 +36,8 @@ impl Pace {
         self.began = (Instant::now(), processor_time());
     }
 
-    /// The pause after a step. If its wall time `took` exceeds its CPU time `worked`, the thread had to wait for a CPU.
+    /// Computes the pause after a step. If the step's wall time (`took`) exceeds its CPU time
+    /// (`worked`), the thread had to wait for a CPU.
     fn length(&mut self, now: Instant, took: Duration, worked: Duration) -> Duration {
         if took > worked + worked / 4 + PAUSE {
             self.crowded_until = now + MEMORY;
@@ -62,7 +63,8 @@ mod tests {
         let start = Instant::now();
         let mut pace = Pace::new(start);
         let millis = Duration::from_millis;
-        // A step's end, wall time and CPU time, and the expected pause, in milliseconds.
+        // Each row has a step's end time, wall time and CPU time, and the expected pause, all in
+        // milliseconds.
         for (at, took, worked, pause) in [
             (0, 2, 2, PAUSE),
             (1, 4, 2, millis(6)),

@@ -1,8 +1,8 @@
 //! A non-blocking connection, in plaintext or with TLS. Callers wait with [`Channel::readable`] and
 //! [`Channel::writable`].
 //!
-//! TLS is rustls's state machine on the same socket. Its own messages (handshake, key updates) are sent with the next
-//! write or read.
+//! For TLS, the channel drives rustls's state machine on the same socket. TLS control messages
+//! (handshake, key updates) are sent with the next write or read.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -26,7 +26,7 @@ pub(crate) struct Channel {
     tls: Option<RefCell<Connection>>,
 }
 
-/// A connection on its way to another thread.
+/// A connection that is being moved to another thread.
 pub(crate) struct Detached {
     stream: std::net::TcpStream,
     tls: Option<RefCell<Connection>>,
@@ -49,7 +49,7 @@ impl Channel {
         Ok(Detached { stream: self.stream.into_std()?, tls: self.tls })
     }
 
-    /// Without TLS.
+    /// Creates a channel without TLS.
     pub(crate) fn plain(stream: TcpStream) -> Self {
         Self { stream, tls: None }
     }
@@ -108,7 +108,7 @@ impl Channel {
         self.tls.is_some()
     }
 
-    /// The socket, for its options.
+    /// The underlying socket, for access to socket options.
     pub(crate) fn socket(&self) -> &TcpStream {
         &self.stream
     }
@@ -119,12 +119,12 @@ impl Channel {
         tls.peer_certificates()?.first().map(|certificate| certificate.clone().into_owned())
     }
 
-    /// Waits until something may be read.
+    /// Waits until the connection is readable.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         self.stream.readable().await
     }
 
-    /// Waits until something may be written.
+    /// Waits until the connection is writable.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         self.stream.writable().await
     }
@@ -168,7 +168,7 @@ impl Channel {
         Ok(count)
     }
 
-    /// Writes what can be written now.
+    /// Writes as much as possible without blocking.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self.tls {
             None => self.stream.try_write(bytes),
@@ -176,7 +176,7 @@ impl Channel {
         }
     }
 
-    /// Like [`Self::try_write`], for consecutive buffers.
+    /// Like [`Self::try_write`], but writes several buffers in order.
     pub(crate) fn try_write_vectored(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.stream.try_write_vectored(parts) };
         if !self.try_flush()? {
@@ -308,7 +308,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// RPC-8: more data than any buffer holds arrives intact, and the peer is identified.
+    /// RPC-8: a transfer larger than any buffer arrives intact, and the peer is identified.
     #[test]
     fn megabytes_pass_through_tls_and_the_peer_is_known() {
         let authority = Authority::new();

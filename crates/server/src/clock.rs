@@ -12,7 +12,8 @@ pub fn unix_ms() -> u64 {
     since_1970().as_millis() as u64
 }
 
-/// Time since the machine booted, including time in suspend. A lease must run out while its holder sleeps.
+/// Time since the machine booted, including time in suspend. A lease must expire even while its
+/// holder is suspended.
 pub(crate) fn since_boot() -> Duration {
     let clock = rustix::time::ClockId::Boottime;
     rustix::time::clock_gettime(clock).try_into().unwrap_or_default()

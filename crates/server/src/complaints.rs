@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 /// How long repeats are suppressed.
 const QUIET: Duration = Duration::from_secs(60);
-/// The most pairs of address and reason to track. Further ones are not logged until some expire.
+/// The maximum number of (address, reason) pairs to track. New pairs are not logged until old ones
+/// expire.
 const KNOWN_MAX: usize = 1_000;
 
 /// The recently logged refusals, by peer and kind.
@@ -24,7 +25,7 @@ impl<Kind> Default for Complaints<Kind> {
 #[derive(Debug)]
 struct Said {
     at: Instant,
-    /// Repeats suppressed since then.
+    /// The number of repeats suppressed since the refusal was last logged.
     unsaid: u64,
 }
 

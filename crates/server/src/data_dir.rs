@@ -1,4 +1,5 @@
-//! A data directory: made once, for one node of one cluster, and used by one process at a time.
+//! A data directory is created once, for one node of one cluster. Only one process can use it at a
+//! time.
 //!
 //! ```text
 //! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster
@@ -26,7 +27,7 @@ use thiserror::Error;
 use crate::members::{Introduction, Lane};
 
 const FORMAT: u32 = 1;
-/// The number of attempts, and the pause between them, for a lock that another process holds.
+/// How many times to try a lock that another process holds, and how long to pause between attempts.
 const LOCK_TRIES: u32 = 40;
 const LOCK_PAUSE: Duration = Duration::from_millis(25);
 
@@ -54,7 +55,7 @@ pub(crate) struct Life {
 }
 
 impl Life {
-    /// Where its log is.
+    /// The log directory of the new incarnation.
     pub(crate) fn log(&self) -> PathBuf {
         self.home.join("log")
     }
@@ -135,7 +136,8 @@ impl DataDir {
         Self::seal(path, Self::prepare(path, cluster, node)?)
     }
 
-    /// Generates the identity of a new data directory. It is unusable until it is sealed.
+    /// Generates the identity of a new data directory. The directory is unusable until it is
+    /// sealed.
     pub(crate) fn prepare(
         path: &Path,
         cluster: ClusterId,
@@ -151,7 +153,7 @@ impl DataDir {
         Ok(Identity { cluster, node, incarnation })
     }
 
-    /// Makes a prepared directory a data directory.
+    /// Turns a prepared directory into a usable data directory.
     pub(crate) fn seal(path: &Path, identity: Identity) -> Result<(), DataDirError> {
         Self::identify(path, identity, String::new(), false)
     }
@@ -171,8 +173,8 @@ impl DataDir {
             .map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })
     }
 
-    /// Resolves `data_dir` against the configuration file's directory. Falls back to the working directory if only that
-    /// gives a data directory.
+    /// Resolves `data_dir` against the configuration file's directory. If no data directory exists
+    /// there but one exists relative to the working directory, uses that one instead.
     pub(crate) fn locate(file_directory: &Path, given: &Path) -> PathBuf {
         let (beside, here) = (file_directory.join(given), std::path::absolute(given));
         match here {
@@ -181,7 +183,7 @@ impl DataDir {
                 here
             }
             Ok(_) => beside,
-            Err(_) => given.to_path_buf(), // it is empty, which `check` reports
+            Err(_) => given.to_path_buf(), // the path is empty, which `check` reports
         }
     }
 
@@ -190,7 +192,8 @@ impl DataDir {
         path.join("identity.json").exists()
     }
 
-    /// Checks that this is a data directory. An unreadable directory is an I/O error, not an unformatted one.
+    /// Checks that this is a data directory. An unreadable directory is reported as an I/O error
+    /// rather than as unformatted.
     fn look_into(path: &Path) -> Result<(), DataDirError> {
         let path = &absolute(path);
         match path.join("identity.json").try_exists() {
@@ -258,7 +261,7 @@ impl DataDir {
         Ok((identity, home, found.joined))
     }
 
-    /// Where the log of a data directory is.
+    /// The path of the log inside a data directory.
     pub fn log_of(path: &Path) -> PathBuf {
         Self::read_identity(path).map_or(path.to_path_buf(), |(_, home, _)| home).join("log")
     }
@@ -286,7 +289,7 @@ impl DataDir {
         self.identity
     }
 
-    /// How this node introduces itself to others.
+    /// The identity that this node presents to other members in the handshake.
     pub(crate) fn introduction(&self) -> Introduction {
         Introduction { identity: self.identity, joined: self.joined, lane: Lane::CONTROL }
     }
@@ -300,7 +303,7 @@ impl DataDir {
         &self.path
     }
 
-    /// Where the log is.
+    /// The path of the log directory.
     pub fn log(&self) -> PathBuf {
         self.home.join("log")
     }
@@ -338,7 +341,8 @@ impl DataDir {
         files.into_iter().filter(|file| file.exists()).collect()
     }
 
-    /// Whether a member has the incarnation first seen for its id. Stores the incarnation of a new member.
+    /// Whether a member's incarnation matches the first one recorded for its id. If the member is
+    /// new, its incarnation is recorded.
     pub fn knows_peer(&self, node: NodeId, incarnation: Incarnation) -> io::Result<bool> {
         let file = self.home.join("peers.json");
         let mut peers: BTreeMap<u64, u64> = match fs::read(&file) {
@@ -354,7 +358,7 @@ impl DataDir {
         Ok(true)
     }
 
-    /// Keeps the list of members for the next start.
+    /// Saves the member list for the next startup.
     pub(crate) fn remember_roster(&self, roster: &Roster) -> io::Result<()> {
         write_roster(&self.home, roster)
     }
@@ -381,7 +385,7 @@ fn write_roster(home: &Path, roster: &Roster) -> io::Result<()> {
 /// Why a file could not be locked.
 #[derive(Debug)]
 pub enum LockError {
-    /// Another process has it: its pid, if it wrote one.
+    /// Another process holds the lock. Contains that process's pid, if it wrote one.
     Held(String),
     /// The file cannot be opened or locked.
     Io(io::Error),
@@ -411,7 +415,7 @@ pub fn lock_file(path: &Path) -> Result<File, LockError> {
         writeln!(file, "{}", std::process::id())
     };
     match write(&mut file) {
-        // The pid is only informative. The lock works on a full disk too.
+        // The pid is only informational. The lock works on a full disk too.
         Err(error) if is_full(&error) => Ok(file),
         other => other.map(|()| file).map_err(LockError::Io),
     }
@@ -434,7 +438,7 @@ pub fn write_aside(path: &Path, text: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Sixty-four bits of the system's random source.
+/// Returns 64 random bits from the operating system.
 pub fn random_u64() -> io::Result<u64> {
     getrandom::u64().map_err(io::Error::other)
 }
@@ -448,8 +452,8 @@ pub fn absolute(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// RAFT-22: a node that joined is identified by its incarnation permanently. Founders, and nodes that joined under
-    /// older builds, are identified by id alone.
+    /// RAFT-22: a node that joined is always identified by its incarnation. Founders, and nodes
+    /// that joined under older builds, are identified by id alone.
     #[test]
     fn who_joined_stays_another_one_than_who_had_its_id_before() {
         let path = std::env::temp_dir().join(format!("quorate-joined-{}", random_u64().unwrap()));
@@ -487,7 +491,7 @@ mod tests {
         fs::remove_dir_all(&here).unwrap();
     }
 
-    /// An operator who is told "not a data directory" might format it or give up the node.
+    /// An operator who is told "not a data directory" might format it or abandon the node.
     #[test]
     fn a_directory_that_cannot_be_looked_into_is_not_one_without_data() {
         let found = |path: &str| DataDir::identity_of(Path::new(path)).unwrap_err();

@@ -17,8 +17,8 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
-/// Bytes freed per step. On ext4 with `discard`, freeing space blocks every sync: 35 ms for 64 MiB, but 1 ms for this
-/// much.
+/// Bytes freed per step. On ext4 with `discard`, all syncs stall while space is being freed. The
+/// stall is 35 ms for 64 MiB, but only 1 ms for this amount.
 const GIVEN_BACK_BYTES: u64 = 1 << 20;
 
 /// A directory of real files.
@@ -43,7 +43,7 @@ impl Drop for Lane {
     fn drop(&mut self) {
         self.submit = None;
         if let Some(thread) = self.thread.take() {
-            // It has either finished or panicked.
+            // The thread has either finished or panicked.
             let _ = thread.join();
         }
     }
@@ -64,7 +64,7 @@ pub(crate) struct Files {
 }
 
 impl DiskGauge {
-    /// How long syncs of data took.
+    /// The histogram of data sync latencies.
     pub(crate) fn syncs(&self) -> Histogram {
         *self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -85,7 +85,8 @@ impl DiskGauge {
 }
 
 impl RealDisk {
-    /// A disk that keeps its files in `directory`. `completed` is called on the disk's threads.
+    /// Creates a disk that keeps its files in `directory`. `completed` is called on the disk's
+    /// threads.
     pub fn new(
         directory: &Path,
         completed: impl Fn(Completion) + Clone + Send + 'static,
@@ -93,8 +94,8 @@ impl RealDisk {
         Self::delayed(directory, None, completed)
     }
 
-    /// Like [`new`](Self::new). If `delay` names a file, each sync takes longer by the milliseconds that are written in it at
-    /// that time.
+    /// Like [`new`](Self::new). If `delay` names a file, each sync reads a number of milliseconds
+    /// from that file and is delayed by that much.
     pub(crate) fn delayed(
         directory: &Path,
         delay: Option<&Path>,
@@ -169,7 +170,7 @@ impl Disk for RealDisk {
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let lane = if operation.is_aside() { &self.aside } else { &self.log };
         if let Some(submit) = &lane.submit {
-            // The thread ends only when this sender does.
+            // The thread exits only after this sender is dropped.
             let _ = submit.send((ticket, operation));
         }
     }
@@ -190,7 +191,7 @@ struct Worker {
     gauge: DiskGauge,
     /// See `RealDisk::delayed`.
     delay: Option<PathBuf>,
-    /// The background worker that frees files for this one.
+    /// The background worker that frees disk space on behalf of this worker.
     aside: Option<Sender<Submitted>>,
 }
 
@@ -293,8 +294,8 @@ fn shrink(file: &File, to: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Grows a file to this size. Keeps the space that it has, which a full disk might not grant again. The file reaches
-/// its size only when it is ready.
+/// Grows a file to this size. Space that is already allocated is kept, because it might not be
+/// available again on a full disk. The file reaches its full size only when it is ready for use.
 fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(bytes == 0).open(path)?;
     if bytes > 0 {
@@ -324,7 +325,8 @@ fn ignore_missing(error: io::Error) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A chain replica that joins again can receive a snapshot under the name of the one that it has.
+    /// A chain replica that rejoins can receive a snapshot with the same file name as its current
+    /// one.
     #[test]
     fn a_replaced_file_is_opened_again() {
         let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));

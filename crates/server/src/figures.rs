@@ -1,6 +1,6 @@
 //! Computes rates and latencies from two samples of a node's counters.
 //!
-//! It uses the node's own clock, so network delays do not distort the rates.
+//! The computation uses the node's own clock, so network delays do not distort the rates.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +12,27 @@ use crate::services;
 /// A node's current values, and its rates since the previous sample.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Figures {
-    /// Answers to clients of all services, per second.
+    /// Replies to clients per second, across all services.
     pub requests_per_s: f64,
-    /// The median latency in microseconds; `None` without requests.
+    /// The median latency in microseconds; `None` if there were no requests.
     pub p50_us: Option<u64>,
     /// The 99th percentile of the latency.
     pub p99_us: Option<u64>,
-    /// Requests of all services that wait for their answers.
+    /// Unanswered requests across all services.
     pub outstanding: u64,
-    /// Entries of all groups committed, per second.
+    /// Entries committed per second, across all groups.
     pub commits_per_s: f64,
-    /// fdatasyncs of the log, per second.
+    /// The number of `fdatasync` calls on the log per second.
     pub fsyncs_per_s: f64,
-    /// The 99th percentile of their latency, in microseconds.
+    /// The 99th percentile of the `fdatasync` latency, in microseconds.
     pub fsync_p99_us: Option<u64>,
     /// Bytes written to the log, per second.
     pub log_bytes_per_s: f64,
-    /// Clients connected to it, of all services.
+    /// Clients connected to this node, across all services.
     pub clients: u64,
-    /// ZooKeeper sessions of the whole cluster.
+    /// ZooKeeper sessions in the whole cluster.
     pub sessions: u64,
-    /// Watches of all services set on it.
+    /// Watches set on this node, across all services.
     pub watches: u64,
     /// Keys in the key/value store.
     pub keys: u64,
@@ -48,7 +48,8 @@ pub struct Figures {
 type Counts = [(u64, u64)];
 
 impl Figures {
-    /// The figures between two samples. There are no rates for a first sample or across a restart.
+    /// Computes the figures between two samples. There are no rates for a first sample or across a
+    /// restart.
     pub fn between(now: &NodeStatus, before: Option<&NodeStatus>) -> Self {
         let mut figures = Self { resident_bytes: now.resident_bytes, ..Self::default() };
         for (_, clients) in now.clients() {

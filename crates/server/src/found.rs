@@ -1,7 +1,9 @@
-//! Makes the data directories of a new cluster with initial data, for imports and restores (ZK-19, KV-8).
+//! Creates the data directories of a new cluster with initial data, for imports and restores
+//! (ZK-19, KV-8).
 //!
-//! Every directory gets the same snapshots, at entry 1 of term 1, with the members. Groups without a snapshot start
-//! empty. Directories are sealed only after all snapshots are durable, so no node can start on an interrupted import.
+//! Every directory gets the same snapshots, which end at entry 1 of term 1 and include the
+//! membership. Groups without a snapshot start empty. Directories are sealed only after all
+//! snapshots are durable, so no node can start on an interrupted import.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,7 +31,7 @@ pub enum FoundError {
     Offline(#[from] OfflineError),
 }
 
-/// Bytes of a piece of the snapshot: as large as those that nodes write.
+/// The size of a snapshot chunk. Running nodes use the same size.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The last entry that an initial snapshot covers.
@@ -60,7 +62,8 @@ impl Foundation {
         Ok(write_state(&mut self.seeds, group, &self.meta, state)?)
     }
 
-    /// Writes a chain's initial state. There is no view yet, so the first node that starts founds the chain with it.
+    /// Writes a chain's initial state. There is no view yet, so the first node that starts creates
+    /// the chain from this state.
     pub fn add_chain(
         &mut self,
         chain: ChainName,
@@ -99,7 +102,7 @@ fn write_state(
     seeds.iter_mut().try_for_each(|seed| seed.finish(group))
 }
 
-/// A directory that is being made.
+/// A data directory under construction.
 #[derive(Debug)]
 struct Seed {
     path: PathBuf,

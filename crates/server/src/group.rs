@@ -17,7 +17,7 @@ use crate::disk::RealDisk;
 use crate::traces::{Stamp, Tracer};
 use crate::{idle, members};
 
-/// What the groups of a node share.
+/// The resources shared by all groups of a node.
 pub(crate) struct Shared {
     /// The log and the snapshots.
     pub(crate) storage: Storage<RealDisk>,
@@ -59,7 +59,7 @@ impl Environment for Shared {
 /// Counts of the groups' output in one round.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Said {
-    /// Replies to clients of this node.
+    /// The number of replies to this node's clients.
     replies: usize,
     /// Heartbeats, which carry only the leader and the commit index.
     heartbeats: usize,
@@ -67,13 +67,13 @@ pub(crate) struct Said {
     messages: usize,
 }
 
-/// What is sent first at the end of a round.
+/// The order in which output is sent at the end of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Leaving {
     /// Messages to members go first, so that their disk writes overlap with this node's replies to clients.
     MembersFirst,
-    /// A single reply goes first if members get only heartbeats. They have nothing to write, and the reply is quicker
-    /// to send.
+    /// If there is only one reply and the members get only heartbeats, the reply goes first. The
+    /// members have nothing to write, and the reply is quicker to send.
     AnswerFirst,
 }
 
@@ -95,7 +95,7 @@ pub(crate) trait Hosted: quorate_node::Hosted<Shared> {
     /// Adds the group's status.
     fn report(&self, status: &mut NodeStatus);
 
-    /// Answers a dashboard query about its state.
+    /// Answers a dashboard query about the group's state.
     fn look(&mut self, _looking: Looking) {}
 
     /// Takes a snapshot. `taken` receives its last entry once it is durable.
@@ -130,14 +130,16 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
 pub(crate) struct Overseer {
     id: GroupId,
     backups: Backups,
-    /// The group is known to be stranded.
+    /// Whether the group was stranded at the last check, meaning that no member could repair this
+    /// node's log.
     stranded: bool,
     /// Receives the outcome of the pending leadership transfer.
     transfer: Option<oneshot::Sender<TransferOutcome>>,
     reigns: Reigns,
     /// Whether this node was the leader after the previous step.
     was_leader: bool,
-    /// The new member that has not caught up yet. Leaders retry many times a second, but it is logged once.
+    /// The new member that has not caught up yet. Leaders retry many times a second, but the wait
+    /// is logged only once.
     awaited: Option<NodeId>,
     /// The tracer, if tracing is on, and the start of the current step.
     tracer: Option<Box<(Tracer, Stamp)>>,
@@ -188,7 +190,7 @@ impl Overseer {
         }
     }
 
-    /// Logs that no member can repair this node's log, or that one can again.
+    /// Logs when no member can repair this node's log, and again when repair becomes possible.
     fn tell_stranded<S: Service>(&mut self, replica: &Replica<S>) {
         self.stranded = !self.stranded;
         let (group, missing) = (self.id, replica.raft().missing());

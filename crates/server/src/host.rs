@@ -24,12 +24,13 @@ use crate::group::{Event, Hosted, Leaving, Shared};
 use crate::inbox::{Completions, Inbox, Incoming};
 use crate::neighbours::Neighbours;
 
-/// The most timer passes in one round, so that sockets are not starved.
+/// The maximum number of timer passes in one round, so that sockets are not starved.
 const WAKES_MAX: usize = 64;
 const SECOND: Duration = Duration::from_secs(1);
 /// The window of the moving average, in rounds.
 const ROUNDS: usize = 4;
-/// From this many replies per round on average, the loop yields first to build larger batches.
+/// If rounds average at least this many replies, the loop yields before each round to build larger
+/// batches.
 const CROWD: usize = 4;
 
 /// The host of a node's groups.

@@ -8,7 +8,7 @@ use quorate_raft::Replica;
 use crate::admin::NodeStatus;
 use crate::group::{Front, Inspect};
 
-/// The first idle group's number; far from those of services.
+/// The id of the first idle group. It is well above the ids that services use.
 pub(crate) const FIRST_GROUP: u64 = 1_000;
 
 /// A service without clients.

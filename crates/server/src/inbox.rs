@@ -35,9 +35,10 @@ pub(crate) enum Incoming {
     Roster(Roster),
     /// The member list, confirmed to be the newest.
     Confirmed(Roster),
-    /// Groups that an upgrade added have started.
+    /// Groups that were added by an upgrade have started.
     Younger(Younger),
-    /// Report the groups' progress towards a member list, once it reaches a goal or after a timeout.
+    /// Report the groups' progress in applying a member list, once they reach a goal or the timeout
+    /// expires.
     Progress {
         version: Option<RosterVersion>,
         far: Standing,
@@ -48,7 +49,7 @@ pub(crate) enum Incoming {
     Status(oneshot::Sender<NodeStatus>),
 }
 
-/// Where the socket tasks put what arrives.
+/// The queue through which the socket tasks pass input to the event loop.
 #[derive(Clone)]
 pub(crate) struct Inbox {
     queue: Rc<RefCell<VecDeque<Incoming>>>,
@@ -70,8 +71,8 @@ impl Inbox {
     }
 }
 
-/// The capacity that an empty queue keeps. Regrowing it every round would allocate and free large blocks, which makes
-/// the allocator scan all small ones.
+/// The capacity that an empty queue keeps. Regrowing it every round would allocate and free large
+/// blocks, which makes the allocator scan all its small blocks.
 pub(crate) const KEPT: usize = 1024;
 
 /// One group's queue of typed client requests. Only the first request notifies the inbox; the group then takes them

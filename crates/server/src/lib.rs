@@ -7,19 +7,19 @@
 //! | `ports` | listeners and their credentials |
 //! | `host` | the event loop that drives `quorate_node` |
 //! | `group` | connects a Raft group to the log, the network and monitoring |
-//! | `services` | the list of services, and a folder for each with everything about it |
+//! | `services` | the list of services, and one folder per service |
 //! | `restored` | creates groups from their recovered state |
 //! | `registry`, `neighbours` | changes to the member list, and the node's reaction to them |
 //! | `views` | the Raft group that keeps views and grants leases |
 //! | `chains` | a chain replica on a thread of its own |
 //! | `calls` | calls between members, hosted beside the groups |
-//! | `idle` | groups that hold nothing, to measure what a group costs |
+//! | `idle` | empty groups, for measuring the overhead of a group |
 //! | `inbox` | the event loop's input queue |
-//! | `disk` | files, on threads of their own |
+//! | `disk` | file I/O on dedicated threads |
 //! | `data_dir` | the data directory's identity and lock |
 //! | `found`, `recover`, `offline` | creates and repairs data directories offline |
 //! | `members` | connections between members |
-//! | `channel`, `tls` | the bytes of a connection, plain or through TLS; certificates |
+//! | `channel`, `tls` | plaintext and TLS connections; certificates |
 //! | `clock` | the time of day |
 //! | `complaints` | rate-limits log lines about refused connections |
 //! | `service` | notifies the service manager of readiness and shutdown |
@@ -28,10 +28,10 @@
 //! | `figures` | rates and latencies between two status samples |
 //! | `traces` | OpenTelemetry traces of writes |
 //! | `dashboard` | the web dashboard, and the player for simulated runs |
-//! | `config` | the configuration file, and ZooKeeper's |
+//! | `config` | the configuration file, and ZooKeeper's `zoo.cfg` |
 //!
-//! One thread runs a node's sockets and its groups, since on few cores hand-offs cost more than they
-//! give; the disk has threads of its own.
+//! A single thread runs a node's sockets and groups, because with few cores, handing work between
+//! threads costs more than it saves. Disk I/O runs on separate threads.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 mod admin;

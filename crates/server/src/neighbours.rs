@@ -33,7 +33,7 @@ pub(crate) struct Neighbours {
     node: NodeId,
     /// This node's entry in its configuration.
     own: MemberAddress,
-    /// Seconds since all groups matched the list.
+    /// The number of seconds for which all groups have matched the member list.
     quiet_s: u32,
     waiting: Vec<Waiting>,
     registry: Door<Arrival>,
@@ -85,7 +85,7 @@ impl Neighbours {
         members.dial(dialled);
     }
 
-    /// Whether any caller waits for progress.
+    /// Whether any caller is waiting for progress.
     pub(crate) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -129,12 +129,13 @@ impl Neighbours {
         }
     }
 
-    /// Publishes this node's client addresses, which the list lacks if it was added by its member address alone.
+    /// Publishes this node's client addresses. They are missing from the member list if the node
+    /// was added with only its member address.
     fn publish(&self, roster: &Roster) {
         let Some(known) = roster.members.get(&self.node) else { return };
         let lacks = |service: &str, text: &str| match known.published.get(service) {
             None => true,
-            // Do not overwrite what clients wrote.
+            // Do not overwrite a value that clients have set.
             Some(known) => known.as_str() != text && !belongs_to_clients(service),
         };
         // Publish the ports with the host that other members dial, which may differ from the configured one.

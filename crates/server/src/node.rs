@@ -58,7 +58,7 @@ pub enum ServeError {
 pub enum Stop {
     /// Graceful shutdown: transfers leadership and answers pending requests. Takes a second or two.
     InOrder,
-    /// Immediate exit. It is as safe as a crash, and the other members notice it as quickly.
+    /// Immediate exit. It is as safe as a crash, and the other members detect it just as quickly.
     AtOnce,
 }
 
@@ -285,7 +285,8 @@ fn open_log(
     Ok((storage, recovered))
 }
 
-/// Logs damage that other members will repair. A single node with such damage has already failed to open its log.
+/// Logs damage that other members will repair. In a single-node cluster, such damage would already
+/// have prevented the log from opening.
 fn tell_damage(damage: &[Damage], recovered: &AllRecovered) {
     for Damage { file, byte, what, .. } in damage {
         tracing::warn!(%file, byte, %what, "found damaged data");

@@ -34,7 +34,7 @@ pub(crate) struct Offline {
     path: PathBuf,
     storage: Storage<RealDisk>,
     completions: Receiver<Completion>,
-    /// Bytes of the snapshot that is being written.
+    /// The number of bytes written so far to the current snapshot.
     offset: u64,
     now: Time,
 }
@@ -68,7 +68,8 @@ impl Offline {
         self.wait(|event| matches!(event, StorageEvent::Persisted { .. }).then_some(()))
     }
 
-    /// Reads at least one entry from `from` up to at most `to`, or none if the log lacks entry `from`.
+    /// Reads entries starting at `from` and going no further than `to`. Returns at least one entry,
+    /// unless entry `from` is not in the log.
     pub(crate) fn read(
         &mut self,
         group: GroupId,
@@ -88,7 +89,7 @@ impl Offline {
         }
     }
 
-    /// Begins a snapshot of a group; one at a time is written.
+    /// Begins a snapshot of a group. Only one snapshot can be written at a time.
     pub(crate) fn begin_snapshot(&mut self, group: GroupId, meta: SnapshotMeta) {
         self.offset = 0;
         self.work(group, SnapshotOutput::Begin { meta });
@@ -123,7 +124,8 @@ impl Offline {
         self.storage.snapshot(group, work, &mut Vec::new());
     }
 
-    /// Drives the storage until the wanted event. No client uses this disk, so the clock jumps over pacing delays.
+    /// Drives the storage until the expected event occurs. No client uses this disk, so the clock
+    /// jumps over pacing delays.
     fn wait<T>(
         &mut self,
         mut wanted: impl FnMut(StorageEvent) -> Option<T>,

@@ -1,5 +1,5 @@
-//! A socket's bounded send queue. The event loop writes directly at the end of each batch, and a task writes what did
-//! not fit.
+//! A socket's bounded send queue. The event loop writes directly at the end of each batch, and a
+//! background task writes any bytes that the socket did not accept.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -17,7 +17,7 @@ pub(crate) struct Outbox {
     buffer: RefCell<BytesMut>,
     /// The connection is dropped if more bytes than this are queued.
     limit: usize,
-    /// Close once the queue is empty.
+    /// Whether to close the connection once the queue is empty.
     closing: Cell<bool>,
     broken: Cell<bool>,
     more: Notify,

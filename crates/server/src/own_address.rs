@@ -16,7 +16,7 @@ use crate::config::MemberAddress;
 /// The timeout for another member's answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// This node's configured address, and the means to ask the others.
+/// This node's configured address, and a handle for querying the other members.
 #[derive(Clone)]
 pub(crate) struct OwnAddress {
     configured: MemberAddress,
@@ -100,7 +100,8 @@ mod tests {
             (member(4, "[::]:2888", true), true),
             (member(4, "10.0.0.1:2888", true), false),
             (member(4, "zk2:2888", true), false),
-            // A new observer may have a wildcard address, but an existing one cannot move to it.
+            // A new observer may have a wildcard address, but an existing observer cannot switch to
+            // one.
             (member(4, "0.0.0.0:2888", false), false),
             (member(1, "0.0.0.0:2888", false), true),
         ] {

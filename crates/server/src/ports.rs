@@ -47,7 +47,7 @@ fn trust(config: &ServeConfig, renewal: &mut Renewal) -> Result<Trust, ConfigErr
     Ok(Trust { secret, tls })
 }
 
-/// The listeners that belong to no service.
+/// The listeners that are not specific to a service.
 pub(crate) struct Ports {
     pub(crate) members: TcpListener,
     pub(crate) admin: TcpListener,
@@ -55,7 +55,7 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// Listens wherever the configuration says.
+    /// Binds the configured addresses.
     pub(crate) fn open(config: &ServeConfig, own: &MemberAddress) -> Result<Self, ServeError> {
         let members = own.member_listen.as_ref().unwrap_or(&own.member);
         let metrics = config.metrics.map(|address| listen(address, "scrapers of metrics"));
@@ -94,7 +94,7 @@ fn warn_if_open(listener: &TcpListener, text: &str) {
 /// a full queue they would retry only after one, three and seven seconds.
 const BACKLOG: i32 = 65_535;
 
-/// Listens for `who` at an address.
+/// Binds a listener to an address. `who` describes the clients that it is for.
 pub(crate) fn listen(
     address: impl ToSocketAddrs + Display,
     who: &'static str,
@@ -131,7 +131,7 @@ mod tests {
         const CLIENTS: usize = 1_500;
         let most = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
         if most.trim().parse().unwrap_or(0) < CLIENTS {
-            return; // the system allows no longer queue
+            return; // the system's backlog limit is too low
         }
         raise_open_files();
         let listener = listen("127.0.0.1:0", "clients").unwrap();

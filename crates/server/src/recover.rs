@@ -31,7 +31,7 @@ use crate::neighbours::configured;
 use crate::offline::{Offline, OfflineError};
 use crate::{services, views};
 
-/// Pieces in which logs and snapshots are copied, in bytes.
+/// The chunk size in bytes for copying logs and snapshots.
 const PIECE_BYTES: usize = 1 << 20;
 /// The approximate overhead of an entry.
 const ENTRY_BYTES: usize = 32;
@@ -59,15 +59,15 @@ fn names(ids: &[u64]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(",") }
 }
 
-/// How far a group's log goes on this member.
+/// The end of a group's log on this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupStanding {
-    /// Which group.
+    /// The group's id.
     pub group: GroupId,
-    /// Its newest term.
+    /// The group's latest term.
     pub term: Term,
-    /// Its last entry. Acknowledged writes after it are lost. All entries up to it take effect, even unacknowledged
-    /// ones.
+    /// The last entry in the log. Acknowledged writes after it are lost. All entries up to it take
+    /// effect, even unacknowledged ones.
     pub last: EntryId,
 }
 
@@ -111,13 +111,13 @@ impl Survivor {
         &self.roster.members
     }
 
-    /// The other members, which would be given up.
+    /// The other members, which the recovery would abandon.
     pub fn others(&self) -> Vec<u64> {
         let own = self.data_dir.identity().node;
         self.roster.members.keys().filter(|id| **id != own).map(|id| id.0).collect()
     }
 
-    /// The cluster that it belongs to.
+    /// The cluster that this member belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.data_dir.identity().cluster
     }
@@ -132,7 +132,8 @@ impl Survivor {
         self.groups.iter().map(standing).collect()
     }
 
-    /// Makes it the only member. `given_up` must name all the others, and none of them may answer.
+    /// Makes this node the only member. `given_up` must list all other members, and they must all
+    /// be unreachable.
     pub fn recover(mut self, given_up: &[u64]) -> Result<Recovery, RecoverError> {
         self.check(given_up)?;
         let path = self.data_dir.log();
@@ -141,7 +142,8 @@ impl Survivor {
         let life = self.data_dir.another_life(cluster).map_err(io)?;
         let (mut new, _) = Offline::open(&life.log(), life.identity, StorageOptions::default())?;
         let mut version = RosterVersion(0);
-        // The old views may name only lost members. Without them, this member founds each chain with what it has.
+        // The old views might contain only lost members. Discarding the views lets this member
+        // restart each chain from its own data.
         self.groups.insert(views::GROUP, Recovered::default());
         for (group, found) in std::mem::take(&mut self.groups) {
             let end = self.copy(group, &found, &mut new, &life)?;
@@ -206,7 +208,8 @@ impl Survivor {
         Ok(end)
     }
 
-    /// Reads up to one piece of entries from `from` on, so that small records are rewritten in batches.
+    /// Reads up to one chunk of entries starting at `from`, so that small records are rewritten in
+    /// batches.
     fn read(
         &mut self,
         group: GroupId,
@@ -294,7 +297,7 @@ mod tests {
         Entry::new(EntryId::new(LogIndex(index), Term(4)), kind, Bytes::copy_from_slice(data))
     }
 
-    /// Node 3 of three, with the others down.
+    /// The configuration of node 3 in a three-node cluster whose other nodes are down.
     fn config(data_dir: PathBuf) -> ServeConfig {
         let member = |id| MemberAddress {
             id,
@@ -311,7 +314,8 @@ mod tests {
         ServeConfig { node: 3, data_dir, members, ..ServeConfig::default() }
     }
 
-    /// The directory of node 3, with a snapshot of one group and entries of two.
+    /// Creates node 3's data directory, with a snapshot for one group and log entries for two
+    /// groups.
     fn directory(name: &str) -> ServeConfig {
         let path = std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&path);

@@ -30,7 +30,7 @@ pub(crate) enum Arrival {
     Confirm,
 }
 
-/// The groups' progress towards a member list, as this node sees it.
+/// The groups' progress in applying a member list, as this node sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) roster: Roster,
@@ -39,19 +39,20 @@ pub(crate) struct Progress {
     pub(crate) connected: BTreeSet<NodeId>,
 }
 
-/// When a change counts as done. A change that misses its goal is rolled back.
+/// The condition under which a change counts as done. A change that misses its goal is rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Goal {
     /// A majority of the new voters is active. The rest get some time to catch up.
     InForce,
-    /// No member has a role that the list denies it. New members can start at any time.
+    /// No member has a role that the list does not allow. New members can start at any time.
     Listed,
     /// Every member has its listed role.
     Complete,
 }
 
 impl Goal {
-    /// The progress to wait for, the timeout, and the least progress that counts as success.
+    /// Returns the progress to wait for, the timeout, and the minimum progress that counts as
+    /// success.
     fn terms(self) -> (Standing, Duration, Standing) {
         match self {
             Self::InForce => (Standing::Complete, PATIENCE, Standing::Settled),
@@ -74,7 +75,7 @@ impl Enrolment {
         Self { door: Door::new(GroupId::SYSTEM, inbox.clone()), inbox, own: None }
     }
 
-    /// A handle that can also ask the others for this node's address.
+    /// Creates a handle that can also ask the other members for this node's address.
     pub(crate) fn of(own: OwnAddress, inbox: Inbox) -> Self {
         Self { own: Some(own), ..Self::new(inbox) }
     }
@@ -88,7 +89,8 @@ impl Enrolment {
         self.progress(None, Standing::Complete, Duration::ZERO).await
     }
 
-    /// Changes the list and waits for every group to follow. Rolls the change back if it misses its goal.
+    /// Changes the member list and waits for every group to apply it. Rolls the change back if it
+    /// misses its goal.
     pub(crate) async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
         let Progress { roster: before, standing, .. } = self.now().await?;
         if standing == Standing::Unsettled {

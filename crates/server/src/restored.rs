@@ -16,7 +16,7 @@ use crate::traces::{self, Exporter, Tracer};
 /// The groups that a log holds.
 pub(crate) type AllRecovered = BTreeMap<GroupId, Recovered>;
 
-/// The groups on the disk, and those among them that are hosted already.
+/// The groups that were recovered from disk, and the groups that are already hosted.
 pub(crate) struct Restored<'c> {
     config: &'c ServeConfig,
     raft: quorate_raft::Config,
@@ -50,7 +50,8 @@ impl<'c> Restored<'c> {
         found.map(|found| (found.last, found.hard_state.term)).unwrap_or_default()
     }
 
-    /// Hosts a group. Its writes are traced under this name, if it has one and traces are wanted.
+    /// Hosts a group. If the group has a name and tracing is enabled, its writes are traced under
+    /// that name.
     pub(crate) fn host<S: Service + 'static>(
         &mut self,
         group: (GroupId, Option<&'static str>),
@@ -60,7 +61,7 @@ impl<'c> Restored<'c> {
         self.host_timed(group, parts, front, |_| {})
     }
 
-    /// Like [`Self::host`], with other timeouts than the configured ones.
+    /// Like [`Self::host`], but lets the caller override the configured timeouts.
     pub(crate) fn host_timed<S, F>(
         &mut self,
         (id, name): (GroupId, Option<&'static str>),
@@ -89,12 +90,12 @@ impl<'c> Restored<'c> {
         Some(Tracer::new(whose, share, self.exporter.clone()?))
     }
 
-    /// Hosts something that has no log.
+    /// Hosts a component that has no log.
     pub(crate) fn add(&mut self, hosted: impl Hosted + 'static) {
         self.hosted.push(Box::new(hosted));
     }
 
-    /// Everything that is hosted.
+    /// Returns all hosted groups and components.
     pub(crate) fn into_hosted(self) -> Vec<Box<dyn Hosted>> {
         self.hosted
     }

@@ -1,5 +1,6 @@
-//! Notifies the service manager as `sd_notify(3)` does, with one datagram to `NOTIFY_SOCKET`. Ready means listening,
-//! because a node cannot serve until other members have started.
+//! Notifies the service manager as `sd_notify(3)` does, with one datagram to `NOTIFY_SOCKET`. A
+//! node reports that it is ready as soon as it listens, because it cannot serve until other members
+//! have started.
 
 use std::ffi::OsStr;
 use std::io;

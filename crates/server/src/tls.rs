@@ -28,9 +28,10 @@ pub(crate) use subject::{common_name, subject};
 pub struct ClientTls {
     /// This server's certificate, followed by any intermediates (PEM).
     pub certificate: PathBuf,
-    /// Its private key (PEM).
+    /// The certificate's private key (PEM).
     pub key: PathBuf,
-    /// Authorities of the clients' certificates (PEM); needed unless `client_certificate` is `none`.
+    /// The CAs that issue client certificates (PEM). Required unless `client_certificate` is
+    /// `none`.
     #[serde(default)]
     pub ca: Option<PathBuf>,
     /// Certificate revocation lists (PEM or DER).
@@ -41,7 +42,7 @@ pub struct ClientTls {
     pub client_certificate: ClientCertificate,
 }
 
-/// Whether clients must show a certificate (ZooKeeper's `ssl.clientAuth`).
+/// Whether clients must present a certificate (ZooKeeper's `ssl.clientAuth`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientCertificate {
@@ -58,15 +59,16 @@ pub enum ClientCertificate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberTls {
-    /// This member's certificate (PEM), valid for the host in its `member` address, as server and as client.
+    /// This member's certificate (PEM). It must be valid for the host in the `member` address, for
+    /// both server and client authentication.
     pub certificate: PathBuf,
-    /// Its private key (PEM).
+    /// The certificate's private key (PEM).
     pub key: PathBuf,
-    /// The members' CA (PEM). Any holder of a certificate from it is trusted as a member's host.
+    /// The members' CA (PEM). Any host with a certificate from this CA is trusted to run a member.
     pub ca: PathBuf,
 }
 
-/// TLS cannot be set up.
+/// An error in setting up TLS.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum TlsError {
@@ -269,7 +271,7 @@ pub(crate) mod tests {
             Self { issuer: Issuer::new(params, key), directory }
         }
 
-        /// A certificate for 127.0.0.1, as server or client.
+        /// Issues a certificate for 127.0.0.1 that works for both servers and clients.
         pub(crate) fn certify(&self, name: &str) -> MemberTls {
             let mut params = CertificateParams::new(vec!["127.0.0.1".to_string()]).unwrap();
             params.distinguished_name = DistinguishedName::new();
@@ -286,7 +288,7 @@ pub(crate) mod tests {
     }
 
     impl Authority {
-        /// The same in X.509 version 1.
+        /// Like `certify`, but issues an X.509 version 1 certificate.
         pub(crate) fn certify_version1(&self, name: &str) -> MemberTls {
             let tls = self.certify(name);
             let made = certificates(&tls.certificate).unwrap().remove(0);

@@ -1,5 +1,5 @@
-//! The configuration service (`quorate_views`) as a Raft group of every node. It sleeps, and stays out of the node's
-//! status, until a service makes the first view.
+//! Runs the configuration service (`quorate_views`) as a Raft group on every node. Until a service
+//! creates the first view, the group hibernates and is omitted from the node's status.
 
 use std::cell::RefCell;
 use std::io;
@@ -18,7 +18,8 @@ use crate::restored::{Restored, first_request};
 
 pub(crate) const GROUP: GroupId = GroupId(3);
 
-/// Requests that may wait for the control thread. Their senders repeat what is dropped.
+/// The maximum number of requests queued for the control thread. Senders retry any requests that
+/// are dropped.
 const REQUESTS_MAX: usize = 64;
 
 /// A view, as one node has applied it.
@@ -27,13 +28,13 @@ const REQUESTS_MAX: usize = 64;
 pub struct ViewStatus {
     /// The view's name.
     pub name: String,
-    /// Rises with each change of members.
+    /// The epoch, which increases with each membership change.
     pub epoch: u64,
     /// The serving nodes in order; in a chain, from head to tail.
     pub serving: Vec<u64>,
     /// Nodes that are copying the state.
     pub joining: Vec<u64>,
-    /// Removed nodes that may still hold a lease. Nothing commits until there are none.
+    /// Removed nodes that may still hold a lease. Nothing commits until this list is empty.
     pub leaving: Vec<u64>,
 }
 
@@ -53,7 +54,7 @@ impl ViewStatus {
 
 type Listener = Box<dyn Fn(News)>;
 
-/// The group's front, which is also the way to it.
+/// The group's front, which also serves as the handle for sending requests to the group.
 #[derive(Clone)]
 pub(crate) struct ViewService {
     door: Door<KeeperRequest>,
@@ -70,8 +71,8 @@ impl ViewService {
         groups.host_timed((GROUP, None), (Views::default(), keeper), self, hasten)
     }
 
-    /// Connects the holder of this node's lease, which may run on another thread. There can be only one, because a
-    /// renewal says which views the whole node has seen.
+    /// Connects the holder of this node's lease, which may run on another thread. There can be only
+    /// one holder, because a lease renewal reports which views the whole node has seen.
     pub(crate) fn connect(&self, hear: impl Fn(News) + 'static) -> mpsc::Sender<KeeperRequest> {
         let earlier = self.holder.replace(Some(Box::new(hear)));
         assert!(earlier.is_none(), "a node has one lease holder");
@@ -86,8 +87,8 @@ impl ViewService {
     }
 }
 
-/// A silent leader must be replaced before its leases run out, or reads stop at every node. A needless election costs
-/// little here, because leases outlast it.
+/// A silent leader must be replaced before its leases run out, or reads stop at every node. An
+/// unnecessary election is cheap here, because leases stay valid while it runs.
 pub(crate) fn hasten(timing: &mut Timing) {
     timing.election_min =
         (timing.election_min * 3 / 10).max(3 * timing.heartbeat).min(timing.election_min);

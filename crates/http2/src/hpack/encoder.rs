@@ -39,7 +39,7 @@ impl Encoder {
         self.said.clear();
     }
 
-    /// Appends a block of these fields.
+    /// Encodes the fields as a header block and appends it to `out`.
     pub(crate) fn encode(&mut self, fields: FieldList<'_>, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.resized) {
             number(5, 0x20, self.table.cost_max(), out);

@@ -23,18 +23,19 @@ const LENGTHS: [u8; 257] = [
     30,
 ];
 
-/// The codes of one length.
+/// All Huffman codes that have the same length.
 #[derive(Clone, Copy)]
 struct Group {
     bits: u8,
     /// The first code of this length and the first longer code, both left-aligned to 32 bits.
     first: u64,
     end: u64,
-    /// Where its symbols begin in `SYMBOLS`.
+    /// The index of this group's first symbol in `Code::symbols`.
     symbols: usize,
 }
 
-/// Symbols by length, then by number, and the lengths that occur.
+/// The decoding table. It holds the symbols, sorted by code length and then by value, and one group
+/// for each code length in use.
 struct Code {
     symbols: [u16; 257],
     groups: [Group; LENGTH_MAX],

@@ -17,7 +17,7 @@ const STATIC: [(&str, &str); 61] = [
     ("server", ""), ("set-cookie", ""), ("strict-transport-security", ""), ("transfer-encoding", ""), ("user-agent", ""),
     ("vary", ""), ("via", ""), ("www-authenticate", ""),
 ];
-/// Static entries whose values are worth comparing.
+/// How many static entries to search when looking for a matching value.
 const WITH_VALUES: usize = 16;
 /// The size overhead per entry (section 4.1).
 const OVERHEAD_BYTES: usize = 32;
@@ -70,7 +70,7 @@ impl Table {
         }
     }
 
-    /// The index of a name with this value.
+    /// The index of the entry that has this name and value.
     pub(super) fn find(&self, name: &[u8], value: &[u8]) -> Option<usize> {
         let ours = self.entries.iter().position(|entry| entry.says(name, value));
         ours.map(|at| STATIC.len() + 1 + at).or_else(|| {

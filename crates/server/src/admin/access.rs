@@ -52,11 +52,11 @@ impl std::fmt::Display for Role {
     }
 }
 
-/// The table `[admin_access]`.
+/// The `[admin_access]` table of the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminAccess {
-    /// File with a line for each token, as `quorate token` writes it.
+    /// A file with one token per line, in the format that `quorate token` writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<PathBuf>,
     /// Subjects of the certificates whose owners are admins (`CN=alice,O=Example`).
@@ -205,7 +205,7 @@ pub(crate) struct Caller {
 /// The name of an anonymous user.
 const ANYBODY: &str = "anybody";
 
-/// The port's rules.
+/// The access rules of the admin port.
 pub(crate) struct Access {
     rules: Option<AdminAccess>,
     tokens: Option<Tokens>,
@@ -255,7 +255,8 @@ pub(crate) fn shown_token(headers: &HeaderMap) -> Option<String> {
     Some(pair.split_once(':').map(|(_, password)| password.to_owned()).unwrap_or_default())
 }
 
-/// The role that a request needs. Probes need none: they cannot authenticate, and learn only whether the node serves.
+/// The role that a request requires. Health probes need no role, because they cannot authenticate
+/// and only learn whether the node is serving.
 fn needed(method: &Method, path: &str) -> Option<Role> {
     let changes = !(method == Method::GET || method == Method::HEAD);
     let resets = matches!(

@@ -97,7 +97,8 @@ impl Others {
             match status.and_then(|json| serde_json::from_slice(&json).ok()) {
                 Some(status) => {
                     cluster.nodes.push(status);
-                    // After waiting for a dead member, the elapsed time is not a round trip.
+                    // The elapsed time measures a round trip only if no time was spent waiting for
+                    // a dead member.
                     if cluster.unreachable.is_empty() {
                         let took = began.elapsed().as_micros() as u64;
                         cluster.round_trips_us.insert(member.0, took);
@@ -114,7 +115,7 @@ impl Others {
     pub(super) async fn lead(&self, to: NodeId) -> Result<String, String> {
         let status = calls::status(&self.inbox).await.ok_or("the node is stopping")?;
         let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to.0));
-        // In parallel, so that no group waits for another's election.
+        // Start the transfers in parallel, so that no group waits for another group's election.
         let asked: Vec<_> = led_by_others
             .map(|GroupStatus { id, name, leader, .. }| {
                 let others = self.clone();
@@ -157,7 +158,7 @@ impl Others {
         answered.map(drop).map_err(|failure| explain(leader, failure))
     }
 
-    /// Asks a member.
+    /// Sends a request to a member.
     pub(crate) fn ask(
         &self,
         to: NodeId,

@@ -1,8 +1,8 @@
 //! Online backups (ZK-19, KV-8). The node takes a snapshot of each service and sends the snapshot files, checksums
 //! included.
 //!
-//! The newest service comes first and the oldest last. That distinguishes a truncated file from a complete one written
-//! by an older build.
+//! The most recently introduced service is sent first and the oldest one last. This order
+//! distinguishes a truncated file from a complete one written by an older build.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -27,10 +27,10 @@ use crate::services;
 /// The snapshot timeout. Snapshots are written slowly, to leave disk bandwidth to the log.
 const PATIENCE: Duration = Duration::from_secs(600);
 const PIECE_BYTES: usize = 256 << 10;
-/// Pieces read ahead of a reader that is slower than the disk.
+/// How many chunks to read ahead when the client is slower than the disk.
 const PIECES_AHEAD: usize = 4;
 
-/// The callers that wait for a snapshot of a group.
+/// The callers that are waiting for a snapshot of a group.
 #[derive(Debug, Default)]
 pub(crate) struct Backups(Vec<(LogIndex, oneshot::Sender<EntryId>)>);
 
@@ -62,7 +62,7 @@ pub(super) async fn give(State(administrators): State<Administrators>) -> Result
     let status = Box::new(administrators.status().await?);
     let groups = services::groups().map(|group| group.id).rev();
     let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == group.0));
-    // Start them together, so that they are as close in time as possible.
+    // Start all snapshots together, so that they are taken at nearly the same time.
     let taken: Vec<_> =
         groups.map(|group| tokio::spawn(administrators.clone().snapshot(group))).collect();
     let others = administrators.ask_patiently(PATIENCE, |answer| Question::BackUp(status, answer));
@@ -81,26 +81,26 @@ pub(super) async fn give(State(administrators): State<Administrators>) -> Result
 }
 
 impl Administrators {
-    /// A new snapshot of a group.
+    /// Takes a new snapshot of a group and opens the file.
     async fn snapshot(self, group: GroupId) -> Result<File, Silent> {
         // An open file stays readable even if the next snapshot replaces it.
         File::open(self.take_snapshot(group).await?).map_err(|_| Silent)
     }
 
-    /// Takes a snapshot of a group, and leaves it on the disk at the path that is returned.
+    /// Takes a snapshot of a group and returns the path of the file, which stays on disk.
     pub(crate) async fn take_snapshot(&self, group: GroupId) -> Result<PathBuf, Silent> {
         let taken = self.ask_patiently(PATIENCE, |taken| Question::Snapshot(group, taken)).await?;
         Ok(self.log.join(finished_name(group, taken)))
     }
 }
 
-/// The response if the port is neither on loopback nor authenticated.
+/// Refuses a backup because the port is not on loopback and has no authentication.
 pub(crate) async fn refuse() -> Response {
     let text = "{\"error\":\"a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`\"}";
     (StatusCode::FORBIDDEN, json_type(), text).into_response()
 }
 
-/// A response body that streams files, which a separate thread reads.
+/// A response body that streams files. The files are read on a separate thread.
 struct Sending {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
     left: u64,

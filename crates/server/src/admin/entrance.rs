@@ -25,7 +25,7 @@ use crate::tls::unsecured::Unsecured;
 
 /// The TLS handshake timeout.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
-/// The most concurrent handshakes. Further connections wait.
+/// The maximum number of concurrent handshakes. Further connections wait.
 const HANDSHAKES_MAX: usize = 64;
 /// The pause after `accept` fails, usually for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -38,7 +38,7 @@ pub(crate) struct Peer {
     pub(crate) subject: Option<Arc<str>>,
 }
 
-/// What HTTP needs of a connection.
+/// The traits that the HTTP server requires of a connection.
 trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 

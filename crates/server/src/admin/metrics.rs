@@ -15,7 +15,7 @@ pub(super) async fn text(status: &NodeStatus, services: &Services) -> String {
     metrics.text
 }
 
-/// Adds the metrics that belong to no service.
+/// Adds the metrics that are not specific to a service.
 fn add(metrics: &mut Metrics, status: &NodeStatus) {
     let serves = u8::from(status.serves_all());
     metrics.gauge(
@@ -227,7 +227,8 @@ mod tests {
         assert!(text.contains(syncs), "{text}");
     }
 
-    /// Words of PromQL in the rules and the dashboard that name no metric of ours; `up` is Prometheus's own.
+    /// Identifiers in the alert rules and the dashboard that are not Quorate metrics. They are part
+    /// of PromQL, except for `up`, which Prometheus generates.
     const PROMQL: &[&str] = &[
         "min",
         "up",
@@ -244,7 +245,8 @@ mod tests {
         "time",
     ];
 
-    /// The names of metrics in an expression: no labels, ranges, functions or numbers.
+    /// Extracts the metric names from an expression, skipping labels, ranges, functions and
+    /// numbers.
     fn names(expression: &str) -> Vec<String> {
         let mut depth = 0;
         let bare: String = expression

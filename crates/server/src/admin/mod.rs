@@ -1,6 +1,6 @@
 //! HTTP for administrators, probes and scrapers.
 //!
-//! | path | what it gives |
+//! | path | response |
 //! | --- | --- |
 //! | `/` | the dashboard, for people (`dashboard`) |
 //! | `/status` | JSON: [`NodeStatus`] |
@@ -9,7 +9,7 @@
 //! | `/health` | 200 once the node serves the clients of every service, 503 before |
 //! | `/metrics` | Prometheus text (`metrics`) |
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
-//! | others | what a service adds (`Service::admin_routes`) |
+//! | others | routes added by services (`Service::admin_routes`) |
 //!
 //! Handlers query the event loop through a channel. A node that is stopping answers 503. Only dashboard edits change
 //! replicated data. `entrance` accepts the connections, and `access` authorizes the requests.
@@ -60,10 +60,10 @@ pub(crate) const PUBLISHED: &str = "admin";
 /// The length of the query queue.
 const QUESTIONS_MAX: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Longer than an edit's own timeout.
+/// How long to wait for an edit. This is longer than the edit's own timeout.
 const EDIT_PATIENCE: Duration = Duration::from_secs(12);
 
-/// What a handler asks the loop.
+/// A query from a handler to the event loop.
 enum Question {
     Status(oneshot::Sender<NodeStatus>),
     Cluster(oneshot::Sender<ClusterStatus>),
@@ -81,7 +81,7 @@ enum Question {
 #[derive(Clone)]
 pub(crate) struct Administrators {
     questions: mpsc::Sender<Question>,
-    /// Where the snapshots are.
+    /// The directory that holds the snapshots.
     log: PathBuf,
     certificates: Certificates,
 }
@@ -162,7 +162,7 @@ impl Administrators {
         made.unwrap_or(Err(NotMade::Unknown))
     }
 
-    /// Where the log and the snapshots are.
+    /// The directory that holds the log and the snapshots.
     pub(crate) fn log(&self) -> &std::path::Path {
         &self.log
     }
@@ -243,9 +243,9 @@ pub(crate) struct AdminDoors {
     pub(crate) names: Vec<String>,
     /// Whether the dashboard shows the services' data.
     pub(crate) data: bool,
-    /// This node.
+    /// This node's id.
     pub(crate) node: u64,
-    /// Who can edit that data.
+    /// Who can edit the services' data.
     pub(crate) edits: DashboardEdits,
     /// The TLS configuration, if any.
     pub(crate) tls: Option<Renewed<ServerConfig>>,
@@ -316,7 +316,7 @@ pub(crate) fn json_type() -> [(header::HeaderName, &'static str); 1] {
     [(header::CONTENT_TYPE, "application/json")]
 }
 
-/// Middleware against cross-site requests: refuses an unknown Host or a foreign Origin.
+/// Middleware that blocks cross-site requests. It refuses an unknown Host or a foreign Origin.
 async fn refuse_other_sites(
     State(names): State<Vec<String>>,
     request: Request,
@@ -331,13 +331,14 @@ async fn refuse_other_sites(
     }
 }
 
-/// Why a browser's cross-site request is refused, for ports that accept any host name. Other clients send no Origin.
+/// Returns the reason for refusing a request if a browser sent it from another site. This check is
+/// for ports that accept any host name. Only browsers send an Origin header.
 pub(crate) fn other_site(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     headers.get(header::ORIGIN).and_then(|_| stranger(headers, names))
 }
 
-/// Why a request is refused as cross-site or as DNS rebinding. IP addresses, `localhost` and `names` are accepted as
-/// Host.
+/// Returns the reason for refusing a request if it is cross-site or may be DNS rebinding. IP
+/// addresses, `localhost` and `names` are accepted as Host.
 pub fn stranger(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let text_of = |name| headers.get(name).map_or("", |value| value.to_str().unwrap_or_default());
@@ -345,7 +346,8 @@ pub fn stranger(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     if !host.is_empty() && !is_ours(host_name(host), names) {
         return Some("the Host header is neither an address, nor localhost, nor in `admin_names`");
     }
-    // Images and frames send no Origin, but Fetch Metadata reveals them. Following a link is allowed.
+    // Requests for images and frames have no Origin header, but their Fetch Metadata headers
+    // identify them. Following a link is allowed.
     let elsewhere = matches!(text_of("sec-fetch-site"), "cross-site" | "same-site");
     if elsewhere && text_of("sec-fetch-mode") != "navigate" {
         return Some("the request was made by a page of another site");

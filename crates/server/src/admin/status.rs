@@ -14,82 +14,82 @@ use crate::views::ViewStatus;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// Its process id.
+    /// The node's process id.
     pub pid: u32,
-    /// The cluster's id in hexadecimal, as `quorate format` takes it; empty from older builds.
+    /// The cluster id in hexadecimal, as accepted by `quorate format`. Older builds leave it empty.
     pub cluster: String,
-    /// The version of the binary; empty from older builds.
+    /// The version of the binary. Older builds leave it empty.
     pub version: String,
-    /// The members that reject this node's connections: id and reason.
+    /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejections: Vec<(u64, String)>,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
-    /// fdatasyncs of the log since the start.
+    /// The number of `fdatasync` calls on the log since startup.
     pub fdatasyncs: u64,
-    /// Entries written to the log since the start.
+    /// Entries written to the log since startup.
     pub log_entries: u64,
-    /// Bytes written to the log since the start.
+    /// Bytes written to the log since startup.
     pub log_bytes: u64,
     /// Whether the log has enough disk space.
     pub room: RoomName,
     /// Free bytes on the log's disk, if known.
     pub disk_free_bytes: Option<u64>,
-    /// Space that the log has reserved and not written to.
+    /// Disk space that the log has reserved but not used yet.
     pub log_room_bytes: u64,
-    /// Packets written to other members since the start.
+    /// Packets written to other members since startup.
     pub member_packets_sent: u64,
     /// The traffic with each member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_traffic: Vec<MemberTraffic>,
-    /// Its clock, in Unix milliseconds; 0 from older builds.
+    /// The node's clock, in Unix milliseconds. It is 0 for older builds.
     pub unix_ms: u64,
-    /// Milliseconds since its start.
+    /// The node's uptime in milliseconds.
     pub uptime_ms: u64,
-    /// The version of its member list. The list in the configuration is version 0.
+    /// The version of the node's member list. The list in the configuration is version 0.
     pub roster_version: u64,
-    /// Its CPU time in milliseconds.
+    /// The node's CPU time in milliseconds.
     pub cpu_ms: u64,
     /// The histogram of fdatasync latencies since startup: each bucket's upper bound in microseconds, and its count.
     pub syncs_us: Vec<(u64, u64)>,
-    /// The sum of these latencies.
+    /// The sum of all fdatasync latencies.
     pub syncs_sum_us: u64,
     /// The number of log segments.
     pub segments: usize,
-    /// Their total size.
+    /// The total size of the log segments.
     pub segment_bytes: u64,
     /// The number of snapshot files.
     pub snapshots: usize,
-    /// Their total size.
+    /// The total size of the snapshot files.
     pub snapshot_bytes: u64,
     /// The number of idle groups for `quorate bench groups`.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups: usize,
-    /// How many of them have a leader.
+    /// The number of idle groups that have a leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups_with_leader: usize,
-    /// Its certificates, by purpose.
+    /// The node's certificates, by purpose.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateStatus>,
     /// Counters of exported spans, if tracing is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spans: Option<SpanCounts>,
-    /// Its services.
+    /// The status of the node's services.
     #[serde(flatten)]
     pub services: ServicesStatus,
-    /// Its Raft groups.
+    /// The status of the node's Raft groups.
     pub groups: Vec<GroupStatus>,
-    /// The views, as far as this node has applied them.
+    /// The latest views that this node has applied.
     pub views: Vec<ViewStatus>,
 }
 
-/// The state of the log's disk space, as `/status` names it.
+/// The state of the log's disk space, as reported in `/status`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoomName {
-    /// Enough.
+    /// There is enough disk space.
     #[default]
     Enough,
     /// New writes are refused.
@@ -116,13 +116,13 @@ pub struct ClientsStatus {
     pub serving: bool,
     /// Open connections.
     pub connections: usize,
-    /// Watches that they have set.
+    /// The number of watches that clients have set.
     pub watches: usize,
-    /// Their requests that are not answered yet.
+    /// The number of client requests that have not been answered yet.
     pub outstanding: usize,
     /// The histogram of request latencies since startup: each bucket's upper bound in microseconds, and its count.
     pub answers_us: Vec<(u64, u64)>,
-    /// The sum of these latencies.
+    /// The sum of all request latencies.
     pub answers_sum_us: u64,
 }
 
@@ -138,7 +138,7 @@ impl NodeStatus {
         services.filter_map(|service| Some((service.name(), service.clients(&self.services)?)))
     }
 
-    /// The groups without a known leader. Writes to them wait.
+    /// The groups that have no known leader. Writes to these groups have to wait.
     pub fn leaderless(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().filter(|group| group.leader.is_none())
     }
@@ -152,13 +152,13 @@ fn is_zero(count: &usize) -> bool {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupStatus {
-    /// Its number.
+    /// The group's id.
     pub id: u64,
-    /// Its name.
+    /// The group's name.
     pub name: String,
     /// `leader`, `follower`, `candidate` or `learner`.
     pub role: String,
-    /// Its term.
+    /// The current term.
     pub term: u64,
     /// Highest index known to be committed.
     pub commit: u64,
@@ -171,10 +171,12 @@ pub struct GroupStatus {
     /// Whether the group is hibernating: it is idle and sends no heartbeats.
     #[serde(default)]
     pub asleep: bool,
-    /// Describes acknowledged data that the disk lost, until another member has resent it.
+    /// A description of acknowledged data that the disk has lost. It is cleared once another member
+    /// has resent the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
-    /// No leader has been able to resend it for a long time. Probably no majority with undamaged data is up.
+    /// Whether no leader has been able to resend the missing data for a long time. This probably
+    /// means that the running members with intact data do not form a majority.
     #[serde(default)]
     pub stranded: bool,
     /// The log begins after this index.
@@ -183,13 +185,13 @@ pub struct GroupStatus {
     pub durable: u64,
     /// The last index that the newest snapshot covers.
     pub snapshot: Option<u64>,
-    /// The first index and the number of each recent term in the log.
+    /// The first index and the term number of each recent term in the log.
     pub terms: Vec<(u64, u64)>,
     /// The voting members.
     pub voters: Vec<u64>,
     /// The members that receive the log but do not vote.
     pub learners: Vec<u64>,
-    /// What the leader knows of the others' logs; empty elsewhere.
+    /// The replication progress of each follower. It is empty unless this node is the leader.
     pub followers: Vec<FollowerStatus>,
     /// Recent leaders, newest last: term, leader, and when this node learned of it in Unix milliseconds.
     pub reigns: Vec<(u64, u64, u64)>,
@@ -197,19 +199,19 @@ pub struct GroupStatus {
     pub leaders_seen: u64,
 }
 
-/// What a leader knows of another member's log.
+/// A follower's replication progress, as tracked by the leader.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FollowerStatus {
     /// The member.
     pub id: u64,
-    /// `matchIndex`: its log durably matches the leader's up to here.
+    /// `matchIndex`: the follower's log is durable and matches the leader's up to this index.
     pub matched: u64,
     /// `nextIndex`: the next entry to send.
     pub next: u64,
     /// `probe`, `replicate`, `snapshot` or `asleep`.
     pub feed: String,
-    /// Milliseconds since its last message.
+    /// Milliseconds since the follower's last message.
     pub heard_ms: u64,
 }
 
@@ -225,7 +227,8 @@ impl FollowerStatus {
     }
 }
 
-/// The most terms to report. The dashboard shows this many entries, and each may have another term.
+/// The maximum number of terms to report. The dashboard shows this many entries, and each may be
+/// from a different term.
 const TERMS_TOLD_MAX: usize = 64;
 
 impl GroupStatus {

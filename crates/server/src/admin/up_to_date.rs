@@ -26,13 +26,13 @@ impl IntoResponse for Behind {
 }
 
 impl Administrators {
-    /// Returns once this node has everything that was acknowledged before.
+    /// Waits until this node has every write that was acknowledged before the call.
     pub(crate) async fn catch_up(&self) -> Result<Result<(), Behind>, Silent> {
         self.ask_patiently(PATIENCE + Duration::from_secs(1), Question::UpToDate).await
     }
 }
 
-/// Waits until every service has everything that was acknowledged before.
+/// Waits until every service has all writes that were acknowledged before the call.
 pub(super) async fn catch_up(services: &Services) -> Result<(), Behind> {
     match tokio::time::timeout(PATIENCE, services.catch_up()).await {
         Ok(true) => Ok(()),

@@ -1,7 +1,8 @@
-//! A replica's directory inside the node's: `identity.json`, and `log/` with segments and snapshots.
+//! A chain replica's subdirectory of the node's data directory. It contains `identity.json`, and
+//! `log/` with the segments and snapshots.
 //!
-//! The directory has an incarnation of its own. A replica that loses it comes back as a stranger to the view, so it
-//! can never restart the chain with an empty state.
+//! The directory has its own incarnation. If a replica loses the directory, the view treats it as a
+//! new replica, so it can never restart the chain with an empty state.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -18,7 +19,8 @@ use crate::data_dir::{random_u64, write_aside};
 #[derive(Clone, Debug)]
 pub struct Directory(PathBuf);
 
-/// The cluster's id is stored because `quorate recover` changes the node's, and the log's checksums depend on it.
+/// The cluster id is stored here because the log's checksums depend on it, and `quorate recover`
+/// changes the node's cluster id.
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
     cluster: u64,
@@ -26,7 +28,7 @@ struct IdentityFile {
 }
 
 impl Directory {
-    /// Its place in a node's data directory.
+    /// Locates a chain's directory inside a node's data directory.
     pub fn new(data_dir: &Path, chain: ChainName) -> Self {
         Self(data_dir.join(chain.name))
     }
@@ -35,12 +37,12 @@ impl Directory {
         self.0.exists()
     }
 
-    /// Where the segments and snapshots are.
+    /// The directory that holds the segments and snapshots.
     pub fn log(&self) -> PathBuf {
         self.0.join("log")
     }
 
-    /// The identity of the replica's log, if there is a log. Changes nothing.
+    /// Reads the identity of the replica's log, if there is a log. Does not write to disk.
     pub fn identity(&self, node: Identity) -> io::Result<Option<Identity>> {
         let file = match fs::read(self.identity_path()) {
             Ok(text) if self.log().exists() => {
@@ -57,7 +59,7 @@ impl Directory {
         }))
     }
 
-    /// The identity of the replica's log. Makes the directory if it is missing.
+    /// Returns the identity of the replica's log, creating the directory if it is missing.
     pub(crate) fn open(&self, node: Identity) -> io::Result<Identity> {
         match self.identity(node)? {
             Some(identity) => Ok(identity),
@@ -82,7 +84,7 @@ impl Directory {
         io::Error::other(format!("{}: {error}", self.identity_path().display()))
     }
 
-    /// Keeps the files for inspection, in place of those that were set aside before.
+    /// Moves the files aside for inspection, replacing any that were moved aside earlier.
     pub(super) fn set_aside(&self, reason: &str) -> io::Result<()> {
         let aside = self.0.with_extension("discarded");
         tracing::warn!(reason, kept_in = %aside.display(), "discarding this replica's data; it will copy the state from the chain");

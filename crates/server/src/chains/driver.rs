@@ -1,7 +1,8 @@
-//! The loop of a replica's thread. It keeps the rules of `contracts::Process`.
+//! The event loop of a replica's thread. It follows the rules of `contracts::Process`.
 //!
-//! The clock is read after the clients' requests have arrived, and runs on while the machine is suspended. So a lease
-//! that is valid in a round was valid at some moment during each read of that round.
+//! The clock is read after the clients' requests have arrived, and it keeps running while the
+//! machine is suspended. So if the lease is valid in a round, it was valid at some point during
+//! every read that the round serves.
 
 use std::fs::File;
 use std::io;
@@ -28,18 +29,18 @@ use crate::inbox::{Inbox, Incoming};
 use crate::members::{Introduction, Members, Traffic, Trust, listen_on_lane};
 use crate::views::ViewStatus;
 
-/// How often the replica is told the time of day, and its status is published.
+/// The interval for passing the wall-clock time to the replica and publishing its status.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// How long a graceful shutdown may take.
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
 /// A round with this many replies counts as busy.
 const BUSY_REPLIES: usize = 4;
-/// Wake-ups in one round, after which the sockets get their turn.
+/// The maximum number of wake-ups in one round, so that the sockets are not starved.
 const WAKES_MAX: usize = 4;
 /// A connection that is silent for this long is closed. Leases detect failures; this only frees the socket.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// What the thread is given when it starts.
+/// The startup parameters of the replica's thread.
 pub(super) struct Setup {
     pub(super) name: ChainName,
     pub(super) directory: Directory,
@@ -54,7 +55,7 @@ pub(super) struct Setup {
 
 type Orders = mpsc::UnboundedReceiver<Order>;
 
-/// Why a replica ends.
+/// The reason why a replica stopped.
 #[derive(PartialEq, Eq)]
 enum End {
     Stopped,
@@ -62,7 +63,7 @@ enum End {
     Ahead,
 }
 
-/// Waits until the chain is used, then runs its replica until the node stops.
+/// Waits until the chain is first used, then runs its replica until the node stops.
 pub(super) async fn run<F: Front>(
     setup: &Setup,
     mut orders: Orders,
@@ -105,9 +106,10 @@ struct Driver<'a, F: Front> {
     now: Time,
     report_at: Time,
     logged_epoch: Epoch,
-    /// Backups, and the entry that the snapshot of each must cover.
+    /// Pending backups, each with the log index that its snapshot must cover.
     backups: Vec<(LogIndex, oneshot::Sender<io::Result<File>>)>,
-    /// During a graceful shutdown: when it ends at the latest, and when to propose leaving again.
+    /// Set during a graceful shutdown. Holds the shutdown deadline and the time of the next attempt
+    /// to leave the chain.
     stopping: Option<(Time, Time)>,
 }
 
@@ -117,7 +119,7 @@ struct Outlets<'a, F> {
     log: Log,
     members: &'a Members,
     front: &'a mut F,
-    /// Replies to clients in this round.
+    /// The number of replies sent to clients in this round.
     replies: usize,
 }
 
@@ -158,11 +160,12 @@ impl<'a, F: Front> Driver<'a, F> {
     async fn run(mut self, orders: &mut Orders) -> io::Result<End> {
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
-            // Where cores are short, clients and other replicas run first, and the next round has a larger batch.
+            // If CPUs are scarce, let clients and other replicas run first, so that the next round
+            // has a larger batch.
             if std::mem::take(&mut self.outlets.replies) >= BUSY_REPLIES {
                 std::thread::yield_now();
             }
-            // The sockets are read before any timer fires.
+            // Yield so that the sockets are read before any timer fires.
             tokio::task::yield_now().await;
             self.round(orders)?;
             if self.replica().status().ahead {
@@ -175,7 +178,8 @@ impl<'a, F: Front> Driver<'a, F> {
             if delay.is_zero() {
                 continue;
             }
-            // Setting the alarm is costly, so one that rings too early is left alone.
+            // Resetting the timer is expensive, so a timer that will fire too early is left as it
+            // is.
             let due = Instant::now() + delay;
             if alarm.is_elapsed() || due + Duration::from_millis(1) < alarm.deadline() {
                 alarm.as_mut().reset(due);
@@ -318,7 +322,7 @@ impl<'a, F: Front> Driver<'a, F> {
                 self.step(Input::Room(room));
             }
             StorageEvent::Failed { reason } => return Err(io::Error::other(reason)),
-            // The replica is alone on its log, and never reads it back.
+            // The replica does not share its log and never reads it back.
             StorageEvent::LetGo { .. } | StorageEvent::Read { .. } => {}
         }
         Ok(())
@@ -331,8 +335,9 @@ impl<'a, F: Front> Driver<'a, F> {
         }
     }
 
-    /// Leaving spares the others the wait for this node's lease. Two must remain, so that the next start of the chain
-    /// does not depend on one disk.
+    /// Whether this replica can leave the chain, so that the others need not wait for its lease to
+    /// expire. Two replicas must remain, so that the chain's next start does not depend on a single
+    /// disk.
     fn can_leave(&self) -> bool {
         self.replica().status().serving && self.replica().view().serving().count() > 2
     }
@@ -360,7 +365,8 @@ fn replica_config(setup: &Setup, life: Incarnation) -> Config {
     Config {
         writes_min: setup.replicas_min,
         replicas_min: setup.replicas_min.max(2),
-        // A newcomer gets one message at a time, and must be faster than the writers.
+        // A joining replica gets one message at a time, so messages must be large enough for it to
+        // outpace the writers.
         append_bytes: 4 << 20,
         piece_bytes: 1 << 20,
         snapshot_log_bytes: match setup.durability {

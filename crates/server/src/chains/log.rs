@@ -1,4 +1,4 @@
-//! A replica's log and snapshots, and when it is told that a write is durable.
+//! Stores a replica's log and snapshots, and decides when to report a write as durable.
 
 use std::fs::File;
 use std::io;
@@ -15,20 +15,23 @@ use super::driver::Setup;
 use crate::disk::RealDisk;
 use crate::inbox::Completions;
 
-/// With `everysec`, records are written after this long, or once they take this much.
+/// With `everysec`, buffered records are written after this interval, or once they exceed the size
+/// limit below.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 const HELD_BYTES_MAX: usize = 8 << 20;
 
-/// What an acknowledged write survives.
+/// Which failures an acknowledged write survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// Anything: it is synced on every replica first.
+    /// A write survives any crash, because it is synced on every replica before it is acknowledged.
     #[default]
     Always,
-    /// The death of all replicas but one. If all die, the last two seconds may be lost.
+    /// A write survives as long as one replica stays up. If all replicas crash, the last two
+    /// seconds of writes may be lost.
     Everysec,
-    /// The death of all replicas but one. If all die, everything may be lost.
+    /// A write survives as long as one replica stays up. If all replicas crash, all data may be
+    /// lost.
     Memory,
 }
 
@@ -40,18 +43,19 @@ pub(super) struct Log {
     pub(super) incarnation: Incarnation,
     durability: Durability,
     events: Vec<StorageEvent>,
-    /// The rest is for `everysec`: records that are not yet written, their size, and when they are due.
+    /// The remaining fields are used only with `everysec`. They track the unwritten records, their
+    /// size, and when they must be written.
     held: Vec<(WriteMark, Record)>,
     held_bytes: usize,
     write_at: Option<Time>,
     /// The last record of the write in progress.
     writing: Option<WriteMark>,
-    /// The newest record that the replica has not been told is durable.
+    /// The newest record that has not yet been reported to the replica as durable.
     unreported: Option<WriteMark>,
 }
 
 impl Log {
-    /// Opens the log. A damaged one is set aside if other nodes can replace it.
+    /// Opens the log. A damaged log is moved aside if other nodes can supply the data.
     pub(super) fn open(setup: &Setup) -> io::Result<(Self, Recovered)> {
         let (path, completions) = (setup.directory.log(), Completions::new(setup.bell.clone()));
         let identity = setup.directory.open(setup.introduction.identity)?;
@@ -112,17 +116,17 @@ impl Log {
         self.storage.deadline().into_iter().chain(write_at).min()
     }
 
-    /// Whether no acknowledged record still waits for the disk.
+    /// Whether all acknowledged records have been written to disk.
     pub(super) fn is_written(&self) -> bool {
         self.held.is_empty() && self.writing.is_none()
     }
 
-    /// Makes the held records due.
+    /// Schedules the buffered records to be written without further delay.
     pub(super) fn hurry(&mut self) {
         self.write_at = self.write_at.and(Some(Time::ZERO));
     }
 
-    /// Starts the writes that are due, and returns what the replica must be told.
+    /// Starts the writes that are due, and returns the storage events for the replica.
     pub(super) fn poll(&mut self, now: Time) -> Vec<StorageEvent> {
         for completion in self.completions.take() {
             self.storage.complete(completion, &mut self.events);
@@ -134,7 +138,8 @@ impl Log {
         std::mem::take(&mut self.events)
     }
 
-    /// Reports records as durable before they are, unless the disk has fallen a whole write behind.
+    /// Reports records as durable before they reach the disk. Stops doing so if the next write is
+    /// due while the previous one is still in progress.
     fn report_early(&mut self, now: Time) {
         self.events.retain(|event| {
             let StorageEvent::Persisted { mark, .. } = event else { return true };

@@ -1,16 +1,16 @@
-//! Runs a chain replica (`quorate_chain`) for a service, apart from the Raft groups: it has its own thread, directory,
-//! disk threads and connections to members. So a vote never waits behind a large value, and a failure of the replica
-//! does not stop the node.
+//! Runs a chain replica (`quorate_chain`) for a service, separately from the Raft groups. The
+//! replica has its own thread, directory, disk threads and connections to members. So a vote never
+//! waits behind a large value, and a failure of the replica does not stop the node.
 //!
-//! A chain costs nothing until it is used. The first client of any node starts that node's replica, and its connections
-//! start the others.
+//! A chain costs nothing until it is used. A node starts its replica when the first client
+//! connects. The other nodes start theirs when that replica connects to them.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `mod` | the control thread's side |
 //! | `driver` | the loop of the replica's thread |
 //! | `log` | the replica's log and snapshots, and when a write counts as durable |
-//! | `directory` | where those are, and what happens if they are damaged |
+//! | `directory` | the replica's directory, and the handling of damaged files |
 
 mod directory;
 mod driver;
@@ -39,26 +39,26 @@ pub use directory::Directory;
 use driver::Setup;
 pub use log::Durability;
 
-/// What identifies a chain, in every build.
+/// A chain's identifiers, which are the same in every build.
 #[derive(Clone, Copy, Debug)]
 pub struct ChainName {
-    /// The name of its view and of its directory.
+    /// The name of the chain's view and of its directory.
     pub name: &'static str,
-    /// Its number in logs, backups and messages. No Raft group has the same.
+    /// The chain's id in logs, backups and messages. No Raft group uses the same id.
     pub group: GroupId,
     pub(crate) lane: Lane,
 }
 
-/// Stands between a chain's service and its clients, on the replica's thread.
+/// The adapter between a chain's service and its clients. It runs on the replica's thread.
 pub(crate) trait Front {
     type Service: Service;
 
-    /// The service for a replica that starts. Clients of an earlier replica are disconnected.
+    /// Creates the service for a new replica. Clients of an earlier replica are disconnected.
     fn start_service(&mut self, seed: u64) -> Self::Service;
 
     fn has_clients(&self) -> bool;
 
-    /// What clients have sent since the last call.
+    /// Takes the client input that has arrived since the last call.
     fn take_request(&mut self) -> Option<<Self::Service as Service>::Request>;
 
     fn reply(&mut self, reply: <Self::Service as Service>::Reply);
@@ -66,31 +66,32 @@ pub(crate) trait Front {
     /// Sends the replies of a round.
     fn flush(&mut self);
 
-    /// Answers whether the replica has caught up with everything acknowledged so far.
+    /// Reports through `answer` whether the replica has caught up with all writes acknowledged so
+    /// far.
     fn catch_up(&mut self, answer: oneshot::Sender<bool>);
 
-    /// Starts no more requests.
+    /// Stops accepting new requests.
     fn drain(&mut self);
 
-    /// Whether requests are unanswered.
+    /// Whether any request is still waiting for a reply.
     fn is_busy(service: &Self::Service) -> bool;
 
     /// Publishes the replica's status to the control thread, a few times a second.
     fn report(&self, now: Time, replica: &Replica<Self::Service>);
 }
 
-/// What the control thread tells the replica's thread.
+/// A message from the control thread to the replica's thread.
 enum Order {
     News(News),
     Members(BTreeMap<NodeId, String>),
     Connection(NodeId, Box<Detached>),
     CatchUp(oneshot::Sender<bool>),
     Snapshot(oneshot::Sender<io::Result<File>>),
-    /// Answer the clients, leave the chain if it can spare this replica, and end.
+    /// Answer pending requests, leave the chain if enough replicas remain, and exit.
     Stop,
 }
 
-/// The way to a replica's thread.
+/// A handle to a replica's thread.
 #[derive(Clone)]
 pub(crate) struct Chain {
     name: ChainName,
@@ -100,8 +101,9 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    /// Starts the thread. `front` runs on it, and gets the bell that wakes its loop. `report` runs on the control
-    /// thread, and learns whether the replica's thread has ended.
+    /// Starts the replica's thread. `front` runs on that thread and receives the notifier that
+    /// wakes its event loop. `report` runs on the control thread and is told whether the replica's
+    /// thread has exited.
     pub(crate) fn start<F: Front>(
         node: &mut Starting<'_>,
         name: ChainName,
@@ -146,12 +148,14 @@ impl Chain {
     }
 
     fn order(&self, order: Order) {
-        // If the thread has ended, the dropped order tells its sender so.
+        // If the thread has exited, the order is dropped, and a caller waiting for a reply sees a
+        // closed channel.
         _ = self.orders.send(order);
         self.bell.notify_one();
     }
 
-    /// A snapshot with every acknowledged write; `None` if the chain was never used.
+    /// Returns a snapshot that contains every acknowledged write, or `None` if the chain was never
+    /// used.
     pub(crate) async fn back_up(&self, status: &NodeStatus) -> io::Result<Option<File>> {
         let name = self.name.name;
         if !self.directory.exists() && status.views.iter().all(|view| view.name != name) {
@@ -172,10 +176,12 @@ impl Chain {
     }
 }
 
-/// Adds a service's status, given whether its thread has ended.
+/// A callback that adds a service's status. The first argument says whether the service's thread
+/// has exited.
 type Report = Box<dyn Fn(bool, &mut NodeStatus)>;
 
-/// Represents the replica among the node's groups: passes on the list of members, and holds up a graceful shutdown.
+/// Represents the replica among the node's groups. It forwards the member list to the replica, and
+/// makes a graceful shutdown wait for it.
 struct Supervisor {
     chain: Chain,
     thread: JoinHandle<()>,

@@ -1,6 +1,7 @@
 //! The member list in the configuration. It is the same on every node.
 //!
-//! It includes the client ports for ZooKeeper and etcd. Other services have `listen` in their own tables.
+//! The list includes the client ports for ZooKeeper and etcd. Other services have `listen` in their
+//! own tables.
 
 use std::net::SocketAddr;
 
@@ -11,27 +12,29 @@ use super::{ConfigError, check_address, is_false};
 use crate::admin;
 use crate::services::published;
 
-/// Where a member listens.
+/// The addresses on which a member listens.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberAddress {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
     /// The `host:port` that the other members dial.
     pub member: String,
-    /// The address to listen on, if not `member`. A name may resolve differently on its own host.
+    /// The address to listen on, if it differs from `member`. A host name may resolve differently
+    /// on the host itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_listen: Option<String>,
     /// The plaintext port for ZooKeeper clients. Without it, they must use TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<SocketAddr>,
-    /// For ZooKeeper clients that speak TLS (`tls` of `[zookeeper]`).
+    /// The TLS port for ZooKeeper clients (see `tls` in `[zookeeper]`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper_tls: Option<SocketAddr>,
-    /// The port for etcd clients. Without it, this member serves none but still replicates the data.
+    /// The port for etcd clients. Without it, this member serves no etcd clients but still
+    /// replicates the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<SocketAddr>,
-    /// The `host:port` that MemberList advertises to etcd clients, if not `etcd`.
+    /// The `host:port` that MemberList advertises to etcd clients, if it differs from `etcd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_advertise: Option<String>,
     /// The admin port.

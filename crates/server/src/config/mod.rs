@@ -27,7 +27,7 @@ pub use members::MemberAddress;
 pub(crate) use text::parse;
 
 const SECRET_BYTES_MIN: usize = 16;
-/// Term and vote of all groups must fit, many times.
+/// The reserve must hold the term and vote of every group many times over.
 const RESERVE_BYTES_MIN: u64 = 64 << 10;
 
 /// A node's configuration.
@@ -43,22 +43,22 @@ pub struct ServeConfig {
     /// Mutual TLS between members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_tls: Option<MemberTls>,
-    /// File with a secret that all members know, 16 bytes or more.
+    /// A file with the members' shared secret, which must be at least 16 bytes long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_secret_file: Option<PathBuf>,
     /// An address that serves only `/metrics`, without authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics: Option<SocketAddr>,
-    /// TLS for scrapers, on the address `metrics`.
+    /// TLS settings for the `metrics` address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics_tls: Option<ClientTls>,
     /// Sends traces of writes to an OpenTelemetry collector. Off by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tracing: Option<TracingConfig>,
-    /// This node joins a running cluster, and waits to be added.
+    /// Whether this node is joining a running cluster and should wait to be added.
     #[serde(skip_serializing_if = "is_false")]
     pub join: bool,
-    /// A leader sends a heartbeat this often.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
     /// The shortest election timeout.
     pub election_timeout_min_ms: u64,
@@ -71,18 +71,19 @@ pub struct ServeConfig {
     pub read_lease_drift_ppm: Option<u32>,
     /// A group that is idle for this long stops sending heartbeats. 0 disables hibernation.
     pub hibernate_after_ms: u64,
-    /// Size of a segment of the log.
+    /// The size of a log segment.
     pub segment_bytes: u64,
-    /// Space reserved for term and vote on a full disk. Writes are refused if the log has less than 1.5 times this left
-    /// and cannot allocate more.
+    /// Space reserved so that the term and vote can still be saved on a full disk. Writes are
+    /// refused if the log has less than 1.5 times this amount left and cannot allocate more.
     pub log_reserve_bytes: u64,
-    /// The disk counts as full when the next segment would leave less than this free.
+    /// The disk counts as full when allocating the next segment would leave less than this much
+    /// free space.
     pub disk_free_bytes_min: u64,
-    /// A snapshot is due after this much log.
+    /// A snapshot is due once this many bytes have been written to the log.
     pub snapshot_log_bytes: u64,
     /// Host names that the admin port accepts, besides IP addresses and `localhost`.
     pub admin_names: Vec<String>,
-    /// TLS for administrators, on the members' `admin` addresses.
+    /// TLS settings for the members' `admin` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_tls: Option<ClientTls>,
     /// Access control for the admin port. Without it, anyone who can reach the port has access.
@@ -99,10 +100,11 @@ pub struct ServeConfig {
     /// The file that these settings were read from.
     #[serde(skip)]
     pub source: Option<PathBuf>,
-    /// Groups that hold nothing, hosted only to measure what a group costs (`quorate bench groups`).
+    /// The number of empty groups to host. `quorate bench groups` uses them to measure the overhead
+    /// of a group.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups: u64,
-    /// The services' tables. `text` reads them.
+    /// The services' tables, which the `text` module parses.
     #[serde(flatten, skip_deserializing)]
     pub services: ServicesConfig,
 }
@@ -113,7 +115,7 @@ pub struct ServeConfig {
 pub struct TracingConfig {
     /// The collector: `http://HOST:PORT`, as in OpenTelemetry's `OTEL_EXPORTER_OTLP_ENDPOINT`.
     pub otlp: String,
-    /// The share of writes to trace, from 0 to 1. It must be the same on all members.
+    /// The fraction of writes to trace, from 0 to 1. It must be the same on all members.
     #[serde(default = "every_write")]
     pub share: f64,
 }
@@ -164,7 +166,7 @@ impl Default for ServeConfig {
     }
 }
 
-/// What is wrong with a configuration.
+/// An error in a configuration.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum ConfigError {
@@ -181,7 +183,7 @@ pub enum ConfigError {
 }
 
 impl ServeConfig {
-    /// Reads a file.
+    /// Reads a configuration file.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path)
             .map_err(|error| ConfigError::Unreadable { path: path.to_path_buf(), error })?;
@@ -272,7 +274,7 @@ impl ServeConfig {
         Err(ConfigError::Invalid(wrong.to_owned()))
     }
 
-    /// Where this node listens.
+    /// The addresses on which this node listens.
     pub fn own_address(&self) -> Option<&MemberAddress> {
         self.members.iter().find(|member| member.id == self.node)
     }
@@ -341,7 +343,7 @@ mod tests {
         assert_eq!(directory_of(Path::new("/etc/base.toml")), Path::new("/etc"));
     }
 
-    /// `quorate doctor` finds it before the node refuses to start.
+    /// `quorate doctor` reports a missing secret before it prevents the node from starting.
     #[test]
     fn a_members_secret_that_is_missing_is_a_mistake_of_the_configuration() {
         let text = "node = 1\ndata_dir = \"/x\"\nmember_secret_file = \"/nonexistent/secret\"\n\

@@ -75,7 +75,8 @@ fn line_of(text: &str, at: usize) -> usize {
     text.get(..at).unwrap_or(text).matches('\n').count() + 1
 }
 
-/// The parser's message, which quotes the line. Near a secret, gives only the line number.
+/// Formats the parser's error message, which quotes the offending line. If that line is near a
+/// secret, only its number is shown.
 fn explain(text: &str, error: &Error) -> String {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let before = text.get(..at).unwrap_or(text);
@@ -105,7 +106,7 @@ fn hint(text: &str, error: &Error) -> Option<String> {
     let mut names = message.strip_prefix("unknown ")?.split('`').skip(1).step_by(2);
     let unknown = names.next()?;
     let mut known: Vec<&str> = names.collect();
-    // The top level also takes the tables of the services, and some of their keys.
+    // The top level also accepts the services' tables and aliases for some of their keys.
     if known.contains(&"data_dir") {
         for service in services::ALL {
             known.push(service.name());

@@ -17,7 +17,7 @@ pub(crate) struct Setting {
     value: u64,
     least: u64,
     unit: Unit,
-    /// 0 has a meaning of its own.
+    /// Whether 0 is allowed as a special value.
     may_be_zero: bool,
 }
 
@@ -59,7 +59,7 @@ impl Setting {
     }
 }
 
-/// The settings that belong to no service.
+/// The settings that are not specific to a service.
 pub(super) fn of_node(config: &ServeConfig) -> [Setting; 5] {
     [
         ms("heartbeat_ms", config.heartbeat_ms, 5),

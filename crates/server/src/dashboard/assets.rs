@@ -14,16 +14,17 @@ pub(super) struct Asset {
     pub(super) text: &'static str,
 }
 
-/// A page of a service.
+/// A service's dashboard page.
 pub(crate) struct Page {
-    /// Its name in the URL's fragment. The script is `/dashboard/NAME.js`.
+    /// The page's name in the URL fragment. The script is `/dashboard/NAME.js`.
     pub(crate) name: &'static str,
-    /// The text of its link.
+    /// The text of the link to the page.
     pub(crate) title: &'static str,
-    /// Its initial HTML.
+    /// The page's initial HTML.
     pub(crate) html: &'static str,
-    /// A module that exports `openPage`, which runs each time the user opens the page, or `updatePage`, which
-    /// gets each new state of the cluster while the page is open. It also exports `summarize` for the first page
+    /// The page's JavaScript module, which exports either `openPage` or `updatePage`. `openPage`
+    /// runs each time the user opens the page. `updatePage` receives each new cluster state while
+    /// the page is open. The module also exports `summarize` for the overview page
     /// (`pages/services.js`).
     pub(crate) script: &'static str,
 }
@@ -101,11 +102,12 @@ const ASSETS: &[Asset] = &[
     asset!("player.js", "text/javascript"),
 ];
 
-/// The Content Security Policy: only this port's scripts, styles and data, and no frames, forms or inline code.
+/// The Content Security Policy. It allows only scripts, styles and data from this port, and forbids
+/// frames, forms and inline code.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The file of this name, which is one of `ASSETS`.
+/// Looks up a file in `ASSETS` by name.
 pub(super) fn find(name: &str) -> Option<&'static Asset> {
     ASSETS.iter().find(|asset| asset.name == name)
 }
@@ -137,7 +139,7 @@ fn headers(kind: &'static str) -> [(HeaderName, &'static str); 5] {
 mod tests {
     use super::*;
 
-    /// All texts that browsers get, by name.
+    /// The name and content of every file that is served to browsers.
     fn texts() -> impl Iterator<Item = (String, &'static str)> {
         let files = ASSETS.iter().map(|asset| (asset.name.to_string(), asset.text));
         let scripts = pages().map(|page| (format!("{}.js", page.name), page.script));

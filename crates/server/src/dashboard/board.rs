@@ -1,7 +1,8 @@
 //! The state that all open pages show. A page receives it in full once, and then only patches.
 //!
-//! In a patch ("step"), an object names the parts that changed, a list of one value is a replacement, and null is a
-//! deletion. `patched` in `pages/news.js` applies them. This module is pure: time is an argument.
+//! In a patch ("step"), an object names the parts that changed, a one-element list is a
+//! replacement, and null is a deletion. `patched` in `pages/news.js` applies patches. This module
+//! is pure: time is an argument.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::teller::{Gathered, POINTS_MAX, Seen};
 
-/// The cluster's state, and the time series of the last minutes.
+/// The cluster's state, and the time series for the last few minutes.
 pub(super) struct Board {
     /// The node that serves the pages.
     by: u64,
@@ -19,7 +20,8 @@ pub(super) struct Board {
     nodes: BTreeMap<u64, Curves>,
 }
 
-/// A node's points. The first number of each is its time, by the clock of the node that serves the page.
+/// A node's data points. Each point starts with a timestamp from the clock of the node that serves
+/// the page.
 #[derive(Default)]
 struct Curves {
     seen: Seen,
@@ -115,7 +117,7 @@ fn step(old: &Value, new: &Value) -> Option<Value> {
 mod tests {
     use super::*;
 
-    /// As `patched` in `pages/news.js`.
+    /// Mirrors `patched` in `pages/news.js`.
     fn patched(old: &Value, step: &Value) -> Value {
         if let Value::Array(new) = step {
             return new[0].clone();
@@ -179,7 +181,7 @@ mod tests {
         assert_eq!(whole["whole"]["nodes"][0]["groups"][0]["commit"], 9);
     }
 
-    /// However long pages are open, no more than the last minutes are kept.
+    /// Only the last few minutes of data are kept, no matter how long pages stay open.
     #[test]
     fn old_points_go() {
         let mut board = Board::new(1);

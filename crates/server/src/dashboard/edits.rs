@@ -1,9 +1,9 @@
-//! Edits from the dashboard, if `dashboard_edits` allows them. Each carries the version that its author saw, and is
-//! refused if that has changed.
+//! Edits from the dashboard, if `dashboard_edits` allows them. Each edit carries the version that
+//! its author saw, and is refused if the item has changed since.
 //!
-//! Each service implements its edits (`Running::edit`). They take the normal client path, with access control lists,
-//! quotas and the log. They run as an anonymous client, since an admin is not a user of the service. Subtrees, access
-//! control lists and leases cannot be edited.
+//! Each service implements its edits (`Running::edit`). Edits take the normal client path, with
+//! access control lists, quotas and the log. They run as an anonymous client, since an admin is not
+//! a user of the service. Subtrees, access control lists and leases cannot be edited.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,10 +25,10 @@ pub enum DashboardEdits {
     Everybody,
 }
 
-/// Who makes a change.
+/// The user who makes an edit.
 #[derive(Clone, Debug)]
 pub(crate) struct Author {
-    /// Their name on the admin port.
+    /// The user's name on the admin port.
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
 }
@@ -41,7 +41,7 @@ impl Author {
     }
 }
 
-/// Why a change was not made, or may not have been.
+/// The reason why an edit failed or has an unknown outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum NotMade {
     /// The request is invalid.
@@ -50,14 +50,14 @@ pub(crate) enum NotMade {
     Moved,
     /// Nothing was changed.
     Refused(String),
-    /// It may have been made, or may still be.
+    /// The edit may have been applied, or may be applied later.
     Unknown,
 }
 
 /// The result of an edit, with the new revision if the service has revisions.
 pub(crate) type Made = Result<Option<i64>, NotMade>;
 
-/// The longest that a change may take.
+/// The timeout for an edit.
 const PATIENCE: Duration = Duration::from_secs(8);
 
 /// Parses an edit into the service's own type.

@@ -23,7 +23,7 @@ use crate::clock::unix_ms;
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(800);
-/// Pages open at once.
+/// The maximum number of pages that can be open at once.
 const PAGES_MAX: usize = 64;
 /// Sets the browser's reconnect delay, in milliseconds.
 const HELLO: &str = "retry: 1000\n\n";
@@ -31,7 +31,7 @@ const HELLO: &str = "retry: 1000\n\n";
 /// An encoded patch.
 #[derive(Clone, Default)]
 struct Step {
-    /// Counted from 1.
+    /// The patch's sequence number, starting at 1.
     number: u64,
     event: Bytes,
 }
@@ -72,7 +72,7 @@ impl Hub {
         act(&mut self.board.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// A stream for one more page; `None` if there are too many.
+    /// Opens a stream for a new page. Returns `None` if too many pages are open.
     pub(super) fn subscribe(self: &Arc<Self>) -> Option<Stream> {
         if self.latest.receiver_count() >= PAGES_MAX {
             return None;

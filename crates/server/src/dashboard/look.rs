@@ -8,12 +8,13 @@ use quorate_contracts::{GroupId, Malformed, Wire, WireReader, WireWriter};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-/// The most clients that a service lists. It also reports the total.
+/// The maximum number of clients that a service lists. The total is reported separately.
 pub(crate) const LISTED_MAX: usize = 500;
 
 /// A query about a group's state on this node.
 pub(crate) enum Look {
-    /// Its clients: the list `clients`, the count `clients_total`, and other data for the clients page.
+    /// The group's clients. The answer has a `clients` list, a `clients_total` count, and other
+    /// data for the clients page.
     Clients,
     /// The clients of this node that watch an item: see [`Watched`].
     Watches(Bytes),
@@ -49,16 +50,17 @@ impl Looking {
     }
 }
 
-/// Something that may be watched. A server knows only the watches of its own clients, so every member is asked.
+/// An item that clients can watch. A server knows only the watches of its own clients, so every
+/// member is asked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Watched {
-    /// The group that holds it.
+    /// The group that holds the item.
     pub(crate) group: GroupId,
-    /// What it is, as the group's service encodes it.
+    /// The item's identifier, in the service's own encoding.
     pub(crate) what: Bytes,
 }
 
-/// The group's number takes one byte.
+/// The group id is encoded in one byte.
 impl Wire for Watched {
     fn encode(&self, out: &mut WireWriter) {
         out.u8(self.group.0 as u8);

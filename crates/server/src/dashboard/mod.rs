@@ -1,14 +1,14 @@
 //! The web dashboard on the admin port: the cluster, live figures, data, clients, and the player for simulated runs. It
 //! is plain HTML, CSS and JavaScript, all embedded in the binary.
 //!
-//! | path | what it gives |
+//! | path | response |
 //! | --- | --- |
 //! | `/`, `/dashboard` | the dashboard |
-//! | `/dashboard/player` | the player of traces (`docs/trace.md`), for files of the visitor's own machine |
+//! | `/dashboard/player` | the trace player (`docs/trace.md`), which opens files on the user's machine |
 //! | `/dashboard/FILE` | static files (`assets`), including those of `quorate up --playground` |
 //! | `/dashboard/stream` | server-sent events: the members' status and time series (`hub`, `board`) |
-//! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of each (`look`) |
-//! | others | what a service has to show (`Service::dashboard_routes`) |
+//! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of all nodes (`look`) |
+//! | others | service-specific data (`Service::dashboard_routes`) |
 //! | `/dashboard/me` | JSON: the user, and whether they can edit |
 //! | `/dashboard/sign-in` | makes the browser prompt for an admin's token, then redirects back |
 //! | `POST /dashboard/edits` | edits a service's data (`edits`), if `dashboard_edits` allows it |
@@ -92,12 +92,12 @@ async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
     )
 }
 
-/// The clients of this node, and the sessions.
+/// Responds with this node's clients and the cluster's sessions.
 async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Silent> {
     Ok((json_type(), dashboard.own_clients().await?.to_string()).into_response())
 }
 
-/// The clients of every node, and the sessions, which are the same everywhere.
+/// Responds with every node's clients and the sessions. The sessions are the same on all nodes.
 async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Silent> {
     let gathered = dashboard.administrators.gather(Wanted::Clients).await?;
     let mut told = dashboard.own_clients().await?;
@@ -122,7 +122,8 @@ async fn give_rights(
     (json_type(), rights.to_string()).into_response()
 }
 
-/// A cross-site script needs a CORS preflight to send this header, and none is granted.
+/// A cross-site script needs a CORS preflight to send this header, and the server never approves
+/// one.
 const EDIT_HEADER: &str = "x-quorate-edit";
 
 async fn make_edit(
@@ -147,7 +148,7 @@ async fn make_edit(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
     };
     let author = Author { name: caller.name, address: peer.address };
-    // Every outcome is a 200, because browsers log other codes as page errors.
+    // Every outcome is sent with status 200, because browsers log other codes as page errors.
     let told = match dashboard.administrators.edit(edit, author).await {
         Err(NotMade::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
         Ok(revision) => json!({ "done": true, "revision": revision }),
@@ -169,7 +170,7 @@ impl Dashboard {
         self.backups && caller.role == Role::Admin
     }
 
-    /// Whether admins may change what is shown.
+    /// Whether admins may edit the displayed data.
     fn may_edit(&self) -> bool {
         self.data && self.edits != DashboardEdits::Off
     }
@@ -201,7 +202,7 @@ impl Dashboard {
         Ok((json_type(), json!({ "nodes": gathered.answers }).to_string()).into_response())
     }
 
-    /// The clients of this node, of all services.
+    /// This node's clients across all services.
     async fn own_clients(&self) -> Result<Value, Silent> {
         let mut answers = Vec::new();
         for group in services::groups() {

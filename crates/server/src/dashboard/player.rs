@@ -12,7 +12,8 @@ const STYLES: [&str; 2] = ["style.css", "player.css"];
 const POLICY: &str = "<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; script-src 'unsafe-inline'; \
                       style-src 'unsafe-inline'; img-src data:\">";
 
-/// A page that plays this trace: the JSON lines of `docs/trace.md`, under this title.
+/// Builds a page with the given title that plays a trace. The trace is in the JSON lines format of
+/// `docs/trace.md`.
 pub fn player_page(title: &str, trace: &str) -> String {
     let (before, rest) = text("player.html").split_once("<!-- files -->").unwrap_or_default();
     let (_, body) = rest.split_once("<!-- end of files -->").unwrap_or_default();

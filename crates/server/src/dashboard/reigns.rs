@@ -7,7 +7,7 @@ use quorate_raft::Raft;
 
 use crate::clock::unix_ms;
 
-/// The last leaders of a group, and when its replica was last stepped.
+/// A group's recent leaders, and the time of its replica's last step.
 #[derive(Debug, Default)]
 pub(crate) struct Reigns {
     /// Term, leader, and when this node learned of it, in Unix milliseconds. The newest is last.

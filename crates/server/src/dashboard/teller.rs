@@ -1,7 +1,9 @@
-//! This node's data for the dashboards of all members: its status, time series, round-trip times, clients and watches.
+//! Provides this node's data to every member's dashboard: status, time series, round-trip times,
+//! clients and watches.
 //!
-//! It takes a sample every two seconds even if no page is open, so that a new page has its plots at once. That costs
-//! one status query and a few KiB. Everything else is computed on demand.
+//! The node takes a sample every two seconds even if no page is open, so that a new page can draw
+//! its plots immediately. That costs one status query and a few KiB. Everything else is computed on
+//! demand.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +24,7 @@ use crate::tls::renewal::Certificates;
 
 /// The sampling interval.
 const EVERY: Duration = Duration::from_secs(2);
-/// Points that are kept: five minutes.
+/// The number of points to keep, which covers five minutes.
 pub(super) const POINTS_MAX: usize = 150;
 const FIGURES: usize = 15;
 /// The shortest interval between round-trip measurements.
@@ -46,25 +48,26 @@ const USED: [&str; 15] = [
     "groups",
     "views",
 ];
-/// The fields that pages use from a service's status with `serving`. Other services' status is streamed whole.
+/// The fields that are streamed for a service whose status has a `serving` field. For other
+/// services, the whole status is streamed.
 const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
 
-/// The newest point of a node that the caller already has.
+/// The newest data point that the caller has already received from a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Seen {
-    /// The run of the process that it came from.
+    /// Identifies the run of the process that produced the point.
     pub(crate) life: u64,
-    /// Its time, in milliseconds since that run started.
+    /// The point's time, in milliseconds since that run started.
     pub(crate) through_ms: u64,
 }
 
 /// A query to all members.
 pub(crate) enum Wanted {
-    /// Their status, and the points newer than those given.
+    /// Each member's status, and the points newer than those given.
     News(BTreeMap<u64, Seen>),
-    /// Their clients.
+    /// Each member's clients.
     Clients,
-    /// Their clients that watch this item.
+    /// The clients of each member that watch this item.
     Watches(Watched),
 }
 
@@ -236,7 +239,7 @@ impl Teller {
         Gathered { members: listed, answers }
     }
 
-    /// Falls back to a status request for an older member that does not know the query.
+    /// Falls back to a status request for an older member that does not support the query.
     async fn ask_older(&self, member: NodeId, wanted: &Wanted) -> Option<Value> {
         let Wanted::News(_) = wanted else { return None };
         let answer = self.0.others.ask(member, Ask::Status, STATUS_PATIENCE).await.ok()?;
@@ -265,7 +268,7 @@ fn used(status: &NodeStatus) -> Value {
     value
 }
 
-/// In the order of `FIGURES` in `pages/figures.js`.
+/// Returns the values in the order of `FIGURES` in `pages/figures.js`.
 fn values(figures: &Figures) -> [f32; FIGURES] {
     let time = |us: Option<u64>| us.map_or(f32::NAN, |us| us as f32);
     [
@@ -288,7 +291,8 @@ fn values(figures: &Figures) -> [f32; FIGURES] {
 }
 
 impl Point {
-    /// Its time, and its values with three digits or more.
+    /// Encodes the point as its time followed by its values. Values below 100 are rounded to one
+    /// decimal place, and others to integers.
     fn told(&self) -> Value {
         let value = |value: &f32| match f64::from(*value) {
             value if value.is_nan() => Value::Null,
@@ -319,7 +323,7 @@ mod tests {
         assert_eq!(told, "[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3]");
     }
 
-    /// Histograms and counts that no page uses are most of a status.
+    /// Most of a status consists of histograms and counters that no page uses.
     #[test]
     fn pages_are_told_what_they_use() {
         let mut status = NodeStatus::default();

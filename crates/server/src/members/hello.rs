@@ -35,7 +35,7 @@ const PLAIN: u32 = 1;
 const WITH_SECRET: u32 = 2;
 /// A flag in the version word: the dialler joined a running cluster.
 const JOINED: u32 = 1 << 16;
-/// The highest byte of the version names the connection's lane.
+/// The highest byte of the version identifies the connection's lane.
 const LANE_AT: usize = 4;
 const HELLO_BYTES: usize = 40;
 const NONCE_BYTES: usize = 32;
@@ -44,11 +44,11 @@ const PROOF_BYTES: usize = 32;
 type Hello = [u8; HELLO_BYTES];
 type Nonce = [u8; NONCE_BYTES];
 
-/// How a member introduces itself.
+/// The identity that a member presents in the handshake.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Introduction {
     pub(crate) identity: Identity,
-    /// Whether it joined a running cluster.
+    /// Whether the member joined a running cluster.
     pub(crate) joined: bool,
     pub(crate) lane: Lane,
 }
@@ -187,7 +187,7 @@ async fn exchange_proofs(channel: &Channel, hello: &Hello, secret: &Secret) -> R
     let answer = [&own[..], &secret.prove(Prover::Dialled, hello, &theirs, &own)].concat();
     channel.write_all(&answer).await.map_err(Refused::Silent)?;
     let mut proof = [0; PROOF_BYTES];
-    // A dialler with another secret rejects our proof and closes here.
+    // A dialler with a different secret rejects our proof and closes the connection at this point.
     channel.read_exact(&mut proof).await.map_err(|_| Refused::WrongSecret)?;
     if secret.is_proven(&proof, Prover::Dials, hello, (&theirs, &own)) {
         Ok(())
@@ -218,7 +218,7 @@ fn hello(own: Introduction, to: NodeId, with_secret: bool) -> Hello {
     hello
 }
 
-/// The version of the protocol, and whether the dialler joined.
+/// Returns the protocol version, and whether the dialler joined a running cluster.
 fn version(hello: &Hello) -> Result<(u32, bool), Refused> {
     if &hello[..4] != MAGIC {
         return Err(Refused::Stranger);

@@ -11,16 +11,16 @@ use super::line::listen;
 use crate::channel::{Channel, Detached};
 use crate::inbox::Inbox;
 
-/// Which of its connections to a member a node opens.
+/// Identifies one of the connections that a node opens to each member.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Lane(pub(crate) u8);
 
 impl Lane {
-    /// The connection of the Raft groups.
+    /// The connection that carries the Raft groups' messages.
     pub(crate) const CONTROL: Self = Self(0);
 }
 
-/// The receiver of each lane's connections.
+/// The handler for each lane's incoming connections.
 #[derive(Default)]
 pub(crate) struct Lanes(BTreeMap<Lane, Box<dyn Fn(NodeId, Detached)>>);
 
@@ -29,7 +29,8 @@ impl Lanes {
         self.0.insert(lane, Box::new(receive));
     }
 
-    /// Closes the connection if the lane's service is off on this node.
+    /// Passes a connection to its lane's service, or closes it if that service is disabled on this
+    /// node.
     pub(super) fn hand_over(&self, lane: Lane, member: NodeId, channel: Channel) {
         if let (Some(receive), Ok(channel)) = (self.0.get(&lane), channel.detach()) {
             receive(member, channel);
@@ -37,7 +38,7 @@ impl Lanes {
     }
 }
 
-/// Reads a connection that was handed over, on the thread that it moved to.
+/// Reads from a connection after it has been handed over to its service's thread.
 pub(crate) async fn listen_on_lane(
     channel: Detached,
     member: NodeId,

@@ -20,10 +20,11 @@ use crate::data_dir::DataDir;
 use crate::inbox::{Inbox, Incoming};
 
 const FRAME_HEADER_BYTES: usize = 16;
-/// More than the largest append with the largest entry.
+/// The frame size limit. It exceeds the largest append message, even one that contains the largest
+/// entry.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
-/// The most connections that may be in the handshake at once.
+/// The maximum number of concurrent handshakes.
 const STRANGERS_MAX: usize = 64;
 
 /// The event loop's handle to an incoming connection.
@@ -112,7 +113,7 @@ impl Acceptor {
     }
 
     fn complain(&self, peer: IpAddr, reason: &Refused) {
-        // Nodes that wait to be added, or were removed, keep dialling. That is expected.
+        // Nodes that are waiting to be added, or have been removed, are expected to keep dialling.
         if let Refused::NotAMember(_) = reason {
             return tracing::debug!(%peer, %reason, "a member's connection is closed");
         }
@@ -164,8 +165,8 @@ pub(super) async fn listen(
     }
 }
 
-/// Returns after `silence` without data. It counts ticks instead of elapsed time, so that a process that was paused
-/// reads its socket before it gives up.
+/// Returns once no data has arrived for `silence`. It counts ticks instead of elapsed time, so that
+/// a process resuming from a pause reads its socket before giving up.
 async fn falls_silent(line: &Line, silence: Duration) {
     let mut silent = 0;
     while silent <= SIGNS_OF_LIFE {
@@ -259,7 +260,8 @@ mod tests {
         assert!(passes(Some(1), 500));
     }
 
-    /// RPC-7: a frame with a bad checksum or length closes the connection. Keepalives reach no group.
+    /// RPC-7: a frame with a bad checksum or length closes the connection. Keepalives are not
+    /// delivered to any group.
     #[test]
     fn frames_are_checked_before_anything_is_made_of_them() {
         let inbox = Inbox::new(Arc::new(Notify::new()));

@@ -8,8 +8,9 @@
 //! frame    bytes 4 | CRC-32C 4 | group 8 | message
 //! ```
 //!
-//! An idle connection carries keepalives. A connection that is silent for an election timeout counts as lost. So one
-//! packet lets all hibernating groups detect a vanished host (RAFT-23).
+//! An idle connection carries keepalives. A connection that is silent for an election timeout
+//! counts as lost. A single keepalive therefore provides failure detection for all hibernating
+//! groups (RAFT-23).
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -53,7 +54,7 @@ pub(crate) use traffic::{MemberTraffic, Traffic};
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// The group id of a keepalive frame.
 const SIGN_OF_LIFE: GroupId = GroupId(u64::MAX - 1);
-/// Keepalives per silence timeout.
+/// The number of keepalives sent within one silence timeout.
 const SIGNS_OF_LIFE: u32 = 4;
 /// The handshake timeout.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
@@ -131,7 +132,8 @@ struct Way {
 }
 
 impl Members {
-    /// Starts without connections. `silence` is the timeout after which other members consider this node lost.
+    /// Creates an empty set of connections. `silence` is the timeout after which other members
+    /// consider this node lost.
     pub(crate) fn new(
         own: Introduction,
         trust: Trust,

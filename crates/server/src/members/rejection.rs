@@ -1,14 +1,15 @@
 //! Tells a node why a member rejects its connection, so that the cause shows up on the node that must be fixed.
 //!
-//! The reason is one byte, sent after the TLS handshake and the proof of the secret. A build that does not know the
-//! byte closes the connection.
+//! The reason is one byte, sent after the TLS handshake and the proof of the secret. A build that
+//! does not recognize the byte closes the connection.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-/// A rejected node dials again within a second, so a rejection that is not repeated for this long has ended.
+/// A rejection expires if it is not repeated for this long. A rejected node redials within a
+/// second, so a lasting rejection is repeated sooner.
 const EXPIRY: Duration = Duration::from_secs(5);
 
 /// Why a member rejects this node. The discriminant is the byte on the wire.

@@ -1,5 +1,5 @@
-//! How other services use the file system: by WebHDFS requests inside the process, or through a grant for a child
-//! process.
+//! The interface through which other services use the file system. They can make WebHDFS requests
+//! within the process, or obtain a grant that gives a child process access.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,20 +8,21 @@ use bytes::Bytes;
 use hyper::Request;
 use tokio::sync::{mpsc, oneshot};
 
-/// With this many orders queued, callers wait.
+/// The capacity of the request queue. Callers wait while it is full.
 const ORDERS_MAX: usize = 256;
 
-/// The way to this node's file service, from any thread.
+/// A handle to this node's file service. It can be used from any thread.
 #[derive(Clone)]
 pub(crate) struct FileSystem(mpsc::Sender<FileOrder>);
 
-/// A WebHDFS reply. 2xx is done, 4xx is refused, and 5xx is unknown.
+/// A WebHDFS reply. A 2xx status means success, 4xx means that the request was refused, and 5xx
+/// means that the outcome is unknown.
 pub(crate) struct FileReply {
     pub(crate) status: u16,
     pub(crate) body: Bytes,
 }
 
-/// Lets a process on this machine act as one user, until it is dropped.
+/// Lets a process on this machine act as one user, until the grant is dropped.
 pub(crate) struct Grant {
     /// A loopback port that serves WebHDFS without TLS.
     pub(crate) address: SocketAddr,
@@ -29,7 +30,7 @@ pub(crate) struct Grant {
     pub(super) _revoke: oneshot::Sender<()>,
 }
 
-/// What the file service receives. An empty `user` is the superuser.
+/// A request to the file service. An empty `user` means the superuser.
 pub(crate) enum FileOrder {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
     Grant { user: String, answer: Answer<Grant> },
@@ -43,8 +44,8 @@ impl FileSystem {
         (Self(sender), orders)
     }
 
-    /// Makes a request as `user`, or as the superuser if that is empty. `target` is the encoded path and query. There
-    /// are no redirects. After an error the outcome is unknown.
+    /// Makes a request as `user`, or as the superuser if `user` is empty. `target` is the encoded
+    /// path and query. There are no redirects. After an error the outcome is unknown.
     pub(crate) async fn call(
         &self,
         user: &str,
@@ -63,7 +64,7 @@ impl FileSystem {
 
     async fn order<T>(&self, order: impl FnOnce(Answer<T>) -> FileOrder) -> io::Result<T> {
         let (answer, answered) = oneshot::channel();
-        // If the service has stopped, the dropped order says so.
+        // If the service has stopped, the request is dropped, which closes its reply channel.
         _ = self.0.send(order(answer)).await;
         answered.await.map_err(|_| io::Error::other("the file service has stopped on this node"))?
     }

@@ -47,7 +47,8 @@ macro_rules! services {
     };
 }
 
-// Each line has the name of a folder and configuration table, and the service. Attributes change its key in `/status`.
+// Each line gives a name, used for both the folder and the configuration table, and then the
+// service. Attributes change the service's key in `/status`.
 services! {
     #[serde(flatten)]
     zookeeper: zookeeper::ZooKeeper,
@@ -101,7 +102,8 @@ impl Services {
         true
     }
 
-    /// Snapshots of the state that services keep outside Raft groups, the newest service first.
+    /// Snapshots of the state that services keep outside Raft groups. The most recently introduced
+    /// service comes first.
     pub(crate) async fn back_up(&self, status: &NodeStatus) -> io::Result<Vec<File>> {
         let mut files = Vec::new();
         for service in self.0.iter().rev() {

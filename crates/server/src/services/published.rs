@@ -1,4 +1,5 @@
-//! Client addresses in the member list. Each member publishes one text per service, which is replicated to all nodes.
+//! Client addresses in the member list. Each member publishes one string per service, which is
+//! replicated to all nodes.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +9,15 @@ use super::ALL;
 use crate::admin::reachable;
 use crate::config::{MemberAddress, check_address};
 
-/// The texts to publish for a member in the configuration, by service.
+/// The strings to publish for a configured member, keyed by service.
 pub(crate) fn published(member: &MemberAddress) -> BTreeMap<String, String> {
     let of_services =
         ALL.iter().filter_map(|service| Some((service.name(), service.published(member)?)));
     of_services.map(|(name, text)| (name.to_string(), text)).collect()
 }
 
-/// The address at which each service's clients reach a member. A published text is that address, or ends in `;` and
-/// that address.
+/// The address at which each service's clients reach a member. A published string is either the
+/// address itself, or ends with `;` followed by the address.
 pub(crate) fn client_addresses(member: &Member) -> BTreeMap<String, String> {
     let address = |name: &str| {
         let address = member.published.get(name)?.rsplit(';').next()?;
@@ -26,7 +27,7 @@ pub(crate) fn client_addresses(member: &Member) -> BTreeMap<String, String> {
     ALL.iter().filter_map(|service| address(service.name())).collect()
 }
 
-/// Returns the member with a new address, and its published texts updated to match.
+/// Returns the member with a new address, and its published strings updated to match.
 pub(crate) fn moved(member: &Member, address: &str) -> Member {
     let mut moved = Member { address: address.to_string(), ..member.clone() };
     for service in ALL {

@@ -1,5 +1,5 @@
-//! The interface between a node and a service. [`Service`] describes it, even if disabled; [`Running`] is a started
-//! one.
+//! The interface between a node and a service. [`Service`] describes a service, whether or not it
+//! is enabled. [`Running`] represents a service that has started.
 
 use std::fs::File;
 use std::io;
@@ -24,26 +24,27 @@ pub(crate) type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Describes a service. Only `name` and `open` are required.
 pub(crate) trait Service: Sync {
-    /// Its name, which is also that of its table in the configuration.
+    /// The service's name, which is also the name of its configuration table.
     fn name(&self) -> &'static str;
 
-    /// Opens its ports. Returns the function that starts it, or `None` if it is disabled.
+    /// Opens the service's ports. Returns the function that starts it, or `None` if it is disabled.
     fn open(&self, node: &mut Opening<'_>) -> Result<Option<Start>, ServeError>;
 
-    /// Validates its configuration table.
+    /// Validates the service's configuration table.
     fn check(&self, _: &ServeConfig) -> Result<(), ConfigError> {
         Ok(())
     }
 
-    /// Resolves relative paths in its table against the configuration file's directory.
+    /// Resolves relative paths in the service's table against the configuration file's directory.
     fn resolve(&self, _: &mut ServicesConfig, _directory: &Path) {}
 
-    /// Its client TLS settings, if any, with the certificate's label in status and metrics.
+    /// The service's client TLS settings, if any, with the certificate's label in status and
+    /// metrics.
     fn tls<'c>(&self, _: &'c ServicesConfig) -> Option<(&'static str, &'c ClientTls)> {
         None
     }
 
-    /// Top-level aliases for keys of its table, as pairs of alias and key.
+    /// Top-level aliases for keys in the service's table, as pairs of alias and key.
     fn outside_keys(&self) -> &'static [(&'static str, &'static str)] {
         &[]
     }
@@ -53,12 +54,13 @@ pub(crate) trait Service: Sync {
         &[]
     }
 
-    /// Its Raft groups. Their state is in every backup.
+    /// The service's Raft groups. Every backup includes their state.
     fn groups(&self) -> &'static [ServiceGroup] {
         &[]
     }
 
-    /// A command that `quorate recover` appends to this group's log, whose end may be lost.
+    /// A command that `quorate recover` appends to this group's log, which may have lost its latest
+    /// entries.
     fn recovery_entry(&self, _: GroupId, _survivor: NodeId) -> Option<Bytes> {
         None
     }
@@ -71,30 +73,32 @@ pub(crate) trait Service: Sync {
     /// Updates the published text when a member changes its address.
     fn moved(&self, _published: &mut String, _from: &str, _to: &str) {}
 
-    /// Whether its clients can edit the published text.
+    /// Whether the service's clients can edit the published text.
     fn clients_edit_members(&self) -> bool {
         false
     }
 
-    /// The client statistics in its status; `None` if it is disabled or has no client port.
+    /// Extracts the service's client statistics. Returns `None` if the service is disabled or has
+    /// no client port.
     fn clients<'s>(&self, _: &'s ServicesStatus) -> Option<&'s ClientsStatus> {
         None
     }
 
-    /// Adds its own figures to the overview.
+    /// Adds the service's figures to the overview.
     fn add_figures(&self, _: &ServicesStatus, _: &mut Figures) {}
 
-    /// Its routes on the admin port. `may_back_up` says whether admins can download all its data.
+    /// The service's routes on the admin port. `may_back_up` says whether admins can download all
+    /// its data.
     fn admin_routes(&self, _may_back_up: bool) -> Router<Administrators> {
         Router::new()
     }
 
-    /// Its page on the dashboard.
+    /// The service's page on the dashboard.
     fn page(&self) -> Option<&'static Page> {
         None
     }
 
-    /// The routes that serve that page's data.
+    /// The routes that serve the data for the service's dashboard page.
     fn dashboard_routes(&self) -> Router<Dashboard> {
         Router::new()
     }
@@ -104,14 +108,14 @@ pub(crate) trait Service: Sync {
 pub(crate) struct ServiceGroup {
     /// The group's id. It must never change, since logs, backups and messages contain it.
     pub(crate) id: GroupId,
-    /// The number of empty entries that `quorate recover` appends. Clients that remember log positions may have seen
-    /// later ones than the surviving member has.
+    /// The number of empty entries that `quorate recover` appends. Clients that remember log
+    /// positions may have seen positions beyond the end of the surviving member's log.
     pub(crate) leap: u64,
 }
 
 /// A service that has started.
 pub(crate) trait Running {
-    /// Stops accepting clients, and tells connected ones that the node is shutting down.
+    /// Stops accepting connections, and tells connected clients that the node is shutting down.
     fn close(&self) {}
 
     /// Waits briefly for the last replies to be sent.
@@ -130,13 +134,13 @@ pub(crate) trait Running {
         Box::pin(async { Ok(None) })
     }
 
-    /// Adds its metrics to those of the node.
+    /// Adds the service's metrics to the node's metrics.
     fn add_metrics<'a>(&'a self, _: &'a NodeStatus, _: &'a mut Metrics) -> LocalFuture<'a, ()> {
         Box::pin(async {})
     }
 
-    /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service. An edit's `act` is
-    /// a verb and a thing, as in `set_znode`.
+    /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service.
+    /// An edit's `act` consists of a verb and an object type, as in `set_znode`.
     fn edit(
         &self,
         _thing: &str,

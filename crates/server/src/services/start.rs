@@ -1,5 +1,5 @@
-//! A service starts in two steps. All ports open before the log is read, so a port in use is reported at once and early
-//! clients wait.
+//! A service starts in two steps. All ports are opened before the log is read. A port conflict is
+//! therefore reported immediately, and clients that connect early simply wait.
 
 use quorate_contracts::NodeId;
 
@@ -19,16 +19,16 @@ use crate::views::ViewService;
 /// Starts a service whose ports are open: adds its groups to the node, and accepts clients once it is ready.
 pub(crate) type Start = Box<dyn FnOnce(&mut Starting<'_>) -> Result<Box<dyn Running>, ServeError>>;
 
-/// What a service needs to open its ports (`ports::listen`).
+/// The context that a service needs to open its ports (`ports::listen`).
 pub(crate) struct Opening<'a> {
     pub(crate) config: &'a ServeConfig,
     /// This node's entry in the list of members.
     pub(crate) own: &'a MemberAddress,
-    /// Reads certificates and keys, and reads them again when they change.
+    /// Reads certificates and keys, and reloads them when they change.
     pub(crate) renewal: &'a mut Renewal,
 }
 
-/// What a service needs to start.
+/// The context that a service needs to start.
 pub(crate) struct Starting<'a> {
     pub(crate) config: &'a ServeConfig,
     pub(crate) data_dir: &'a DataDir,
@@ -42,7 +42,7 @@ pub(crate) struct Starting<'a> {
     pub(crate) disk: DiskGauge,
     /// Views and leases, for a service that replicates without Raft.
     pub(crate) views: ViewService,
-    /// Such a service's own connections to the members, and how they are secured.
+    /// Member connections and their security settings, for a service that replicates without Raft.
     pub(crate) lanes: Lanes,
     pub(crate) trust: &'a Trust,
     /// The file system, for the services that start after it. `None` if it is off.

@@ -12,7 +12,8 @@ use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
 use super::version1;
 
-/// Accepts such certificates, and those that another verifier accepts.
+/// A verifier that accepts version 1 certificates and the CA's own certificate, in addition to
+/// those that the wrapped verifier accepts.
 #[derive(Debug)]
 pub(super) struct Lenient {
     pub(super) authorities: Vec<CertificateDer<'static>>,

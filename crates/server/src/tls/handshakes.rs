@@ -1,7 +1,8 @@
 //! Runs clients' TLS handshakes on worker threads. Each costs up to a millisecond of CPU, so thousands of reconnecting
 //! clients would otherwise delay heartbeats until the members elect another leader.
 //!
-//! Members shake hands on their own thread, so that they never queue behind clients.
+//! Handshakes between members do not use these workers, so they never queue behind client
+//! handshakes.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +17,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// How long a client may take to start its handshake, and again to finish it. Time in the queue does not count.
+/// How long a client may take to start its handshake. It then has the same time again to finish it.
+/// Time in the queue does not count.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// A handshake gives up its slot after this long, so that slow clients do not hold up others.
 const SLOT_TIME: Duration = Duration::from_millis(100);
@@ -24,7 +26,8 @@ const WORKERS_MAX: usize = 8;
 /// Workers yield the processor to the threads that serve connected clients.
 const NICENESS: i32 = 5;
 
-/// Limits the handshakes in progress, so that the first clients of a storm finish before the last ones start.
+/// Limits concurrent handshakes, so that in a reconnect storm the first clients finish before the
+/// last ones start.
 static SLOTS: Semaphore = Semaphore::const_new(64);
 
 /// Completes the server's side of a handshake. The socket stays registered with the caller's runtime.
@@ -49,7 +52,8 @@ async fn shake_hands(
     timeout(PATIENCE, handshake).await?
 }
 
-/// Takes turns among half as many workers as there are cores. Each starts with its first handshake.
+/// Picks a worker in round-robin order. There is one worker for every two cores, and each is
+/// started on first use.
 fn next_worker() -> io::Result<&'static Handle> {
     static WORKERS: OnceLock<Vec<OnceLock<Handle>>> = OnceLock::new();
     static TURN: AtomicUsize = AtomicUsize::new(0);

@@ -17,25 +17,26 @@ use crate::services;
 /// One use of a certificate in the configuration.
 #[derive(Clone, Debug)]
 pub struct CertificateUse {
-    /// The table that names it: `member_tls`, `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
+    /// The configuration table that refers to the certificate: `member_tls`, `client_tls`,
+    /// `etcd_tls`, `admin_tls` or `metrics_tls`.
     pub table: &'static str,
     /// The certificate (PEM).
     pub certificate: PathBuf,
-    /// Its key (PEM).
+    /// The certificate's private key (PEM).
     pub key: PathBuf,
     /// The CA that verifies peers.
     pub ca: Option<PathBuf>,
-    /// The host name that other members dial. Only for member certificates is the issuing CA known, so only they can be
-    /// verified as a peer would.
+    /// The host name that other members dial. The issuing CA is known only for member certificates,
+    /// so only those can be verified the way a peer would verify them.
     pub dialled_as: Option<String>,
 }
 
 /// A certificate's validity period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Validity {
-    /// Not before.
+    /// The start of the validity period (`notBefore`).
     pub from: SystemTime,
-    /// Not after.
+    /// The end of the validity period (`notAfter`).
     pub until: SystemTime,
 }
 
@@ -147,7 +148,7 @@ mod tests {
         strange.ca = Some(other.certify("x").ca);
         let strange = strange.verify(now).unwrap_err();
         let told = strange.to_string();
-        // Both authorities of this test have the same name.
+        // Both CAs in this test have the same name.
         assert!(told.contains("UnknownIssuer") || told.contains("BadSignature"), "{told}");
         let mut mixed = used(authority.certify("n4"), "127.0.0.1");
         mixed.key = authority.certify("n5").key;

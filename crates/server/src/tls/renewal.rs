@@ -1,7 +1,8 @@
 //! Reloads certificates and keys when their files change, or on SIGHUP. Only new connections are affected.
 //!
-//! A reload waits until the files stop changing, because a certificate and its key do not match between the two writes.
-//! If the files are invalid, the node keeps the old ones and reports that in its log, status and metrics.
+//! A reload waits until the files stop changing, because a certificate and its key do not match
+//! between the two writes. If the files are invalid, the node keeps its old certificate and key,
+//! and reports the problem in its log, status and metrics.
 
 use std::fmt::Display;
 use std::fs;
@@ -48,7 +49,8 @@ impl<T> Renewed<T> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CertificateStatus {
-    /// The table that names it: `member_tls`, `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
+    /// The configuration table that refers to the certificate: `member_tls`, `client_tls`,
+    /// `etcd_tls`, `admin_tls` or `metrics_tls`.
     pub table: String,
     /// The expiry of the certificate in use, in Unix seconds.
     pub until_unix_s: u64,
@@ -65,14 +67,15 @@ pub(crate) struct Certificates {
     statuses: Arc<Mutex<Vec<CertificateStatus>>>,
 }
 
-/// One table's files, and how to reload them.
+/// The files that one configuration table refers to, and the function that reloads them.
 struct Source {
     table: &'static str,
-    /// Its certificate and the index of its status; `None` if it has only keys.
+    /// The table's certificate and the index of its status entry; `None` if the table has only
+    /// keys.
     certificate: Option<(CertificateUse, usize)>,
     files: Vec<PathBuf>,
     renew: Box<dyn Fn() -> Result<(), String>>,
-    /// The files' stamps at the last reload attempt.
+    /// The files' modification times and sizes at the last reload attempt.
     taken: Stamps,
     seen: Stamps,
 }
@@ -96,7 +99,8 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    /// A reloading server configuration for clients. `adapt` applies the port's own settings.
+    /// Builds a server configuration for a client port, which is reloaded when its files change.
+    /// `adapt` applies the port's own settings.
     pub(crate) fn acceptor(
         &mut self,
         table: &'static str,
@@ -125,7 +129,8 @@ impl Renewal {
         Ok(server)
     }
 
-    /// Reloading configurations for accepting and dialling members.
+    /// Builds the configurations for accepting and dialling members, which are reloaded when their
+    /// files change.
     pub(crate) fn members(
         &mut self,
         tls: &MemberTls,
@@ -150,7 +155,7 @@ impl Renewal {
         Ok((server, client))
     }
 
-    /// A reloading value built from key files alone.
+    /// Builds a value from key files that have no certificate, and reloads it when they change.
     pub(crate) fn keys<T: 'static, E: Display>(
         &mut self,
         table: &'static str,
@@ -286,7 +291,8 @@ mod tests {
         fs::File::options().write(true).open(to).unwrap().set_modified(later).unwrap();
     }
 
-    /// The node keeps its old certificate between the writes of certificate and key, and if the new files are damaged.
+    /// The node keeps its old certificate if the new key has not been written yet, or if the new
+    /// files are damaged.
     #[test]
     fn new_files_are_taken_when_they_fit_and_have_settled() {
         let authority = Authority::new();

@@ -59,7 +59,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     }
 }
 
-/// The names of RFC 2253.
+/// The RFC 2253 name of an attribute type.
 fn short_name(oid: &str) -> Option<&'static str> {
     Some(match oid {
         "2.5.4.3" => "CN",
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn subjects_are_written_as_java_writes_them() {
         for (der, expected) in [
-            // Other attributes than those of RFC 2253; an equals sign.
+            // Attributes that RFC 2253 does not name, and an equals sign.
             (
                 "304e310b30090603550406130244453111300f060355040a0c08537065633d496e63310c300a06035504030c03617070311e301c06092a864886f70d010901160f617070406578616d706c652e6f7267",
                 r"1.2.840.113549.1.9.1=#160f617070406578616d706c652e6f7267,CN=app,O=Spec\=Inc,C=DE",
@@ -129,7 +129,7 @@ mod tests {
                 "3058310b3009060355040513023132310b3009060355040c0c024472310c300a060355042a0c03416e6e310c300a06035504040c034c6565310c300a06035504030c03616e6e31123010060a0992268993f22c6401010c02616c",
                 "UID=al,CN=ann,2.5.4.4=#0c034c6565,2.5.4.42=#0c03416e6e,2.5.4.12=#0c024472,2.5.4.5=#13023132",
             ),
-            // Blanks at the ends.
+            // Leading and trailing spaces.
             (
                 "302531163014060355040a0c0d2074776f2020626c616e6b7320310b300906035504030c022078",
                 r"CN=\ x,O=\ two  blanks\ ",
@@ -139,7 +139,8 @@ mod tests {
                 "3029310a3008060355040a0c0178311b300806035504030c0161300f060a0992268993f22c6401010c0162",
                 "CN=a+UID=b,O=x",
             ),
-            // A street; letters beyond ASCII; Latin-1 and 16-bit strings, which Java takes for UTF-8.
+            // A street attribute, non-ASCII letters, and Latin-1 and 16-bit strings, which Java
+            // decodes as UTF-8.
             (
                 "306d310b3009060355040613024445310f300d06035504080c0642617965726e3111300f06035504070c084dc3bc6e6368656e310e300c06035504090c0557656720313110300e060355040a0c0753747261c39f65310b3009060355040b0c02c3a9310b300906035504030c02d0b6",
                 "CN=ж,OU=é,O=Straße,STREET=Weg 1,L=München,ST=Bayern,C=DE",
@@ -170,7 +171,7 @@ mod tests {
         }
     }
 
-    /// KV-8: every kind of string can hold a user's name.
+    /// KV-8: every ASN.1 string type can hold a user's name.
     #[test]
     fn names_are_read_from_every_kind_of_string() {
         let read = |tag, data: &[u8]| text(&Any::from_tag_and_data(tag, data));

@@ -1,5 +1,5 @@
-//! Client certificates of X.509 version 1, as `openssl x509 -req` makes them without an extension file. etcd and ZooKeeper accept them;
-//! the TLS library reads only version 3.
+//! Supports X.509 version 1 client certificates, which `openssl x509 -req` creates when it is given
+//! no extension file. etcd and ZooKeeper accept them; the TLS library reads only version 3.
 //!
 //! Version 1 has no extensions, so it cannot mark a CA or a key usage. Such a certificate is accepted only for a
 //! client, and only if a configured CA signed it directly. It is never accepted as an intermediate.
@@ -20,14 +20,15 @@ use x509_parser::prelude::{
     X509Version,
 };
 
-/// The error for a certificate that version 3 might have made acceptable.
+/// The error for a version 1 certificate that no configured CA signed directly. It might have been
+/// accepted as version 3.
 #[derive(Debug, ThisError)]
 #[error(
     "the client's certificate is of X.509 version 1, and no authority in `ca` signed it directly; make it with extensions (version 3)"
 )]
 struct NotBelowAuthority;
 
-/// Whether a certificate is of version 1.
+/// Whether a certificate uses X.509 version 1.
 pub(super) fn is_version1(certificate: &CertificateDer<'_>) -> bool {
     let parsed = X509Certificate::from_der(certificate);
     parsed.is_ok_and(|(_, parsed)| parsed.version() == X509Version::V1)
@@ -122,7 +123,7 @@ fn is_taken_back(
         && serials.into_iter().any(|serial| serial == certificate.raw_serial())
 }
 
-/// Whether the owner of such a certificate has signed a handshake of TLS 1.2.
+/// Verifies a TLS 1.2 handshake signature against a version 1 certificate.
 pub(super) fn verify_tls12(
     message: &[u8],
     certificate: &CertificateDer<'_>,
@@ -140,7 +141,7 @@ pub(super) fn verify_tls12(
     Err(CertificateError::BadSignature.into())
 }
 
-/// The same for TLS 1.3.
+/// Verifies a TLS 1.3 handshake signature against a version 1 certificate.
 pub(super) fn verify_tls13(
     message: &[u8],
     certificate: &CertificateDer<'_>,
@@ -231,7 +232,7 @@ pub(super) mod tests {
         }
     }
 
-    /// The key must match the certificate, even though rustls cannot parse it.
+    /// The key must match the certificate, even though rustls cannot parse the certificate.
     #[test]
     fn a_key_belongs_to_its_certificate_of_version_1() {
         let authority = Authority::new();
@@ -241,7 +242,8 @@ pub(super) mod tests {
         assert!(own.dialler().is_ok());
     }
 
-    /// ZK-18: it is refused outside its validity period, after revocation, and as an intermediate.
+    /// ZK-18: a version 1 certificate is refused outside its validity period, after revocation, and
+    /// as an intermediate.
     #[test]
     fn a_certificate_of_version_1_is_no_exception_otherwise() {
         let authority = Authority::new();
@@ -266,7 +268,7 @@ pub(super) mod tests {
         assert!(verifier.verify_client_cert(&forged.into(), &[], UnixTime::now()).is_err());
     }
 
-    /// A certificate's content without version and extensions, signed anew.
+    /// Strips the version and extensions from a certificate and signs it again.
     pub(in crate::tls) fn as_version1(der: &[u8], sign: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
         let (_, parsed) = X509Certificate::from_der(der).expect("it is one");
         let signed = parsed.tbs_certificate.as_ref();

@@ -23,12 +23,12 @@ use super::otlp::{
 };
 use super::{Stamp, otlp};
 
-/// Spans that wait to be sent.
+/// The maximum number of spans waiting to be sent.
 const QUEUE_MAX: usize = 32_768;
-/// The most spans per request.
+/// The maximum number of spans per request.
 const BATCH_MAX: usize = 4_096;
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long a collector may take for a request.
+/// The timeout for a request to the collector.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// One stage of a write.
@@ -47,9 +47,9 @@ pub(crate) struct Span {
 /// Counters of a node's spans since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpanCounts {
-    /// Accepted by the collector.
+    /// Spans accepted by the collector.
     pub sent: u64,
-    /// Dropped because the queue was full or the collector was down.
+    /// Spans dropped because the queue was full or the collector was down.
     pub dropped: u64,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    /// Sends to the collector at this address until the last tracer is gone.
+    /// Starts an exporter that sends spans to this collector until the last tracer is dropped.
     pub(crate) fn start(node: NodeId, collector: Uri) -> std::io::Result<Self> {
         let (queue, spans) = sync_channel(QUEUE_MAX);
         let counters = Arc::new(Counters::default());
@@ -171,7 +171,8 @@ fn encode(node: NodeId, spans: &[Span]) -> Vec<u8> {
     ExportTraceServiceRequest { resource_spans }.encode_to_vec()
 }
 
-/// Builds the traces URL from an endpoint in the form of OpenTelemetry's variables.
+/// Builds the traces URL from an endpoint, given in the format of OpenTelemetry's environment
+/// variables.
 pub(crate) fn collector(address: &str) -> Result<Uri, String> {
     let base = address.trim_end_matches('/');
     let uri: Uri = format!("{base}/v1/traces").parse().map_err(|error| format!("{error}"))?;

@@ -1,5 +1,6 @@
-//! OpenTelemetry traces of writes, enabled by the table `tracing`. All members contribute spans to one trace without
-//! extra bytes on the wire. They derive the trace id and the sampling decision from the start of the log entry.
+//! OpenTelemetry traces of writes, enabled by the `tracing` table. All members contribute spans to
+//! one trace without extra bytes on the wire. They derive the trace id and the sampling decision
+//! from the start of the log entry.
 //!
 //! ```text
 //!  the server with the client   write ├─propose─┤                          ├answer┤
@@ -9,12 +10,12 @@
 //!
 //! | span | from | to |
 //! | --- | --- | --- |
-//! | `write` | the request was received | its answer left |
+//! | `write` | the request was received | the reply was sent |
 //! | `propose` | received | in the leader's log, or on its way to the leader |
-//! | `log` | it was given to the disk | it is durable there |
-//! | `commit` | it was given to the disk | this member knows that a majority has it |
-//! | `apply` | known to be committed | part of the state here |
-//! | `answer` | applied | the answer left |
+//! | `log` | the disk write started | the entry is durable |
+//! | `commit` | the disk write started | this member knows that a majority has it |
+//! | `apply` | known to be committed | applied on this member |
+//! | `answer` | applied | the reply was sent |
 //!
 //! Reads are not traced. `exporter` sends the spans.
 
@@ -33,7 +34,7 @@ pub(crate) use exporter::{Exporter, Span, collector};
 
 use crate::clock::since_1970;
 
-/// The most writes to track at once. Beyond that, the oldest is dropped.
+/// The maximum number of writes to track at once. Beyond that, the oldest is dropped.
 const FOLLOWED_MAX: usize = 16_384;
 
 /// Nanoseconds since 1970.
@@ -57,9 +58,9 @@ pub(crate) struct Tracer {
     exporter: Exporter,
     /// When this round's requests arrived; `None` if there were none, as for internal proposals.
     received: Option<Stamp>,
-    /// Proposed here, and not in the log of this node yet.
+    /// Writes that this node has proposed but not yet appended to its log.
     proposed: BTreeMap<WriteId, Start>,
-    /// Writes in this node's log, in log order.
+    /// The traced writes that have reached this node's log, ordered by log index.
     logged: VecDeque<Way>,
 }
 
@@ -86,7 +87,8 @@ struct Way {
 }
 
 impl Tracer {
-    /// Follows a share (0 to 1) of a group's writes, the same ones on every member.
+    /// Creates a tracer that samples a fraction (0 to 1) of a group's writes. Every member samples
+    /// the same writes.
     pub(crate) fn new(
         (group, node, cluster): (&'static str, NodeId, u64),
         share: f64,
@@ -110,7 +112,7 @@ impl Tracer {
         self.exporter.counts()
     }
 
-    /// The time, for [`reached`](Self::reached).
+    /// The current time, to be passed to [`reached`](Self::reached).
     pub(crate) fn now(&self) -> Stamp {
         stamp()
     }
@@ -282,7 +284,7 @@ mod tests {
         Entry::new(id, EntryKind::Command, proposal.into_data())
     }
 
-    /// Takes one entry from the disk write to the reply.
+    /// Drives one entry through every stage, from the disk write to the reply.
     fn pass(tracer: &mut Tracer, entry: &Entry) {
         let record = Record { entries: vec![entry.clone()], ..Record::default() };
         tracer.logged(WriteMark(entry.id.index.0), &record);

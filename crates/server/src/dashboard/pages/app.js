@@ -71,7 +71,8 @@ function watch() {
   if (silent < SILENCE_MS && !gone) return;
   pill("wait", "no connection");
   if (byId("trouble").hidden) tellSilence(Date.now() - silent);
-  // A dropped connection looks open forever, since the page never sends on it. `lost` handles closed ones.
+  // A dropped connection looks open forever, since the page never sends on it. `lost` handles
+  // closed connections.
   if (silent >= SILENCE_MS && now - askedAt >= SILENCE_MS && source.readyState !== EventSource.CLOSED) connect();
 }
 

@@ -1,4 +1,4 @@
-// A line diff of two texts. Pure.
+// A line diff of two texts. This module has no side effects.
 
 /** Lines of context around a change. */
 const AROUND = 2;

@@ -8,7 +8,7 @@ const MESSAGES_MOST = 3500;
 const COLOURS = ["paper", "card", "ink", "soft", "line", "row", "accent", "good", "warn", "bad", ...Array.from({ length: 8 }, (_, i) => `t${i}`), ...Array.from({ length: 5 }, (_, i) => `line${i}`)];
 const THICK = { Leader: 24, Candidate: 16, PreCandidate: 16, Follower: 9, Learner: 5, Head: 24, Middle: 9, Tail: 16, Newcomer: 5, Keeper: 5 };
 
-/** The page's colours, as a canvas needs them. */
+/** The page's colours, in a form that a canvas can use. */
 export function readColours() {
   const style = getComputedStyle(document.documentElement);
   return Object.fromEntries(COLOURS.map((name) => [name, style.getPropertyValue(`--${name}`).trim()]));
@@ -82,7 +82,7 @@ export class Diagram {
     return HEAD + this.lane * (this.trace.nodes.indexOf(node) + 0.5);
   }
 
-  /** A round step that gives about eight marks. */
+  /** A round interval that gives about eight tick marks. */
   step() {
     const rough = (this.view.to - this.view.from) / Math.max(3, this.width / 130);
     const power = 10 ** Math.floor(Math.log10(rough));
@@ -233,7 +233,7 @@ export class Diagram {
     pen.stroke();
   }
 
-  /** Entries that went to the disk: small ticks under the lane. */
+  /** Draws a small tick under the lane for entries written to disk. */
   drawWrites(life, y) {
     const { pen, colours, view } = this;
     const begin = firstAfter(life.writes, view.from);
@@ -286,7 +286,7 @@ export class Diagram {
     if (message.at <= view.now && view.now < arrives) this.drawFlying(message, arrives);
   }
 
-  /** From the edge of one lane to the edge of the other. */
+  /** A message's line runs from the edge of one lane to the edge of the other. */
   ends(message, arrives) {
     const [y1, y2] = [this.y(message.from), this.y(message.to)];
     const down = Math.sign(y2 - y1);
@@ -369,7 +369,7 @@ function distanceTo(x, y, x1, y1, x2, y2) {
 
 const [BAND, TICKS] = [9, 14];
 
-/** The whole run at a glance: who led when, and the faults. */
+/** An overview of the whole run that shows the leaders over time and the faults. */
 export function drawOverview(canvas, trace, view, colours) {
   const pen = penOf(canvas, TICKS + trace.nodes.length * BAND + 6);
   const x = (t) => 1 + (Math.min(t, trace.end) / trace.end) * (canvas.clientWidth - 2);

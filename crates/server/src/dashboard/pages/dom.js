@@ -33,12 +33,12 @@ export function say(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-/** 1234567 as `1 234 567`, with thin spaces. */
+/** Formats 1234567 as `1 234 567`, with thin spaces. */
 export function whole(number) {
   return String(Math.round(number)).replace(/\B(?=(\d{3})+$)/g, "\u2009");
 }
 
-/** Three digits and a unit: `12.3 k`. */
+/** Formats a number with three digits and a unit: `12.3 k`. */
 export function brief(number) {
   if (number < 1000) return number < 10 && number % 1 ? number.toFixed(1) : String(Math.round(number));
   const power = Math.min(3, Math.floor(Math.log10(number) / 3));
@@ -85,7 +85,7 @@ export function fillTable(table, columns, rows, empty) {
   table.replaceChildren(make("thead", {}, head), make("tbody", {}, ...(rows.length ? rows.map(line) : [none])));
 }
 
-/** The class that colours a term: eight colours in turn. */
+/** The CSS class for a term's colour. Terms cycle through eight colours. */
 export function termClass(term) {
   return `term${((term % 8) + 8) % 8}`;
 }

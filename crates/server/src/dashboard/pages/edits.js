@@ -122,7 +122,7 @@ function drawChanges(before, after) {
     make("span", { class: "sign", "aria-hidden": "true", text: sign }), words[sign] && make("span", { class: "hidden", text: words[sign] }), ...marked(lines, at, text)));
 }
 
-/** A line that was replaced by one other, with the words that differ marked. */
+/** Shows a changed line and highlights the words that differ. */
 function marked(lines, at, text) {
   const sign = (i) => lines[i]?.[0];
   const gone = sign(at) === "-" ? at : at - 1;

@@ -1,4 +1,5 @@
-// Recent events. The nodes report elections and their own starts; problems are recorded while the page is open. Pure.
+// Recent events. The nodes report elections and their start times; problems are recorded while the
+// page is open. This module does no I/O.
 
 /** @typedef {{ at: number, kind: string, text: string }} Entry `at` is in Unix milliseconds, `kind` is a CSS class. */
 /** @typedef {{ id: number, unix_ms?: number, uptime_ms: number, groups: { name: string, reigns: number[][] }[] }} NodeStatus */

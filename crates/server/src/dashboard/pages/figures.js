@@ -1,11 +1,11 @@
 // The nodes' time series. Each node takes a sample about every two seconds, even if no page is open.
 
-/** Points of a node that are kept: ten minutes. */
+/** The number of points to keep per node, which covers ten minutes. */
 const KEPT = 300;
 /** Points closer than this are the same sample, since clocks and networks add jitter. */
 const SAME_MS = 1000;
 
-/** What is plotted, in the order of a point's values. */
+/** The plotted figures, in the order of a point's values. */
 export const FIGURES = [
   { key: "ops", title: "Requests answered", unit: "/s" },
   { key: "p50", title: "Latency, median", unit: "µs" },

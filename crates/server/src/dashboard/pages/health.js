@@ -6,7 +6,7 @@ import { groupNames, leading, membersOf } from "./members.js";
 const DAY_S = 86_400;
 /** Warn this many days before a certificate expires, as the alert rules do. */
 const SOON_DAYS = 14;
-/** Alarms of etcd's API. */
+/** The alarm types in etcd's API. */
 const [NO_SPACE, CORRUPT] = [1, 2];
 
 /**

@@ -25,7 +25,7 @@ export function membersOf(cluster, name) {
   return all.sort((a, b) => a.id - b.id);
 }
 
-/** The leader. If two members claim to lead, the one with the later term. */
+/** Returns the leader. If two members claim to lead, the later term wins. */
 export function leading(members) {
   const claims = members.filter((member) => member.group?.role === "leader");
   return claims.sort((a, b) => b.group.term - a.group.term)[0] ?? null;

@@ -1,4 +1,4 @@
-// Applies the stream's patches. Pure.
+// Applies the stream's patches. This module has no side effects.
 
 /** Applies a patch: an object names the parts that changed, and a list holds a replacement. */
 export function patched(old, step) {

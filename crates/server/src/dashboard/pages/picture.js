@@ -1,4 +1,4 @@
-// The picture of the members: the leader, and each follower's lag.
+// A diagram of the members that shows the leader and each follower's lag.
 
 import { draw, micros, termClass, whole } from "./dom.js";
 import { leading, membersOf } from "./members.js";

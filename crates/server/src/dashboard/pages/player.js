@@ -265,7 +265,7 @@ function listenToOverview(canvas) {
   canvas.addEventListener("pointermove", (event) => { if (event.buttons) seek(event); });
 }
 
-/** A row of check boxes over a set. */
+/** A row of checkboxes that add items to a set or remove them. */
 function toggles(place, names, chosen, changed) {
   const box = ([name, word]) => {
     const [text, colour] = [].concat(word);

@@ -69,7 +69,7 @@ function show(answer) {
   showStory(told.story);
 }
 
-/** The rate of the last seconds; null while nothing is known. */
+/** The rate over the last few seconds; null if there is no data yet. */
 function rate(operations) {
   const now = performance.now();
   counts = [...counts.filter(([at]) => now - at < RATE_MS), [now, operations]];
@@ -217,7 +217,7 @@ function showStory(story) {
   byId("story").replaceChildren(...(items.length ? items : [make("li", { class: "soft", text: "Nothing yet." })]));
 }
 
-/** A digit chooses a node; all else is reached with the Tab key. */
+/** Digit keys select a node. All other controls are reached with the Tab key. */
 addEventListener("keydown", (event) => {
   const handle = /^[1-9]$/.test(event.key) && !event.ctrlKey && !event.metaKey && !event.altKey ? byId(`handle-${event.key}`) : null;
   handle?.focus();

@@ -1,4 +1,4 @@
-// Figures over time: small plots with a line for each member, and tiles with the newest value.
+// Displays time series as small plots with one line per member, and as tiles with the latest value.
 
 import { brief, byId, bytes, clock, draw, make, micros } from "./dom.js";
 import { FIGURES } from "./figures.js";
@@ -7,7 +7,7 @@ const [HEIGHT, LEFT, BOTTOM, TOP, RIGHT] = [170, 72, 20, 8, 8];
 const MINUTE_MS = 60_000;
 /** The shortest and the longest time range of a plot. */
 const [SPAN_LEAST, SPAN_MOST] = [MINUTE_MS, 5 * MINUTE_MS];
-/** Points this far apart have a gap between them. */
+/** Points that are this far apart are not joined by a line. */
 const GAP_MS = 5000;
 const UNITS = { "µs": micros, B: bytes, "B/s": (v) => `${bytes(v)}/s`, "/s": (v) => `${brief(v)}/s`, "%": (v) => `${brief(v)}\u2009%`, "": brief };
 /** The cursor's position, as a fraction of the width. */
@@ -160,7 +160,7 @@ function curve(line, x, y) {
   let before = null;
   for (const { at, value } of line.points) {
     const place = `${x(at).toFixed(1)} ${y(value ?? 0).toFixed(1)}`;
-    // A single point is a line of length zero, visible through its round caps.
+    // A single point is drawn as a zero-length line, which its round caps make visible.
     if (value !== null) path += before !== null && at - before < GAP_MS ? `L${place}` : `M${place}h0`;
     before = value === null ? null : at;
   }

@@ -1,4 +1,5 @@
-// All services at a glance, those that need attention first. Each service's page module supplies its summary.
+// An overview of all services. Services that need attention are listed first. Each service's page
+// module supplies its summary.
 
 import { make } from "./dom.js";
 import { leading, membersOf } from "./members.js";
@@ -22,7 +23,7 @@ export function loadServices(links) {
 /** @param {Source[]} sources @param {object} cluster @returns {Service[]} */
 export function summarizeAll(sources, cluster) {
   const states = Object.keys(TONES);
-  // Services that are fine keep their places, so that the cards do not jump as load comes and goes.
+  // Healthy services keep their positions, so that the cards do not jump as load comes and goes.
   const rank = (/** @type {Service} */ { state }) => Math.min(states.indexOf(state), states.indexOf("busy"));
   return sources.map(({ summarize, ...source }) => ({ ...source, ...summarize(cluster) })).sort((a, b) => rank(a) - rank(b));
 }

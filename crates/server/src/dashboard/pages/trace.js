@@ -1,7 +1,7 @@
-// Parses a trace (docs/trace.md) into server states, logs, messages and a readable list of events. Pure. Times are in
-// milliseconds.
+// Parses a trace (docs/trace.md) into server states, logs, messages and a readable list of events.
+// This module has no side effects. Times are in milliseconds.
 
-/** Reads the JSON lines of a trace; lines and kinds that are not known are skipped, as the format asks. */
+/** Reads the JSON lines of a trace; unknown lines and kinds are skipped, as the format requires. */
 export function readTrace(text) {
   const trace = { nodes: [], end: 0, events: [], messages: [], lives: new Map(), cuts: [], story: [], violation: null, skipped: 0, slowest: 1 };
   const reader = { trace, cut: new Set(), sent: new Map(), batch: null };
@@ -116,7 +116,7 @@ function replacedInWords({ n, truncated, entries }) {
   return `n${n} removes its entries from ${truncated} on${instead}`;
 }
 
-/** What a message is about, for its colour and for the filters. */
+/** A message's category, which is used for its colour and for filtering. */
 export function kindOf(about) {
   const word = about.split(" ", 1)[0];
   if (/Vote|TimeoutNow|View/.test(word)) return "votes";

@@ -35,7 +35,7 @@ impl Api {
     pub(super) async fn status(&self, context: &Context) -> Result<pb::StatusResponse, Status> {
         self.desk.call(context, Request::Known).await?;
         let (status, group) = self.node_status().await?;
-        // Never 0: JSON leaves zeros out, and clients look for a size.
+        // Report at least 1, because the JSON encoding omits zeros and clients expect a size.
         let bytes = status.services.etcd.bytes.max(1) as i64;
         Ok(pb::StatusResponse {
             header: self.about.header(group.term, status.services.etcd.revision),

@@ -19,7 +19,8 @@ use crate::services::Starting;
 /// The memory budget for requests in flight. When it is used up, new requests wait.
 const ROOM_KIB: usize = 128 << 10;
 
-/// Concurrent snapshots. Each needs two files as large as the store, so further requests wait.
+/// The maximum number of concurrent snapshots. Each needs two files as large as the store, so
+/// further requests wait.
 const SNAPSHOTS_MAX: usize = 2;
 
 /// State shared by all request handlers.
@@ -114,8 +115,8 @@ impl About {
 
 /// The URL schemes in the member list.
 pub(super) struct Schemes {
-    /// For peer URLs.
+    /// The scheme of peer URLs.
     pub(super) peer: &'static str,
-    /// For client URLs.
+    /// The scheme of client URLs.
     pub(super) client: &'static str,
 }

@@ -15,9 +15,10 @@ use tokio::sync::mpsc;
 use super::outgoing::Outgoing;
 use super::wire::Gone;
 
-/// A text is passed to the transport in chunks of this size, so the transport never copies all of it.
+/// A text body is passed to the transport in chunks of this size, so the transport never copies all
+/// of it.
 const PIECE_BYTES: usize = 256 << 10;
-/// Messages buffered per stream before the producer must wait.
+/// How many messages a stream can buffer before its producer must wait.
 const MESSAGES_AHEAD: usize = 1;
 
 /// A stream of messages that may end with an error.
@@ -25,9 +26,9 @@ pub(super) type Messages = mpsc::Receiver<Result<Bytes, Status>>;
 
 /// The sending half of a response stream, with backpressure from the client.
 pub(super) enum Sender {
-    /// As JSON lines.
+    /// Sends messages as JSON lines.
     Lines(mpsc::Sender<Result<Bytes, Status>>),
-    /// As gRPC.
+    /// Sends messages as gRPC frames.
     Grpc(Outgoing),
 }
 
@@ -44,7 +45,7 @@ impl Sender {
         }
     }
 
-    /// Waits until the client has gone.
+    /// Waits until the client disconnects.
     pub(super) async fn closed(&self) {
         match self {
             Self::Lines(lines) => lines.closed().await,
@@ -84,7 +85,8 @@ pub(super) enum Body {
 
 /// A stream of encoded messages.
 pub(super) struct Written {
-    /// Read ahead, because the call can still fail with an HTTP status until its first message.
+    /// The first message. It is read in advance, because the call can still fail with an HTTP
+    /// status until that message arrives.
     first: Option<Bytes>,
     messages: Messages,
     encoding: Box<dyn Encoding>,
@@ -102,7 +104,7 @@ impl Written {
         Ok(Self { first, messages, encoding, has_ended })
     }
 
-    /// The next piece.
+    /// Returns the next chunk of the body.
     pub(super) async fn next(&mut self) -> Option<Bytes> {
         poll_fn(|context| self.poll_next(context)).await
     }

@@ -31,7 +31,8 @@ use super::{grpc, pages};
 
 /// The path prefix of the KV service.
 const KEYS: &str = "/etcdserverpb.KV/";
-/// Reply bytes per connection that may wait for flow control. Above this, new streams are refused and clients retry.
+/// How many bytes of replies may be blocked by flow control on one connection. Above this, new
+/// streams are refused and clients retry.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Limit on calls in flight per connection. The stream limit is not enough: a cancelled call frees its stream at once,
 /// but the group still processes it.
@@ -53,7 +54,8 @@ pub(super) struct Calls {
 
 /// The parsed headers of a KV call.
 struct Known {
-    /// Identical header blocks share one allocation. Weak, so that this cache does not keep large headers alive.
+    /// Identical header blocks share one allocation. The reference is weak so that this cache does
+    /// not keep large headers alive.
     fields: Weak<Fields>,
     method: Rc<Method>,
     context: Context,
@@ -188,7 +190,7 @@ impl Calls {
         Ok(context)
     }
 
-    /// Gives a request a task of its own.
+    /// Spawns a task to handle a request.
     fn spawn_task(&mut self, stream: StreamId, fields: Arc<Fields>, ended: bool) {
         let body = RequestBody::new(self.wire.clone(), stream, self.arriving.clone(), ended);
         if is_grpc(&fields) {

@@ -26,10 +26,10 @@ use crate::services::moved;
 /// The key is absent until the member has started.
 pub(crate) const PUBLISHED: &str = "etcd";
 
-/// Attempts made while another membership change is in progress.
+/// How many times to try a change while another membership change is in progress.
 const ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Attempts made to promote a learner that is still catching up.
+/// How many times to try promoting a learner that is still catching up.
 const PROMOTE_ATTEMPTS: usize = 20;
 
 /// A requested membership change.
@@ -88,7 +88,7 @@ impl Facts<'_> {
             return Err(Refusal::MemberNotEnoughStarted);
         }
         let there = rest().filter(|(id, _)| self.alive.contains(id)).count();
-        // Removing an unreachable member cannot cost the quorum.
+        // Removing an unreachable member cannot cause a loss of quorum.
         if self.alive.contains(&leaving) && there < quorum {
             return Err(Refusal::Unhealthy);
         }
@@ -326,7 +326,8 @@ mod tests {
         MemberChange::Add { address: format!("h{host}:1"), learner }
     }
 
-    /// KV-9: invalid changes and changes that would lose the quorum are refused, as by etcd's strict check.
+    /// KV-9: invalid changes and changes that would lose the quorum are refused, as in etcd's
+    /// strict check.
     #[test]
     fn changes_are_refused_as_etcd_refuses_them() {
         let move_to =

@@ -1,4 +1,4 @@
-//! `[etcd]` in the configuration.
+//! The `[etcd]` table of the configuration.
 
 use std::path::Path;
 
@@ -22,11 +22,12 @@ pub struct Config {
     pub quota_bytes: u64,
     /// The interval of progress notifications on idle watches that request them.
     pub progress_notify_ms: u64,
-    /// A client that numbers its calls is dropped from the duplicate table after this idle time.
+    /// A client that sends sequence numbers is removed from the deduplication table after being
+    /// idle for this long.
     pub client_idle_ms: u64,
     /// Revisions older than this are compacted; 0 disables automatic compaction.
     pub history_ms: u64,
-    /// The number of learners beyond which MemberAdd refuses another.
+    /// The maximum number of learners that MemberAdd allows.
     pub learners_max: usize,
     /// TLS on the members' `etcd` addresses. If client certificates are required, a call without a token is
     /// authenticated by the certificate's common name.

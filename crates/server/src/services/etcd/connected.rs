@@ -29,7 +29,7 @@ pub(super) struct Client {
     context: RefCell<Context>,
 }
 
-/// Keeps a client in the list until it is dropped.
+/// A guard that keeps a client in the list until the guard is dropped.
 pub(super) struct Connection {
     client: Rc<Client>,
     number: u64,
@@ -45,9 +45,9 @@ pub(crate) struct CallerView {
     pub(crate) asked: u64,
     /// Calls that are not answered yet.
     pub(crate) outstanding: usize,
-    /// Streams that are open: watches, keep-alives.
+    /// The number of open streams, such as watches and keep-alives.
     pub(crate) streams: usize,
-    /// The method that it called last; empty if it called none.
+    /// The last method that the client called; empty if it has made no calls.
     pub(crate) last: &'static str,
     /// The client's credentials, not yet verified.
     pub(crate) context: Context,
@@ -75,7 +75,7 @@ impl Connected {
         self.open.borrow().len()
     }
 
-    /// The statistics of the oldest `most` connections.
+    /// Returns the statistics of up to `most` connections, oldest first.
     pub(crate) fn view(&self, most: usize) -> Vec<CallerView> {
         self.open.borrow().values().take(most).map(|client| client.view()).collect()
     }
@@ -135,7 +135,7 @@ impl Client {
     }
 }
 
-/// A call that is not answered, or a stream that is open.
+/// A guard that represents an unanswered call or an open stream.
 pub(super) struct UnderWay {
     client: Rc<Client>,
     is_stream: bool,

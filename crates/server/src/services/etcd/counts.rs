@@ -11,7 +11,7 @@ use quorate_etcd::grpc::OPEN_CLIENT;
 use super::connected::{Client, UnderWay};
 use super::methods::{Kind, ROUTES};
 
-/// Methods that the gateway does not have.
+/// Methods that are not available through the JSON gateway.
 const GRPC_ONLY: [&str; 4] = [
     "/etcdserverpb.KV/RangeStream",
     "/grpc.health.v1.Health/Check",
@@ -72,7 +72,7 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// The method of this path, if there is one.
+    /// Looks up a method by its path.
     pub(super) fn method(&self, path: &str) -> Option<Rc<Method>> {
         self.methods.get(path).cloned()
     }

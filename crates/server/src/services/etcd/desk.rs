@@ -43,12 +43,12 @@ impl Desk {
         self.send(context, request).await.unwrap_or(Err(Refusal::Stopped))
     }
 
-    /// Opens a stream of watches.
+    /// Opens a watch stream.
     pub(crate) fn open_watch(&self, context: &Context) -> Stream {
         self.open(Some(context.clone()))
     }
 
-    /// Opens a stream of keep-alives.
+    /// Opens a keep-alive stream.
     pub(crate) fn open_keep_alive(&self) -> Stream {
         self.open(None)
     }

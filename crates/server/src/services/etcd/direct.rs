@@ -1,4 +1,4 @@
-//! The fast path's reply: written straight into the connection, without a task.
+//! Replies on the fast path, which are written directly to the connection without spawning a task.
 
 use std::rc::Rc;
 
@@ -17,7 +17,7 @@ pub(crate) struct Direct {
     room: Rc<Semaphore>,
     wire: Rc<Wire>,
     stream: StreamId,
-    /// Its share of the request memory budget, released on drop.
+    /// The call's share of the request memory budget, released on drop.
     kib: u32,
     counted: Counted,
     is_answered: bool,

@@ -25,7 +25,7 @@ use super::methods::{Kind, ROUTES};
 use super::streams;
 use super::upload::{JsonMessages, Requests, Upload};
 
-/// `Grpc-Metadata-hasleader: true` asks for a leader, as `hasleader` does over gRPC.
+/// `Grpc-Metadata-hasleader: true` makes a call require a leader, as `hasleader` does over gRPC.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
 /// Strips the version prefix; `None` if the path has none.
@@ -181,7 +181,7 @@ mod tests {
 
     use super::*;
 
-    /// KV-8: every route leads to a method whose messages are known.
+    /// KV-8: every route maps to a method with known message types.
     #[test]
     fn every_route_is_a_method_of_the_api() {
         for (path, name) in ROUTES {

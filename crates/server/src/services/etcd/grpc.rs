@@ -1,4 +1,5 @@
-//! gRPC over HTTP/2: the method is the path, a call's metadata are headers, messages are frames, the outcome is in trailers.
+//! gRPC over HTTP/2. The path names the method, and the headers carry the call's metadata. Messages
+//! are framed in the body, and the trailers carry the outcome.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::outgoing::{Outgoing, Reply};
 use super::upload::Requests;
 use super::{locks, ranges, streams};
 
-/// Handled separately, because its response may be too large to hold in memory.
+/// This method is handled separately, because its response may be too large to hold in memory.
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Answers one call.

@@ -44,7 +44,8 @@ where
         let response = answer(&api, &client, answered, &upgrade, request);
         async { Ok::<_, Infallible>(response.await) }
     });
-    // No idle timeout, as in etcd: closing a pooled connection would fail the client's next call.
+    // As in etcd, there is no idle timeout. Closing a pooled connection would make the client's
+    // next call fail.
     let served = Builder::new()
         .header_read_timeout(None)
         .serve_connection(TokioIo::new(socket), service)

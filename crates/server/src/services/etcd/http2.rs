@@ -1,7 +1,7 @@
 //! The task that reads and writes the socket of one HTTP/2 connection.
 //!
-//! It wakes when the socket is ready or a reply is queued. The replies of one round share one write. `quorate_http2`
-//! parses the bytes, and `calls` dispatches the requests.
+//! The task wakes when the socket is ready or a reply is queued. The replies of one round share one
+//! write. `quorate_http2` parses the bytes, and `calls` dispatches the requests.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::calls::Calls;
 use super::wire::{READ_TIMEOUT, Wire};
 
-/// Bytes read at a time.
+/// The maximum size of one read.
 const READ_BYTES: usize = 64 << 10;
 /// Backpressure: reading pauses while this many bytes wait for the socket. Data held back by flow control does not
 /// count.
@@ -55,7 +55,7 @@ struct Socket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    /// Ready when the connection is over.
+    /// Returns `Ready` when the connection has ended.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         if self.wire.set_waker(context.waker()) {
             self.liveness.is_armed = false;
@@ -86,14 +86,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         http.is_over().is_some() || http.pending().len() > UNREAD_BYTES_MAX
     }
 
-    /// Writes as much as possible. Ready when all output is flushed.
+    /// Writes as much as possible. Returns `Ready` when all output is flushed.
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut http = self.wire.state();
         while !http.pending().is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, http.pending()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 bytes => {
-                    self.liveness.heard = true; // the peer reads
+                    self.liveness.heard = true; // the peer is still reading
                     http.wrote(bytes);
                     add(&self.calls.counts().sent, bytes);
                 }
@@ -157,7 +157,7 @@ impl Liveness {
         Self { due: timer.deadline(), timer, is_armed: false, heard: false, asked: false }
     }
 
-    /// Ready when the peer has failed to answer a ping.
+    /// Returns `Ready` when the peer has failed to answer a ping.
     fn poll(&mut self, context: &mut Context<'_>, wire: &Wire) -> Poll<io::Error> {
         if self.is_armed && Instant::now() < self.due {
             return Poll::Pending;
@@ -191,7 +191,8 @@ mod tests {
     use super::super::large::tests::api;
     use super::*;
 
-    /// What a new connection sends through a buffering layer, such as TLS, into a socket of this size.
+    /// Returns the bytes that a new connection sends through a buffering layer, such as TLS, when
+    /// the socket buffer has this size.
     fn received(socket_bytes: usize) -> Vec<u8> {
         let (api, _door) = api();
         let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());

@@ -1,4 +1,5 @@
-//! Messages as protobuf's own JSON: bytes in base64, 64-bit numbers as strings, enumerations by name.
+//! Converts messages to and from protobuf's JSON mapping. Bytes are encoded in base64, 64-bit
+//! numbers as strings, and enums by name.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -50,7 +51,7 @@ fn without_line_breaks<'a>(
     text: &'a [u8],
     message: &MessageDescriptor,
 ) -> Result<Cow<'a, [u8]>, serde_json::Error> {
-    // Only an escape can put a line break into a string.
+    // A JSON string can contain a line break only as an escape sequence.
     if !text.contains(&b'\\') {
         return Ok(text.into());
     }

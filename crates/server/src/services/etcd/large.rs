@@ -1,8 +1,8 @@
 //! Limits the number of large replies in memory, across all transports. Each one needs a permit (`Place`).
 //!
-//! A permit is held until the reply is sent or the client times out (`wire::READ_TIMEOUT`). That can take long, so a
-//! call must hold no other resource while it waits for a permit. `unary` reserves request memory afterwards, and
-//! `ranges` drops its first chunk and reads it again.
+//! A permit is held until the reply is sent or the client times out (`wire::READ_TIMEOUT`). That
+//! can take a long time, so a call must hold no other resource while it waits for a permit. `unary`
+//! reserves request memory afterwards, and `ranges` drops its first chunk and reads it again.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Concurrent large replies. Each holds two chunks in memory, or the whole reply if it cannot be split.
+/// The maximum number of concurrent large replies. Each holds two chunks in memory, or the whole
+/// reply if it cannot be split.
 const REPLIES_MAX: usize = 64;
 /// Replies with at most this many keys need no permit. Elections often read the first key of a large range.
 const FEW_KEYS: i64 = 16;
@@ -257,7 +258,7 @@ pub(super) mod tests {
         let head = format!("POST /v3/kv/range HTTP/1.1\r\nContent-Length: {}\r\n", text.len());
         let request = format!("{head}\r\n{text}");
         client.write_all(request.as_bytes()).await.expect("it is connected");
-        // Larger than the socket buffers.
+        // The value is larger than the socket buffers.
         let large = KeyValue { value: vec![b'x'; 16 << 20].into(), ..Default::default() };
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
         let answered = async {

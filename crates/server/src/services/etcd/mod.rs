@@ -25,7 +25,7 @@
 //! | `api`, `desk` | the handlers' shared state, and their handle to the group |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `arrival` | messages between connections and the front |
-//! | `direct`, `watcher` | fast paths: replies and watch events written straight into a connection |
+//! | `direct`, `watcher` | fast paths: replies and watch events written directly to a connection |
 //! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
 //! | `body`, `outgoing`, `large` | responses; the limit on large ones |
 //! | `wire`, `parting` | shared HTTP/2 connection state; graceful shutdown |

@@ -135,7 +135,7 @@ impl Outgoing {
         self.wire.notify(self.stream);
     }
 
-    /// Waits until the client has gone.
+    /// Waits until the client disconnects.
     pub(super) async fn closed(&self) {
         self.wire.wait_closed(self.stream, &self.bell).await;
     }
@@ -156,7 +156,7 @@ impl Drop for Outgoing {
 /// The reply to a unary call. For a duplicate call whose reply was too large to cache, `left` says which part remains.
 #[derive(Debug)]
 pub(super) struct Reply {
-    /// The message, in its frame.
+    /// The message, including its frame prefix.
     pub(super) framed: Bytes,
     pub(super) left: Option<Left>,
     /// The permit of a large reply, held until the reply is sent.

@@ -15,7 +15,8 @@ fn asked<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value)
 }
 
-/// Healthy: no alarm, a leader, and a read that succeeds.
+/// Answers `/health`. The node is healthy if no alarm is active, it has a leader, and a read
+/// succeeds.
 pub(super) async fn health(api: &Api, query: &str) -> Response<Body> {
     let reason = match unhealthy(api, query).await {
         None => return plain(StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}"),
@@ -62,9 +63,9 @@ enum Check {
 }
 
 impl Check {
-    /// The server responds.
+    /// Checks that show whether the server responds.
     const ALIVE: [Self; 1] = [Self::SerializableRead];
-    /// The server can serve clients.
+    /// Checks that show whether the server can serve clients.
     const READY: [Self; 4] =
         [Self::DataCorruption, Self::SerializableRead, Self::LinearizableRead, Self::NonLearner];
 

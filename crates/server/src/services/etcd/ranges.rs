@@ -1,4 +1,4 @@
-//! Large ranges: one gRPC message, read and sent in chunks at a single revision.
+//! Sends a large range as one gRPC message, which is read and sent in chunks at a single revision.
 //!
 //! A message starts with its length, so the range is first measured in steps. Each chunk is then read after the client
 //! has taken the previous one, which keeps at most two in memory. If the revision is compacted before the first byte is
@@ -23,9 +23,9 @@ use super::outgoing::{Outgoing, Reply};
 
 /// The chunk size. Smaller ranges are answered in one piece.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
-/// Keys that are measured in one step of the service: a few milliseconds.
+/// How many keys the service measures in one step. This takes a few milliseconds.
 const KEYS_PER_STEP: u64 = 20_000;
-/// Attempts for a range whose revision is compacted while it is measured.
+/// How many times to try a range if its revision is compacted while it is being measured.
 const TRIES: usize = 3;
 
 /// The answer to a range.
@@ -40,7 +40,7 @@ enum Ranged {
 struct Rest {
     request: pb::RangeRequest,
     next: Bytes,
-    /// How many keys may follow; `None` is all.
+    /// How many more keys may be returned; `None` means no limit.
     limit: Option<i64>,
 }
 
@@ -145,7 +145,7 @@ fn not_a_range() -> Status {
 async fn ranged(api: &Api, context: &Context, message: Bytes) -> Result<Ranged, Status> {
     let request: pb::RangeRequest = decode(message)?;
     if !is_in_order(&request) {
-        // It cannot be read in pieces.
+        // This range cannot be read in chunks.
         return api.call(context, 0, Request::Range(request)).await.map(Ranged::Whole);
     }
     let mut tries = 1;

@@ -22,7 +22,7 @@ pub struct Status {
     pub bytes: u64,
     /// The size above which writes are refused; 0 if the node's version does not report it.
     pub quota_bytes: u64,
-    /// Leases of the whole cluster.
+    /// The number of leases in the whole cluster.
     pub leases: usize,
     /// Calls answered since the node started.
     pub answered: u64,

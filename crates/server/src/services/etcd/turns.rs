@@ -36,7 +36,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Leaves the key to the client.
+    /// Prevents the key from being deleted on drop. The client is now responsible for it.
     fn keep(mut self) -> Self {
         self.giving_up = None;
         self

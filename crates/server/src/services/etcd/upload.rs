@@ -99,7 +99,7 @@ impl JsonMessages {
     }
 }
 
-/// The allowance for a gRPC message above the request size limit.
+/// How many bytes a gRPC message may exceed the request size limit by.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
 /// How long to wait for the request message of a unary call.
@@ -107,9 +107,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The messages of a request.
 pub(super) enum Requests {
-    /// As gRPC frames.
+    /// Messages in gRPC frames.
     Framed { body: RequestBody, unframer: Unframer },
-    /// As JSON.
+    /// Messages in JSON.
     Json(JsonMessages),
 }
 

@@ -168,7 +168,7 @@ async fn hear<S>(
     }
 }
 
-/// Sends each piece of an answer as a message.
+/// Sends each chunk of the response as a WebSocket message.
 async fn tell<S>(
     sink: &mut SplitSink<WebSocketStream<S>, Message>,
     answer: Body,

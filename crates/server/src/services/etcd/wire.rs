@@ -17,7 +17,7 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const LIMITS: Limits =
     Limits { streams: 10_000, stream_window_bytes: 256 << 10, connection_window_bytes: 1 << 20 };
 
-/// The client has gone.
+/// The client has disconnected.
 #[derive(Debug)]
 pub(super) struct Gone;
 

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use quorate_files::{BLOCK_BYTES, PIECE_BYTES_MAX};
 
-/// The size of a pooled buffer: a piece that does not start at the boundary of a block.
+/// The size of a pooled buffer. It fits a whole piece, even one that does not start on a block
+/// boundary.
 const POOLED_BYTES: usize = (PIECE_BYTES_MAX + BLOCK_BYTES) as usize;
 /// Smaller buffers come from the allocator.
 const POOLED_BYTES_MIN: usize = POOLED_BYTES / 4;
@@ -15,7 +16,7 @@ const SPARE_MAX: usize = 32;
 #[derive(Clone, Default)]
 pub(super) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
 
-/// Returns to its pool when it is dropped.
+/// A buffer that returns to its pool when it is dropped.
 pub(super) struct Buffer {
     memory: Vec<u8>,
     length: usize,
@@ -23,7 +24,7 @@ pub(super) struct Buffer {
 }
 
 impl Buffers {
-    /// A buffer with arbitrary content, which the caller must overwrite.
+    /// Returns a buffer with arbitrary content, which the caller must overwrite.
     pub(super) fn take(&self, length: usize) -> Buffer {
         if !(POOLED_BYTES_MIN..=POOLED_BYTES).contains(&length) {
             return Buffer { memory: vec![0; length], length, pool: None };

@@ -1,4 +1,4 @@
-//! `[files]` in the configuration.
+//! The `[files]` table of the configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,39 +14,41 @@ use crate::config::ConfigError;
 use crate::config::units::{self, KIB, bytes, ms};
 use crate::tls::ClientTls;
 
-/// This node's part in the file system. Without `listen` and `directories`, it only replicates the namespace.
+/// This node's file system settings. Without `listen` and `directories`, the node only replicates
+/// the namespace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where WebHDFS clients connect.
+    /// The address that WebHDFS clients connect to.
     pub listen: Option<SocketAddr>,
     /// Whether this node stores chunks.
     pub chunkserver: bool,
-    /// One directory for chunks on each disk. The default is inside the data directory.
+    /// The directories that store chunks, one per disk. The default is inside the data directory.
     pub directories: Vec<PathBuf>,
     /// The node's failure domain.
     pub rack: Option<String>,
-    /// The replicas of a file whose creator names no number.
+    /// The default number of replicas for a new file.
     pub replication: u8,
-    /// With fewer working chunkservers, writes are refused.
+    /// Writes are refused if fewer than this many chunkservers are working.
     pub min_replicas: u8,
     /// The size at which a chunk is closed.
     pub chunk_bytes: u32,
-    /// A disk with less free space takes no new chunks.
+    /// No new chunks are placed on a disk with less than this much free space.
     pub reserve_bytes: u64,
     /// How long deleted files can be restored.
     pub trash_ms: u64,
-    /// A chunkserver that is silent for this long has its chunks copied elsewhere.
+    /// If a chunkserver is silent for this long, its chunks are re-replicated on other
+    /// chunkservers.
     pub dead_after_ms: u64,
     /// The rate at which this node copies chunks.
     pub repair_bytes_per_second: u64,
     /// The rate at which this node verifies its chunks.
     pub scrub_bytes_per_second: u64,
-    /// The pause between two passes over all chunks.
+    /// The pause between two scrubbing passes over all chunks.
     pub scrub_pause_ms: u64,
     /// The limit on client connections.
     pub connections_max: usize,
-    /// A file of tokens, as `quorate token` writes it.
+    /// A token file, in the format that `quorate token` writes.
     pub tokens: Option<PathBuf>,
     /// Whether clients on other hosts may connect without a token or a certificate.
     pub allow_anonymous: bool,
@@ -54,7 +56,7 @@ pub struct Config {
     pub superusers: Vec<String>,
     /// The users in each group.
     pub groups: BTreeMap<String, Vec<String>>,
-    /// HTTPS. The common name in a client's certificate is its user.
+    /// The HTTPS settings. The common name in a client's certificate is used as the user name.
     pub tls: Option<ClientTls>,
 }
 
@@ -90,7 +92,7 @@ impl Config {
         self.listen.is_some() || !self.directories.is_empty()
     }
 
-    /// Where the node stores chunks.
+    /// The directories in which the node stores chunks.
     pub fn chunk_directories(&self, data_dir: &Path) -> Vec<PathBuf> {
         match self.directories[..] {
             [] if self.is_on() && self.chunkserver => vec![home(data_dir).join("chunks")],
@@ -149,7 +151,7 @@ impl Config {
     }
 }
 
-/// The service's directory inside the node's.
+/// The service's subdirectory of the node's data directory.
 pub(super) fn home(data_dir: &Path) -> PathBuf {
     data_dir.join("files")
 }

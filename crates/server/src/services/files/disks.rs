@@ -1,7 +1,7 @@
 //! The directories that hold chunks, and the threads that work on them.
 //!
-//! A master deletes the chunks that it does not know. So each directory is stamped with its cluster, and a node refuses
-//! the directory of another.
+//! A master deletes any chunks that it does not recognize. Each directory is therefore stamped with
+//! its cluster id, and a node refuses a directory that belongs to another cluster.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -21,7 +21,8 @@ use super::volume::ChunkFiles;
 use crate::config::ConfigError;
 use crate::data_dir::{DataDir, write_aside};
 
-/// The threads that may read one disk. As many may write it, so reads never wait behind syncs.
+/// The maximum number of reader threads per disk. The same number of separate threads may write, so
+/// reads never wait behind syncs.
 const THREADS_MAX: usize = 4;
 const STAMP_FILE: &str = "identity.json";
 const FORMAT: u32 = 1;
@@ -30,7 +31,8 @@ pub(super) struct Disks(Vec<Arc<Disk>>);
 
 struct Disk {
     path: PathBuf,
-    /// The service's directory. Its stamp outlives `quorate recover`, which gives the cluster a new id.
+    /// The service's directory. Its stamp is preserved by `quorate recover`, which gives the
+    /// cluster a new id.
     home: PathBuf,
     stamp: Stamp,
     /// The locked directory, once it is claimed.
@@ -46,7 +48,8 @@ struct Stamp {
 }
 
 impl Disks {
-    /// Changes nothing on disk. A broken disk is no reason to stop the node, but a foreign one is.
+    /// Does not write to disk. A broken disk does not stop the node, but a disk from another
+    /// cluster does.
     pub(super) fn new(config: &Config, data_dir: &DataDir) -> Result<Self, ConfigError> {
         let home = home(data_dir.path());
         let earlier = Stamp::read(&home).ok().filter(|_| data_dir.was_recovered());
@@ -85,7 +88,7 @@ impl Disks {
 }
 
 impl Disk {
-    /// Creates, locks and stamps the directory, unless that has been done.
+    /// Creates, locks and stamps the directory, unless it has already been claimed.
     fn claim(&self) -> io::Result<&Path> {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if lock.is_none() {
@@ -118,7 +121,8 @@ impl Disk {
     }
 }
 
-/// Opens a directory. Creates it and its parents if they are missing, for this user only.
+/// Opens a directory, creating it and its parents if they are missing. New directories are
+/// accessible only to the current user.
 fn create_durably(path: &Path) -> io::Result<File> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|directory| !directory.exists()).count();

@@ -1,4 +1,5 @@
-//! The loop of the data thread. Each round gives the `DataNode` everything that has arrived, and then wakes it.
+//! The data thread's event loop. Each round passes all pending input to the `DataNode` and then
+//! wakes it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ impl Driver {
         let started = Instant::now();
         let mut timer = std::pin::pin!(tokio::time::sleep_until(started));
         loop {
-            // The sockets are read before any timer fires.
+            // Yield so that the sockets are read before any timer fires.
             tokio::task::yield_now().await;
             self.now = Time::ZERO + started.elapsed();
             self.round(&mut orders);

@@ -1,4 +1,5 @@
-//! Frames on a data connection. A payload goes between the socket and its buffer without a copy.
+//! Frames on a data connection. Payloads move directly between the socket and their buffers,
+//! without an extra copy.
 //!
 //! ```text
 //! header bytes 4 | payload bytes 4 | CRC-32C 4 | header | payload
@@ -23,7 +24,7 @@ const SLICES_MAX: usize = 64;
 /// A header and a payload.
 pub(super) type Frame = (Bytes, Bytes);
 
-/// Frames that wait for the socket.
+/// Frames that are waiting to be written to the socket.
 #[derive(Default)]
 pub(super) struct SendQueue {
     parts: VecDeque<Bytes>,
@@ -43,7 +44,7 @@ impl SendQueue {
         self.parts.extend([head.into(), payload]);
     }
 
-    /// Writes what the socket accepts. Returns whether that was everything.
+    /// Writes as much as the socket accepts. Returns whether everything was written.
     pub(super) fn write_to(&mut self, channel: &Channel) -> io::Result<bool> {
         while self.bytes > 0 {
             let slices: Vec<_> =
@@ -78,7 +79,7 @@ impl FrameReader {
         Self { channel, buffered: BytesMut::new(), buffers }
     }
 
-    /// The next frame. A damaged one is `InvalidData`.
+    /// Reads the next frame. Fails with `InvalidData` if the frame is corrupt.
     pub(super) async fn next(&mut self) -> io::Result<Frame> {
         let prefix = self.take(PREFIX_BYTES).await?;
         let [header_bytes, payload_bytes, checksum] = [0, 4, 8].map(|at| (&prefix[at..]).get_u32());
@@ -110,7 +111,7 @@ impl FrameReader {
                 read => _ = read?,
             }
         }
-        // A copy, so that a small payload does not keep the whole buffer alive.
+        // Copy the bytes, so that a small payload does not keep the whole buffer alive.
         let bytes = Bytes::copy_from_slice(&self.buffered[..length]);
         self.buffered.advance(length);
         Ok(bytes)
@@ -124,7 +125,8 @@ mod tests {
     use super::*;
     use crate::channel::tests::both;
 
-    /// The frames that arrive, and the error that ends them.
+    /// Sends the queued frames. Returns the frames that were received and the error that ended the
+    /// stream.
     fn transmit(mut queue: SendQueue) -> (Vec<Frame>, ErrorKind) {
         let receive = async |stream| {
             let mut reader = FrameReader::new(Channel::plain(stream), Buffers::default());

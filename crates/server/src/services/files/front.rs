@@ -1,4 +1,5 @@
-//! Connects the master to the data thread. Requests and replies cross in batches, one for each round.
+//! Connects the master to the data thread. Requests and replies are exchanged in batches, one per
+//! round.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::services::file_system::FileSystem;
 
 pub(super) const GROUP: GroupId = GroupId(5);
 
-/// The dashboard's request for a way to the file system.
+/// The dashboard's request for a handle to the file system.
 pub(super) struct Visit(pub(super) mpsc::Sender<FileSystem>);
 
 pub(super) struct MasterFront {

@@ -1,4 +1,5 @@
-//! How the control thread and the data thread's tasks talk to the data thread's loop.
+//! The queues through which the control thread and the data thread's tasks reach the data thread's
+//! event loop.
 //!
 //! The queues need no limits of their own: a connection has one request in flight, and the protocol has flow control.
 
@@ -16,7 +17,7 @@ use super::buffers::Buffers;
 use super::status::Activity;
 use crate::channel::Detached;
 
-/// What the control thread tells the data thread.
+/// A message from the control thread to the data thread.
 pub(super) enum Order {
     Replies(Vec<Reply>),
     Members(BTreeMap<NodeId, String>),
@@ -26,7 +27,7 @@ pub(super) enum Order {
 pub(super) type Orders = mpsc::UnboundedReceiver<Order>;
 pub(super) type ToMaster = mpsc::UnboundedSender<Vec<Request>>;
 
-/// What both threads share.
+/// The state shared by the control thread and the data thread.
 pub(super) struct Shared {
     orders: mpsc::UnboundedSender<Order>,
     activity: Mutex<Activity>,
@@ -59,14 +60,14 @@ impl Shared {
     }
 }
 
-/// What the tasks of the data thread share.
+/// The state shared by the data thread's tasks.
 pub(super) struct Hub {
     pub(super) shared: Arc<Shared>,
     pub(super) buffers: Buffers,
     /// The address of each member.
     pub(super) members: RefCell<BTreeMap<NodeId, String>>,
     pub(super) inputs: RefCell<Vec<Input>>,
-    /// The next batch for the master.
+    /// The next batch of requests for the master.
     pub(super) requests: RefCell<Vec<Request>>,
     to_master: ToMaster,
     tickets: RefCell<FxHashMap<Ticket, oneshot::Sender<Reply>>>,
@@ -95,7 +96,7 @@ impl Hub {
         self.shared.bell.notify_one();
     }
 
-    /// Asks this node's master.
+    /// Sends a request to this node's master and waits for the reply.
     pub(super) async fn ask(&self, request: impl FnOnce(Ticket) -> Request) -> Reply {
         let (ticket, (sender, reply)) = (self.next_id(), oneshot::channel());
         self.tickets.borrow_mut().insert(ticket, sender);
@@ -104,7 +105,7 @@ impl Hub {
         reply.await.unwrap_or(Reply::Failed(ticket, Error::Unknown))
     }
 
-    /// Sends the batch of requests. Even an empty one wakes the control thread.
+    /// Sends the batch of requests. Even an empty batch wakes the control thread.
     pub(super) fn flush(&self) {
         _ = self.to_master.send(self.requests.take());
     }
@@ -133,7 +134,7 @@ impl Hub {
     }
 }
 
-/// An upload or a download. Dropping it abandons what is left of it.
+/// An upload or a download. Dropping it aborts the rest of the transfer.
 pub(super) struct Transferring {
     id: Transfer,
     outputs: mpsc::UnboundedReceiver<Box<Output>>,
@@ -141,7 +142,8 @@ pub(super) struct Transferring {
 }
 
 impl Transferring {
-    /// Gives an input and waits for its answer. If the transfer has failed meanwhile, returns that instead.
+    /// Submits an input and waits for the result. If the transfer has already failed, returns that
+    /// failure instead.
     pub(super) async fn step(&mut self, input: impl FnOnce(Transfer) -> Input) -> Output {
         if self.outputs.is_empty() {
             self.hub.input(input(self.id));

@@ -1,5 +1,6 @@
-//! Data connections between members. As on the control lane, a node writes on the connections that it dials, and reads
-//! from those that it accepts. Every loss of messages is reported to the `DataNode`.
+//! Data connections between members. As on the control lane, a node writes on the connections that
+//! it dials, and reads from those that it accepts. The `DataNode` is notified whenever messages are
+//! lost.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,9 +19,10 @@ use super::hub::Hub;
 use crate::channel::{Channel, Detached};
 use crate::members::{Introduction, Trust, dial};
 
-/// Messages for a member that is this far behind are dropped.
+/// Messages to a member are dropped once this many bytes are queued for it.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
-/// A connection whose bytes stay unacknowledged for this long is dialled again. TCP alone would back off for minutes.
+/// If sent data stays unacknowledged for this long, the node reconnects. TCP alone would back off
+/// for minutes.
 const STALL_MS: u32 = 10_000;
 const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 
@@ -32,7 +34,7 @@ pub(super) struct Links {
     incoming: BTreeMap<NodeId, Task>,
 }
 
-/// A task that ends when it is dropped.
+/// A task that is aborted when this handle is dropped.
 struct Task(JoinHandle<()>);
 
 impl Drop for Task {
@@ -41,7 +43,7 @@ impl Drop for Task {
     }
 }
 
-/// The way to one member.
+/// The outgoing connection to one member.
 struct Link {
     to: NodeId,
     address: String,
@@ -77,7 +79,8 @@ impl Links {
         }
     }
 
-    /// Reads a member's new connection instead of its old one, so that messages stay in order.
+    /// Reads from a member's new connection and stops reading from its old one, so that messages
+    /// stay in order.
     pub(super) fn receive_from(&mut self, member: NodeId, channel: Detached) {
         let hub = self.hub.clone();
         let task = spawn_local(async move {
@@ -102,7 +105,8 @@ async fn receive(hub: &Hub, member: NodeId, channel: Detached) -> io::Result<Inf
         let message = message.map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason.0))?;
         hub.input(Input::Received(member, message));
         if is_bulk {
-            // The payload is checked and passed on while it is still in the cache.
+            // Yield so that the payload is verified and forwarded while it is still in the CPU
+            // cache.
             tokio::task::yield_now().await;
         }
         tokio::task::coop::consume_budget().await;
@@ -117,7 +121,8 @@ impl Link {
                 self.queued.notified().await;
             }
             if let Ok(channel) = dial(own, &trust, self.to, &self.address).await {
-                // The member sends nothing but a rejection, which the control lane reports.
+                // The member never sends anything here except a rejection, which the control lane
+                // already reports.
                 let mut rejection = [0];
                 tokio::select! {
                     _ = channel.read_exact(&mut rejection) => {}

@@ -1,14 +1,14 @@
-//! The file system behind WebHDFS. Its master is a Raft group on the control thread. Clients, chunks and the
-//! connections that carry them have a thread of their own, which starts on first use.
+//! The file system behind WebHDFS. Its master is a Raft group on the control thread. Clients,
+//! chunks and data connections are handled on a separate thread, which starts on first use.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `config` | `[files]` in the configuration |
 //! | `service`, `front` | open the port, host the master, and connect it to the data thread |
 //! | `thread` | starts the data thread |
-//! | `driver`, `hub` | its loop around `quorate_files::DataNode`, and how tasks talk to the loop |
+//! | `driver`, `hub` | the event loop that drives `quorate_files::DataNode`, and its queues |
 //! | `links`, `frames` | connections to the other members |
-//! | `disks`, `volume`, `buffers` | directories of chunks, their files, and memory for their content |
+//! | `disks`, `volume`, `buffers` | chunk directories, chunk files and the buffer pool |
 //! | `http/` | WebHDFS |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
 

@@ -1,7 +1,8 @@
-//! The file system as a service of the node.
+//! Plugs the file system into the node as a service.
 //!
-//! Every node hosts the master's group, which sleeps until it is used. So the service can be turned on at some members
-//! only. The group is not in backups: a namespace without its chunks would restore nothing.
+//! Every node hosts the master's group, which hibernates until it is used. This allows the service
+//! to be enabled on only some of the members. Backups omit the group, because the namespace is
+//! useless without its chunks.
 
 use std::net::TcpListener;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `files` in `/status`, and the metrics.
+//! The `files` section of `/status`, and the file system's metrics.
 
 use quorate_contracts::NodeId;
 use quorate_files::{Counters, Health, Liveness};
@@ -7,46 +7,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::Metrics;
 
-/// What a node does for the file system.
+/// The state of the file service on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// It serves no clients and stores no chunks.
+    /// The node serves no clients and stores no chunks.
     #[default]
     Off,
     /// No client has used the file system yet.
     Unused,
-    /// It works.
+    /// The service is running normally.
     Serving,
-    /// Its data thread has ended; the log says why.
+    /// The data thread has exited. The reason is in the node's log.
     Failed,
 }
 
-/// The file system, as this node's master knows it.
+/// The file system's status, as seen by this node's master.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// What the node does for it.
+    /// The state of the file service on this node.
     pub state: State,
-    /// Where WebHDFS clients connect, if anywhere.
+    /// The address that WebHDFS clients connect to, if there is one.
     pub address: String,
-    /// Files, without those in snapshots and in the trash.
+    /// The number of files, excluding those in snapshots and in the trash.
     pub files: u64,
-    /// Directories, including the root. It is 0 while the file system is unused.
+    /// The number of directories, including the root. It is 0 while the file system is unused.
     pub directories: u64,
     /// The sum of the files' lengths.
     pub bytes: u64,
     /// Chunks that hold data.
     pub chunks: u64,
-    /// Chunks that lack replicas.
+    /// The number of chunks that have too few replicas.
     pub under_replicated: u64,
     /// Chunks without any intact replica.
     pub missing: u64,
-    /// The bytes that repair has yet to copy.
+    /// The number of bytes that must still be copied to repair chunks.
     pub repair_bytes: u64,
     /// Known chunkservers.
     pub chunkservers: u64,
-    /// Those that send heartbeats.
+    /// The number of chunkservers that are sending heartbeats.
     pub live_chunkservers: u64,
     /// The replicas on this node.
     pub replicas: u64,
@@ -58,7 +58,7 @@ pub struct Status {
     pub failed_disks: u64,
 }
 
-/// What the control thread and the data thread show each other.
+/// Status information that the control thread and the data thread exchange.
 #[derive(Default)]
 pub(super) struct Activity {
     pub(super) leader: Option<NodeId>,

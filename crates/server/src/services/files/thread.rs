@@ -1,4 +1,5 @@
-//! Starts the data thread when the file system is first used. Its heartbeats then start that of the other members.
+//! Starts the data thread when the file system is first used. Its heartbeats then cause the other
+//! members to start their data threads.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -21,7 +22,7 @@ use crate::members::{Introduction, Trust};
 use crate::services::file_system::FileOrder;
 use crate::tls::renewal::Renewed;
 
-/// What the thread is given.
+/// The startup parameters of the data thread.
 pub(super) struct Setup {
     pub(super) config: Config,
     pub(super) access: Access,
@@ -58,7 +59,7 @@ fn report(error: io::Error) {
     tracing::error!(%error, "the file service has stopped on this node; fix the cause and restart the node");
 }
 
-/// Waits until a client connects, and leaves it in the queue.
+/// Waits until a client connects, without accepting the connection.
 async fn await_client(listener: Option<&std::net::TcpListener>) -> Option<io::Result<()>> {
     // Only tokio's streams can wait for readiness without consuming it.
     let socket = listener?.try_clone().and_then(|it| TcpStream::from_std(OwnedFd::from(it).into()));

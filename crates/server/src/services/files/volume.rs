@@ -1,4 +1,4 @@
-//! Real chunk files, for the duration of one disk job.
+//! Provides access to chunk files on disk for the duration of one disk job.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -12,15 +12,16 @@ use rustix::fs::{Advice, fadvise};
 
 use super::buffers::Buffers;
 
-/// A write of this size goes to the disk at once. The disk then works while the next part is copied, and a sync does not
-/// queue a burst of writes ahead of the consensus log's.
+/// Write-back starts immediately for a write of at least this size. The disk can then work while
+/// the next part is copied, and a later sync does not queue a burst of writes ahead of the
+/// consensus log's writes.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 pub(super) struct ChunkFiles<'a> {
     /// If the directory is unusable, every operation fails with the reason.
     directory: io::Result<&'a Path>,
     buffers: &'a Buffers,
-    /// The file that was used last.
+    /// The most recently used file.
     open: Option<(String, Mode, File)>,
 }
 

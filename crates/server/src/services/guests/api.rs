@@ -1,10 +1,10 @@
-//! The routes of `quorate guest` on the admin port.
+//! The admin port routes that `quorate guest` uses.
 //!
 //! | request | effect |
 //! | --- | --- |
 //! | `PUT /guests/NAME` | runs a guest; the body is its `Spec`, then the module |
 //! | `DELETE /guests/NAME` | stops it |
-//! | `POST /guests/NAME/move/NODE`, `DELETE /guests/NAME/move` | starts or withdraws a move |
+//! | `POST /guests/NAME/move/NODE`, `DELETE /guests/NAME/move` | starts or cancels a move |
 //! | `GET /guests/NAME/logs/OFFSET` | reads its output |
 
 use axum::Router;
@@ -34,7 +34,7 @@ pub(super) fn refusal(code: u16, error: &str) -> Value {
     json!({ "code": code, "error": error })
 }
 
-/// `is_guarded` says that the port authenticates its users, or listens only on loopback.
+/// `is_guarded` is true if the port authenticates its users, or listens only on loopback.
 pub(super) fn routes(is_guarded: bool) -> Router<Administrators> {
     Router::new().route(
         "/guests/{*rest}",

@@ -1,4 +1,4 @@
-//! `[guests]` in the configuration.
+//! The `[guests]` table of the configuration.
 
 use std::env;
 use std::net::SocketAddr;
@@ -8,21 +8,22 @@ use serde::{Deserialize, Serialize};
 
 const PROGRAM: &str = "quorate-guest";
 
-/// How this node hosts guests.
+/// This node's settings for hosting guests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where `quorate guest edge` connects. The guests' own ports open on the same IP address. Without it the service
-    /// is off.
+    /// The address that `quorate guest edge` connects to. The guests' own ports are opened on the
+    /// same IP address. If this is unset, the service is disabled.
     pub listen: Option<SocketAddr>,
-    /// Added to each guest's port, for nodes that share an IP address.
+    /// An offset added to each guest's port number, so that several nodes can share an IP address.
     pub port_offset: u16,
     /// The path of `quorate-guest`.
     pub program: Option<PathBuf>,
 }
 
 impl Config {
-    /// Finds `quorate-guest`: as configured, in `QUORATE_GUEST`, beside this program, in the source tree, or on `PATH`.
+    /// Finds the `quorate-guest` executable. Tries the configured path, `QUORATE_GUEST`, this
+    /// program's directory, the source tree and `PATH`.
     pub fn find_program(&self) -> Result<PathBuf, String> {
         if let Some(named) =
             self.program.clone().or(env::var_os("QUORATE_GUEST").map(PathBuf::from))

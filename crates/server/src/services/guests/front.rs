@@ -1,4 +1,4 @@
-//! The front of the registry's group. It runs a supervisor for each guest, and answers the calls of the API.
+//! The front of the registry's group. It runs a supervisor for each guest, and answers API calls.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,7 +28,8 @@ type Waiting = Rc<RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejecti
 
 pub(super) struct GuestsFront {
     site: Rc<Site>,
-    /// Nothing starts while the node replays its log, which may hold guests that are long gone.
+    /// Whether guests may start. None start while the node replays its log, because the log may
+    /// mention guests that were removed long ago.
     is_open: bool,
     records: BTreeMap<String, Record>,
     supervisors: BTreeMap<String, JoinHandle<()>>,
@@ -156,7 +157,7 @@ async fn execute(site: &Site, waiting: &Waiting, name: &str, call: Call) -> Resu
         return Err(refusal(504, "no majority confirmed the change in time"));
     };
     outcome.map_err(|rejection| rejected(&rejection))?;
-    // The node has just applied its own entry, so it knows every guest.
+    // The node has just applied an entry that it proposed, so its list of guests is up to date.
     modules::sweep(site);
     Ok(json!({ "epoch": site.guest(name).map(|guest| guest.status().epoch) }))
 }

@@ -1,5 +1,6 @@
-//! Connections for guests' processes. After the members' handshake, a process gets the socket itself, so the node copies
-//! no data. With TLS it gets a Unix socket, and a thread of the node encrypts.
+//! Connections for guests' processes. After the members' handshake, a process gets the socket
+//! itself, so the node copies no data. With TLS, the process gets a Unix socket instead, and a
+//! thread in the node encrypts the traffic.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
@@ -21,9 +22,9 @@ use super::site::Site;
 use crate::channel::{Channel, Detached};
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A relay gives up on a member that takes nothing for this long.
+/// A relay gives up on a member that stops reading for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most connections from outside that have not sent their greeting.
+/// The maximum number of external connections that have not sent their greeting yet.
 const STRANGERS_MAX: usize = 64;
 const RELAY_BYTES: usize = 64 << 10;
 
@@ -43,7 +44,7 @@ pub(super) async fn dial(site: Rc<Site>, name: String, process: Rc<Process>, to:
     }
 }
 
-/// Accepts edges that run outside the cluster.
+/// Accepts connections from edges that run outside the cluster.
 pub(super) async fn accept_edges(site: Rc<Site>, listener: TcpListener) {
     let mut strangers = JoinSet::new();
     loop {
@@ -63,7 +64,7 @@ pub(super) async fn accept_edges(site: Rc<Site>, listener: TcpListener) {
     }
 }
 
-/// Reads a connection's greeting, and passes it on.
+/// Reads a connection's greeting and then hands the connection over.
 pub(super) async fn welcome(site: Rc<Site>, peer: Peer, channel: Channel) -> io::Result<()> {
     let mut greeting = [0; Greeting::BYTES];
     timeout(GREETING_TIMEOUT, channel.read_exact(&mut greeting)).await??;

@@ -5,7 +5,7 @@
 //! | `service`, `config`, `status` | wiring, `[guests]`, status and metrics |
 //! | `api` | the routes of `quorate guest` |
 //! | `front` | follows the registry: starts and stops each guest's supervisor |
-//! | `site` | this node's guests, and what they share |
+//! | `site` | this node's guests, and their shared state |
 //! | `supervisor`, `process` | keep a guest's replica and edge running |
 //! | `links` | authenticated connections for those processes |
 //! | `modules` | stores modules, and copies them between nodes |

@@ -1,4 +1,5 @@
-//! Modules on disk. The registry holds only a module's hash, and nodes copy the bytes from each other.
+//! Stores guest modules on disk. The registry holds only a module's hash, and nodes copy the bytes
+//! from each other.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -42,7 +43,8 @@ async fn load(directory: &Path, hash: [u8; 32]) -> io::Result<Vec<u8>> {
     spawn_blocking(move || fs::read(path).and_then(|it| verify(&it, hash).map(|()| it))).await?
 }
 
-/// The path of the guest's module. A copy that is missing or damaged is fetched from another node.
+/// Returns the path of the guest's module. If the local copy is missing or damaged, fetches the
+/// module from another node.
 pub(super) async fn obtain(site: &Site, guest: &Guest) -> io::Result<PathBuf> {
     let (hash, path) = (guest.record.borrow().spec.module, guest.directory.join(FILE));
     if load(&guest.directory, hash).await.is_ok() {
@@ -84,7 +86,8 @@ pub(super) fn delete(directory: PathBuf) {
     spawn_blocking(move || fs::remove_dir_all(directory));
 }
 
-/// Deletes what is left of guests that were never created, or were removed while this node was down.
+/// Deletes the leftover files of guests that were never created, or were removed while this node
+/// was down.
 pub(super) fn sweep(site: &Site) {
     for entry in fs::read_dir(&site.directory).into_iter().flatten().flatten() {
         let age =

@@ -1,4 +1,4 @@
-//! A child process `quorate-guest`, with the packet socket that is its standard input.
+//! A `quorate-guest` child process, and the packet socket that serves as its standard input.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,13 +19,14 @@ use tokio::process::{Child, Command};
 
 pub(super) struct Process {
     pub(super) id: Option<u32>,
-    /// The nodes that are being dialled for it.
+    /// The nodes that are being dialled on behalf of this process.
     pub(super) dialling: RefCell<BTreeSet<NodeId>>,
     socket: UnixDatagram,
 }
 
 impl Process {
-    /// The child's first order is `first`. Dropping the child kills it.
+    /// Starts the child process and sends it `first` as its first order. Dropping the child kills
+    /// it.
     pub(super) fn start(mut command: Command, first: &Order) -> io::Result<(Self, Child)> {
         let (own, theirs) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -39,21 +40,23 @@ impl Process {
     }
 
     pub(super) async fn order(&self, order: &Order) {
-        // If the process has ended, `report` says so.
+        // Ignore the error: `report` detects that the process has exited.
         _ = self.socket.send(&order.encoded()).await;
     }
 
-    /// `None` once the process has ended.
+    /// Receives the next report. Returns `None` once the process has exited.
     pub(super) async fn report(&self, buffer: &mut [u8]) -> Option<Report> {
         let length = match self.socket.recv(buffer).await {
-            // A process that leaves orders unread causes one error, which precedes its last reports.
+            // If the process exits with unread orders, `recv` fails once before it returns the
+            // final reports.
             Err(_) => self.socket.recv(buffer).await.ok()?,
             Ok(length) => length,
         };
         Report::parse(&buffer[..length]).ok()
     }
 
-    /// Closes the connection if the process is not reading. Its other end will dial again.
+    /// Passes a connection to the process. If the process is not reading, the connection is closed
+    /// and the peer will reconnect.
     pub(super) fn pass(&self, peer: Peer, link: &OwnedFd) {
         let (packet, fds) = (Order::Link(peer).encoded(), [link.as_fd()]);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

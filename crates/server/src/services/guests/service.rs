@@ -1,4 +1,4 @@
-//! Guests as a service of the node.
+//! Plugs the guest service into the node.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -25,7 +25,8 @@ use crate::views::hasten;
 
 const LANE: Lane = Lane(4);
 
-/// It lists no group for backups: a guest's state is in the memory of its processes, like that of any program.
+/// The guest service. It contributes no group to backups, because a guest keeps its state in
+/// process memory, like any other program.
 pub(crate) struct Guests;
 
 impl Service for Guests {
@@ -57,7 +58,8 @@ impl Service for Guests {
     }
 }
 
-/// A node with the service off still votes in the registry's group, so it can be the tie-breaker for two hosts.
+/// A node votes in the registry's group even if the service is disabled on it, so it can act as a
+/// tie-breaker between two hosts.
 fn start(
     node: &mut Starting<'_>,
     listener: Option<TcpListener>,

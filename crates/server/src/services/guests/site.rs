@@ -1,4 +1,4 @@
-//! This node's guests, and what they share. All of it lives on the control thread.
+//! This node's guests and their shared state. Everything here runs on the control thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -23,7 +23,7 @@ use crate::members::{Introduction, Trust, dial};
 pub(super) const GROUP: GroupId = GroupId(7);
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1500);
 const CONSOLE_BYTES_MAX: usize = 256 << 10;
-/// A problem that does not recur leaves the status after this time.
+/// A problem is removed from the status if it does not recur for this long.
 const PROBLEM_SHOWN: Duration = Duration::from_secs(10);
 
 pub(super) struct Site {
@@ -65,7 +65,7 @@ impl Site {
         self.guests.borrow().get(name).cloned()
     }
 
-    /// Holds the guest's module, its machine code and its recording.
+    /// The directory that holds the guest's module, its machine code and its recording.
     pub(super) fn directory_of(&self, name: &str, spec: &Spec) -> PathBuf {
         self.directory.join(format!("{name}.{:016x}", spec.id))
     }
@@ -86,7 +86,7 @@ pub(super) struct Guest {
     pub(super) figures: RefCell<Figures>,
     pub(super) address: RefCell<Option<String>>,
     problem: RefCell<Option<(Instant, String)>>,
-    /// The end of the guest's output, and the offset of its first byte.
+    /// The guest's most recent output, and the offset at which it starts.
     console: RefCell<(usize, VecDeque<u8>)>,
 }
 
@@ -112,7 +112,7 @@ impl Guest {
         *start += console.drain(..console.len().saturating_sub(CONSOLE_BYTES_MAX)).len();
     }
 
-    /// The output from `offset` on, and the offset of its end.
+    /// Returns the output starting at `offset`, and the offset at which it ends.
     pub(super) fn printed(&self, offset: usize) -> (String, usize) {
         let (start, console) = &*self.console.borrow();
         let bytes: Vec<u8> = console.iter().skip(offset.saturating_sub(*start)).copied().collect();

@@ -1,4 +1,4 @@
-//! `guests` in `/status`, and the metrics.
+//! The `guests` section of `/status`, and the guest metrics.
 
 use std::net::SocketAddr;
 
@@ -22,33 +22,33 @@ pub struct Status {
 pub struct GuestStatus {
     /// The guest's name.
     pub name: String,
-    /// Rises with each change of replicas.
+    /// The epoch, which increases whenever the replicas change.
     pub epoch: u64,
-    /// The node of the primary.
+    /// The node that runs the primary.
     pub primary: Option<u64>,
-    /// The node of the backup.
+    /// The node that runs the backup.
     pub backup: Option<u64>,
-    /// How often a backup has taken over.
+    /// How many times a backup has taken over.
     pub failovers: u64,
-    /// How often all replicas were lost.
+    /// How many times all replicas were lost.
     pub restarts: u64,
-    /// Why the guest has ended.
+    /// The reason why the guest ended, if it has.
     pub ended: Option<String>,
-    /// Where this node accepts the guest's clients.
+    /// The address on which this node accepts the guest's clients.
     pub address: Option<String>,
-    /// What has recently gone wrong on this node.
+    /// A recent problem with the guest on this node.
     pub problem: Option<String>,
-    /// The process of this node's replica.
+    /// The process id of this node's replica.
     pub pid: Option<u32>,
-    /// `compiling`, `spare`, `joining`, `backup` or `primary`; empty without a process.
+    /// `compiling`, `spare`, `joining`, `backup` or `primary`; empty if no process is running.
     pub role: String,
-    /// The turns that the replica has run.
+    /// The number of turns that the replica has run.
     pub turns: u64,
     /// The guest's open connections.
     pub connections: u64,
-    /// On the primary: how far the backup's execution is behind.
+    /// On the primary: how far the backup's execution lags behind.
     pub lag_us: u64,
-    /// On the primary: output that waits for the backup's acknowledgement.
+    /// On the primary: the bytes of output that are waiting for the backup's acknowledgement.
     pub gate_bytes: u64,
     /// On the primary: the size of the entries sent.
     pub log_bytes: u64,
@@ -56,7 +56,7 @@ pub struct GuestStatus {
     pub pause_us: u64,
 }
 
-/// A name, its help text and its value.
+/// A metric's name, its help text and a function that computes its value.
 type Metric = (&'static str, &'static str, fn(&GuestStatus) -> f64);
 
 const METRICS: [Metric; 9] = [

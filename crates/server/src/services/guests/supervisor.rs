@@ -1,5 +1,5 @@
-//! Keeps a guest's two processes running on this node. The edge is a process of its own, so that its connections outlive
-//! a replica that halts.
+//! Keeps a guest's two processes running on this node. The edge is a separate process, so that its
+//! connections stay open if the replica halts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,9 +16,10 @@ use super::site::{Guest, Site};
 use super::{links, modules};
 use crate::admin::reachable;
 
-/// The shortest time between two starts of a process.
+/// The minimum interval between restarts of a process.
 const RESTART_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the processes outlive a guest that has ended, for output that is on its way.
+/// How long the processes keep running after their guest has ended, so that pending output can be
+/// delivered.
 const GRACE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -120,7 +121,8 @@ impl Keeper<'_> {
                 }
             }
         }
-        // The next replica tells the registry that this one is dead, so it must be.
+        // Make sure that this replica is dead, because the next replica will report it to the
+        // registry as dead.
         _ = child.start_kill();
         match child.wait().await? {
             status if status.success() || has_explained => Ok(()),

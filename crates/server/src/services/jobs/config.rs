@@ -1,4 +1,4 @@
-//! `[jobs]` in the configuration.
+//! The `[jobs]` table of the configuration.
 
 use std::path::{Path, PathBuf};
 
@@ -10,23 +10,24 @@ use crate::data_dir::absolute;
 
 const SLOTS_MAX: u32 = 1_024;
 
-/// How this node runs jobs.
+/// This node's settings for running jobs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// How many tasks run here at once. With 0, the node only coordinates. Without it the service is off.
+    /// How many tasks this node runs at once. If this is 0, the node only coordinates. If it is
+    /// unset, the service is disabled.
     pub slots: Option<u32>,
-    /// The resident memory of one attempt's processes.
+    /// The limit on the resident memory of one attempt's processes.
     pub task_memory_bytes: u64,
-    /// The local files of one attempt.
+    /// The limit on the total size of one attempt's local files.
     pub task_disk_bytes: u64,
     /// The niceness of tasks, from 0 to 19.
     pub task_nice: u8,
-    /// A worker that is silent for this long is lost.
+    /// A worker that is silent for this long is considered lost.
     pub worker_timeout_ms: u64,
-    /// Further files and folders that tasks cannot read.
+    /// Additional files and folders that tasks cannot read.
     pub hidden: Vec<PathBuf>,
-    /// Further folders to which tasks can write.
+    /// Additional folders that tasks can write to.
     pub writable: Vec<PathBuf>,
     /// Whether tasks run even if the kernel cannot confine them.
     pub allow_unconfined: bool,
@@ -68,7 +69,8 @@ impl Config {
     }
 }
 
-/// What tasks must not read: the data, the configuration file, and the files that it names.
+/// The paths that tasks must not read: the node's data, the configuration file, and the files that
+/// it refers to.
 pub(super) fn private_paths(config: &ServeConfig) -> Vec<PathBuf> {
     let mut paths = config.services.jobs.hidden.clone();
     paths.push(config.data_dir.clone());
@@ -77,8 +79,8 @@ pub(super) fn private_paths(config: &ServeConfig) -> Vec<PathBuf> {
     paths.iter().map(|path| absolute(path)).collect()
 }
 
-/// Looks at all settings, so that a new one with a secret file is covered too. A list of authorities is public, and may
-/// be the system's.
+/// Scans all settings for file names, so that secret files in future settings are covered too. CA
+/// bundles are skipped, because they are public and may be shared with the whole system.
 fn add_named_files(setting: &Value, paths: &mut Vec<PathBuf>) {
     match setting {
         Value::String(text) if Path::new(text).is_file() => paths.push(text.into()),

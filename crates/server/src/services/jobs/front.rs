@@ -21,7 +21,7 @@ pub(super) const GROUP: GroupId = GroupId(6);
 
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
-/// What an HTTP handler asks for.
+/// A query from an HTTP handler.
 pub(super) enum Query {
     Call(Call, Caller),
     Log(LogRequest),

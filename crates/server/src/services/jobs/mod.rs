@@ -7,7 +7,7 @@
 //! | `routes` | the HTTP API, and who may use it |
 //! | `front` | connects the routes and the worker to `quorate_jobs::Server` |
 //! | `worker/` | task processes, their limits and files, and the transfer of map output |
-//! | `sandbox` | what a task process does to confine itself |
+//! | `sandbox` | confinement of task processes |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page with jobs and their timelines |
 

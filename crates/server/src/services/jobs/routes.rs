@@ -1,7 +1,8 @@
 //! The HTTP API of `quorate_jobs::api`.
 //!
-//! A job runs any program on every node. So only an operator may submit one: an authenticated admin or, without
-//! authentication, a client on loopback. Others see how jobs advance, but no paths, counters or logs.
+//! A job can run an arbitrary program on every node, so only operators may submit jobs. An operator
+//! is an authenticated admin or, if authentication is off, a client on loopback. Other users can
+//! see the progress of jobs, but not their paths, counters or logs.
 
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ impl From<Rejection> for Error {
     }
 }
 
-/// The sender of a request. For a POST, it is an operator and no browser.
+/// The sender of a request. A POST must come from an operator and must not come from a browser.
 struct Client {
     node: Administrators,
     is_operator: bool,
@@ -129,7 +130,7 @@ impl Client {
     }
 }
 
-/// Removes what may reveal the names or contents of files.
+/// Removes anything that could reveal the names or contents of files.
 fn redact(answer: &mut Answer) {
     let of_job = |it: &mut JobStatus| {
         (it.name, it.output, it.counters, it.failed, it.cause) = Default::default()

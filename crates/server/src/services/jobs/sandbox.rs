@@ -1,6 +1,7 @@
 //! A task process confines itself before it runs any of the job's code. Its children inherit the confinement.
 //!
-//! Landlock can only allow whole folders. To hide a path, the rules allow its siblings, and those of its ancestors.
+//! Landlock can only allow whole folders. To hide a path, the rules allow only its siblings and the
+//! siblings of its ancestors.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,16 +15,17 @@ use rustix::process::{Resource, Rlimit, Signal, kill_process_group, setrlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use serde::{Deserialize, Serialize};
 
-/// Programs expect to write here, whatever TMPDIR says. `mrjob` has a lock file in `/tmp`.
+/// Programs expect to write here, regardless of TMPDIR. For example, `mrjob` keeps a lock file in
+/// `/tmp`.
 pub(super) const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
-/// The rest of `/dev` is hidden, because a disk's device holds the data too.
+/// The rest of `/dev` is hidden, because the node's data could also be read through a block device.
 const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
 
-/// What a task may touch. It can read everything that is not hidden.
+/// The paths that a task may access. A task can read everything that is not hidden.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Sandbox {
     pub(super) hidden: Vec<PathBuf>,
-    /// Exceptions below hidden folders.
+    /// Paths that are readable even though they are inside hidden folders.
     pub(super) readable: Vec<PathBuf>,
     pub(super) writable: Vec<PathBuf>,
     pub(super) allow_unconfined: bool,
@@ -50,13 +52,14 @@ pub fn enter_task() -> io::Result<TaskOrder> {
     Ok(order)
 }
 
-/// The node holds the other end of stdin for as long as it lives.
+/// The node keeps the other end of stdin open until it exits.
 fn die_with_node() {
     _ = io::copy(&mut io::stdin(), &mut io::sink());
     _ = kill_process_group(rustix::process::getpid(), Signal::KILL);
 }
 
-/// Landlock has set `no_new_privs`, so even root does not get them back by starting a program.
+/// Drops the process's capabilities. Landlock has set `no_new_privs`, so even root cannot regain
+/// them by executing a program.
 fn drop_capabilities() -> io::Result<()> {
     let none = CapabilitySet::empty();
     if capabilities(None)?.permitted != none {
@@ -69,7 +72,8 @@ fn drop_capabilities() -> io::Result<()> {
 }
 
 impl Sandbox {
-    /// The writable folders that contain a hidden path. A task can overwrite files in them, but not read hidden ones.
+    /// The writable folders that contain a hidden path. A task can overwrite files in these
+    /// folders, but cannot read the hidden files.
     pub(super) fn exposed(&self) -> Vec<PathBuf> {
         let hidden = real(&self.hidden);
         real(&self.writable).into_iter().filter(|folder| contains_any(folder, &hidden)).collect()
@@ -93,7 +97,7 @@ impl Sandbox {
     }
 }
 
-/// The paths that exist, without symbolic links.
+/// Returns the paths that exist, with symbolic links resolved.
 fn real(paths: &[PathBuf]) -> Vec<PathBuf> {
     paths.iter().filter_map(|path| path.canonicalize().ok()).collect()
 }
@@ -102,8 +106,8 @@ fn contains_any(folder: &Path, paths: &[PathBuf]) -> bool {
     paths.iter().any(|path| path.starts_with(folder))
 }
 
-/// The largest parts of `root` that contain nothing hidden. A rule for a link would apply to its target, so links get
-/// none.
+/// Returns the largest subtrees of `root` that contain no hidden path. Symbolic links are skipped,
+/// because a rule for a link would apply to its target.
 fn around(root: PathBuf, hidden: &[PathBuf]) -> Vec<PathBuf> {
     if hidden.contains(&root) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Jobs as a service of the node. It has no port of its own.
+//! Plugs the job service into the node. The service has no port of its own.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -25,7 +25,8 @@ impl Service for JobService {
         "jobs"
     }
 
-    /// The group runs even where the service is off, because a group needs all members. It hibernates while unused.
+    /// The group runs even on nodes where the service is disabled, because every member must host
+    /// it. It hibernates while unused.
     fn open(&self, _: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
         Ok(Some(Box::new(start)))
     }

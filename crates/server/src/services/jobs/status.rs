@@ -4,19 +4,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::Metrics;
 
-/// The jobs of the cluster, and this node's part in them.
+/// The status of the cluster's jobs and of this node's worker.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
     /// This node's slots; `None` if the service is off.
     pub slots: Option<u32>,
-    /// The slots with a task process.
+    /// The number of slots that are running a task process.
     pub busy_slots: u32,
-    /// Jobs that have not ended.
+    /// The number of unfinished jobs.
     pub running: u64,
-    /// Jobs that were ever submitted.
+    /// The total number of jobs submitted.
     pub submitted: u64,
-    /// Jobs that have ever failed.
+    /// The total number of failed jobs.
     pub failed: u64,
 }
 

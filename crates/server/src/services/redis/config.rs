@@ -1,4 +1,5 @@
-//! `[redis]` in the configuration. Settings that `CONFIG SET` changes are replicated data, and are not here.
+//! The `[redis]` table of the configuration. It excludes the settings that `CONFIG SET` changes,
+//! which are replicated data.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,19 +10,22 @@ use crate::chains::Durability;
 use crate::config::ConfigError;
 use crate::tls::ClientTls;
 
-/// How this node serves Redis clients.
+/// This node's settings for serving Redis clients.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where clients connect. Without it the service is off, and the node holds no replica.
+    /// The address that clients connect to. If this is unset, the service is disabled and the node
+    /// holds no replica.
     pub listen: Option<SocketAddr>,
-    /// Where clients of Sentinel's protocol connect.
+    /// The address that Sentinel clients connect to.
     pub sentinel_listen: Option<SocketAddr>,
-    /// The host that Sentinel's protocol gives for this node, if clients cannot use its own address.
+    /// The host that is advertised to Sentinel clients, if they cannot reach this node at its own
+    /// address.
     pub advertise_host: Option<String>,
-    /// What an acknowledged write survives.
+    /// Which failures an acknowledged write survives.
     pub durability: Durability,
-    /// With fewer serving replicas, writes are refused. The default is 2, or 1 if the node starts as the only member.
+    /// Writes are refused if fewer than this many replicas are serving. The default is 2, or 1 if
+    /// the node starts as the only member.
     pub min_replicas: Option<usize>,
     /// A file with the default user's password.
     pub password_file: Option<PathBuf>,
@@ -48,7 +52,7 @@ impl Config {
         self.password_file.iter_mut().for_each(|file| *file = directory.join(&file));
     }
 
-    /// The password, without the byte order mark and line end that editors add.
+    /// Reads the password, stripping any byte order mark or line ending that an editor added.
     pub(super) fn read_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.password_file else { return Ok(None) };
         let text = std::fs::read_to_string(path)

@@ -15,7 +15,8 @@ use super::sockets::{Listener, Socket, Sockets};
 use super::status::Published;
 use crate::chains::Front;
 
-/// A client's commands pause while this much output waits for it. Many clients send a whole pipeline before they read.
+/// A client's commands are paused while it has this much unread output. The limit is high because
+/// many clients send a whole pipeline before reading any replies.
 const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct RedisFront {
@@ -47,7 +48,7 @@ impl RedisFront {
         self.sockets.open.borrow().get(&id).cloned()
     }
 
-    /// Returns `None` if the connection has gone.
+    /// Returns `None` if the connection has closed.
     fn carry_out(&mut self, response: Response) -> Option<()> {
         match response {
             Response::Send(id, bytes) => {

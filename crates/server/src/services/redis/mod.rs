@@ -1,4 +1,4 @@
-//! Redis' protocol, served from a chain on a thread of its own.
+//! Serves the Redis protocol from a chain replica that runs on its own thread.
 //!
 //! | file | what it does |
 //! | --- | --- |

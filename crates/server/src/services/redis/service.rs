@@ -1,4 +1,4 @@
-//! Redis as a service of the node: opens its ports and starts its chain.
+//! Plugs the Redis service into the node: opens its ports and starts its chain.
 
 use std::fs::File;
 use std::io;
@@ -52,7 +52,8 @@ impl Service for Redis {
             } else {
                 listen_in_plain(address, who)
             } {
-                // With an offset, this port lies among those that the kernel lends to outgoing connections.
+                // With a port offset, this port falls in the kernel's ephemeral range, so an
+                // outgoing connection may be using it.
                 Err(ServeError::Listen { error, .. })
                     if port == Port::Sentinel && error.kind() == io::ErrorKind::AddrInUse =>
                 {

@@ -1,4 +1,4 @@
-//! Accepts clients and reads their bytes, one task for each connection.
+//! Accepts clients and reads from their sockets, with one task per connection.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
@@ -19,14 +19,14 @@ use crate::channel::Channel;
 use crate::outbox::Outbox;
 use crate::tls::renewal::Renewed;
 
-/// A read has at least this much room.
+/// The minimum free buffer space for each read.
 const READ_BYTES: usize = 16 << 10;
 /// A subscriber or monitor that falls this far behind is disconnected.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
-/// When the kernel starts to probe an idle client, as in Redis.
+/// The idle time before TCP keepalive probes start. It is the same as in Redis.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// A port that is open, on its way to the service's thread.
+/// A bound listener that is being moved to the service's thread.
 pub(super) struct Listener {
     pub(super) socket: std::net::TcpListener,
     pub(super) port: Port,
@@ -39,12 +39,13 @@ pub(super) struct Socket {
     resumed: Notify,
 }
 
-/// What the tasks of all connections share with the front.
+/// The state shared by the connection tasks and the front.
 #[derive(Default)]
 pub(super) struct Sockets {
     pub(super) open: RefCell<FxHashMap<ConnectionId, Rc<Socket>>>,
     pub(super) requests: RefCell<Vec<Request>>,
-    /// All connections read into one buffer, so an idle one holds none.
+    /// All connections read into this shared buffer, so an idle connection needs no buffer of its
+    /// own.
     buffer: RefCell<BytesMut>,
     last_id: Cell<u64>,
     bell: Arc<Notify>,
@@ -122,7 +123,7 @@ impl Sockets {
             }
             match self.try_read(id, channel) {
                 Ok(0) => return Ok(()),
-                // The server gets its turn, and the chance to throttle, before more is read.
+                // Yield before reading more, so that the server can run and apply backpressure.
                 Ok(bytes) if bytes >= READ_BYTES || channel.may_hold_more() => {
                     tokio::task::yield_now().await
                 }

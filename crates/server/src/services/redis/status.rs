@@ -1,4 +1,5 @@
-//! `redis` in `/status`, and metrics under the names of the usual Redis exporter.
+//! The `redis` section of `/status`, and metrics with the same names as in the standard Redis
+//! exporter.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::Metrics;
 use crate::chains::Durability;
 
-/// What a node does for the chain.
+/// The state of a node's chain replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
@@ -19,13 +20,13 @@ pub enum State {
     Off,
     /// No client has connected to any node yet.
     Unused,
-    /// It waits for its place, or copies the state.
+    /// The replica is waiting to be added to the chain, or is copying the state.
     Joining,
-    /// It is a member, but cannot renew its lease.
+    /// The replica is in the chain, but cannot renew its lease.
     NoLease,
-    /// It answers reads and takes writes.
+    /// The replica serves reads and accepts writes.
     Serving,
-    /// Its thread has ended; the log says why.
+    /// The replica's thread has exited. The reason is in the node's log.
     Failed,
 }
 
@@ -33,35 +34,35 @@ pub enum State {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// What the node does for the chain.
+    /// The replica's current state.
     pub state: State,
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub address: String,
-    /// As configured.
+    /// The configured durability.
     pub durability: Durability,
-    /// Replicas that a write needs.
+    /// The minimum number of replicas required for a write.
     pub min_replicas: usize,
-    /// The view in which the replica acts.
+    /// The epoch of the replica's current view.
     pub epoch: u64,
-    /// The last entry that it has applied.
+    /// The index of the last entry that the replica has applied.
     pub applied: u64,
-    /// Entries that it has and does not know to be committed.
+    /// The number of entries on this replica that are not yet known to be committed.
     pub in_flight: u64,
-    /// How often it has asked the tail what is committed.
+    /// How many times the replica has asked the tail which entries are committed.
     pub version_queries: u64,
     /// Keys in all databases.
     pub keys: usize,
     /// The memory that counts against `maxmemory`.
     pub memory_bytes: u64,
-    /// Clients of this node.
+    /// The number of clients connected to this node.
     pub connections: usize,
-    /// Their commands.
+    /// The number of commands from this node's clients.
     pub commands: u64,
     #[serde(skip)]
     details: Details,
 }
 
-/// What only the metrics show.
+/// Statistics that appear only in the metrics.
 #[derive(Clone, Debug, Default)]
 struct Details {
     counters: Counters,
@@ -71,9 +72,9 @@ struct Details {
     misses: u64,
     expired: u64,
     evicted: u64,
-    /// Number, keys, and keys with a deadline.
+    /// Each database's index, its number of keys, and its number of keys with an expiry time.
     databases: Vec<(usize, usize, usize)>,
-    /// Command, calls, and microseconds.
+    /// Each command's name, its number of calls, and its total time in microseconds.
     calls: Vec<(&'static str, u64, u64)>,
 }
 

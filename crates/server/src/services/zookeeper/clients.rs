@@ -38,7 +38,7 @@ pub(crate) enum Arrival {
     Barrier { answer: Answer },
     /// A command of ZooKeeper's AdminServer.
     Command { name: String, answer: Answer },
-    /// An in-process client of the dashboard connected. Its output goes to `told`.
+    /// The dashboard's in-process client has connected. Its output goes to `told`.
     Visit { connection: ConnectionId, told: mpsc::UnboundedSender<Bytes> },
 }
 
@@ -142,7 +142,8 @@ impl Reception {
                     });
                 }
                 Err(error) => {
-                    // Usually file descriptors ran out. Wait for some to be closed.
+                    // This usually means that the process has run out of file descriptors. Wait for
+                    // some to be closed.
                     tracing::warn!(%error, "cannot accept a client");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -189,7 +190,7 @@ impl Reception {
     }
 }
 
-/// Sixteen bytes of the system's random source.
+/// Returns 16 random bytes from the operating system.
 fn secret() -> Result<[u8; 16], getrandom::Error> {
     let mut secret = [0; 16];
     getrandom::fill(&mut secret)?;

@@ -1,7 +1,7 @@
 //! The AdminServer's index page and `last_snapshot` command. `quorate_zk` answers most other commands.
 //!
-//! `snapshot` is in `admin`. `restore` is not offered, because it would replace the state under connected clients:
-//! `quorate restore` creates a new cluster instead.
+//! The `snapshot` command is implemented in `admin`. `restore` is not offered, because it would
+//! replace the state under connected clients: `quorate restore` creates a new cluster instead.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;

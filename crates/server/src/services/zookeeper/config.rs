@@ -1,4 +1,4 @@
-//! `[zookeeper]` in the configuration.
+//! The `[zookeeper]` table of the configuration.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,24 +37,25 @@ pub struct Config {
     pub x509_super_user: Option<String>,
     /// The allowed four-letter words, or `*` for all. The default is all except `wchc` and `wchp`.
     pub four_letter_words: Vec<String>,
-    /// Connections from one address; 0 is no limit.
+    /// The maximum number of connections from one address; 0 means no limit.
     pub connections_per_address_max: usize,
-    /// Total connections; 0 is no limit. At the limit, new connections wait.
+    /// The maximum total number of connections; 0 means no limit. At the limit, new connections
+    /// wait.
     pub connections_max: usize,
-    /// TLS, on the members' `zookeeper_tls` addresses.
+    /// TLS settings for the members' `zookeeper_tls` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
     /// Whether ZooKeeper's reconfig may change the members (`reconfigEnabled`).
     pub reconfig_enabled: bool,
-    /// Whether all reads are linearizable: each asks the leader first.
+    /// Whether all reads are linearizable. If so, each read checks with the leader first.
     pub linearizable_reads: bool,
     /// Whether read-only clients are served from local state while there is no quorum.
     pub read_only_mode: bool,
     /// How often the leader checks for empty containers and expired TTL znodes.
     pub container_check_ms: u64,
-    /// Largest packet taken from a client (ZooKeeper's `jute.maxbuffer`).
+    /// The largest packet accepted from a client (ZooKeeper's `jute.maxbuffer`).
     pub packet_bytes_max: usize,
-    /// The maximum size of a response that lists znodes; a larger one is refused. 0 is no limit.
+    /// The maximum size of a response that lists znodes; a larger one is refused. 0 means no limit.
     pub listing_bytes_max: usize,
     /// The maximum unsent output per client. Above it, the connection is closed.
     pub client_backlog_bytes_max: usize,
@@ -162,8 +163,9 @@ impl Config {
         server.open_words = self.open_words()?;
         let base = configured(&node.members);
         server.servers = ensemble(&base);
-        // Some clients connect only to the addresses in `/zookeeper/config`. It stays empty for a standalone server,
-        // and if any member's client address is missing or a wildcard.
+        // Some clients connect only to the addresses in `/zookeeper/config`. That znode is left
+        // empty if the server is standalone, or if any member's client address is missing or a
+        // wildcard.
         let is_reachable = |address: SocketAddr| !address.ip().is_unspecified();
         let reachable =
             node.members.iter().all(|member| member.zookeeper.is_some_and(is_reachable));

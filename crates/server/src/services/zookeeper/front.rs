@@ -252,8 +252,8 @@ fn in_its_role(id: NodeId, member: &Member, text: &str) -> String {
     }
 }
 
-/// The election port to report, on which nothing listens. Members use a single port, but Java clients reject a server
-/// line with two equal ports, and Curator then ignores ensemble changes.
+/// The election port to report. Nothing listens on it. Members use a single port, but Java clients
+/// reject a server line with two equal ports, and Curator then ignores ensemble changes.
 pub(crate) fn election_port(member: &str) -> u16 {
     let port = member.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
     port.map_or(0, |port| port.checked_add(1).unwrap_or(port - 1))

@@ -44,7 +44,7 @@ mod tests {
         metrics.to_string()
     }
 
-    /// ZK-18: dashboards made for ZooKeeper find its names.
+    /// ZK-18: metrics keep ZooKeeper's names, so existing dashboards work.
     #[test]
     fn numbers_keep_their_names_and_texts_are_left_out() {
         let text = text("zk_version\t3.9.3\nzk_avg_latency\t0.5\nzk_znode_count\t5\n");

@@ -1,4 +1,4 @@
-//! ZooKeeper's protocol, on the coordination group.
+//! Serves the ZooKeeper protocol from the coordination group.
 //!
 //! | file | what it does |
 //! | --- | --- |

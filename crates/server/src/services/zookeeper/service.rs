@@ -147,7 +147,8 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
     };
     let reception = Reception::new(limits, config.connections_max, door.clone());
     if config.read_only_mode {
-        // Read-only clients may connect before this node has caught up. The service decides which to admit.
+        // Read-only clients may connect before this node has caught up. The service decides which
+        // clients to admit.
         serving.notify_one();
     }
     let acceptor = tokio::task::spawn_local(accept(reception, serving, ports));

@@ -18,13 +18,13 @@ pub struct Status {
     pub zxid: String,
     /// The last transaction in the newest snapshot, in hexadecimal.
     pub snapshot_zxid: Option<String>,
-    /// Sessions of the whole cluster.
+    /// The number of sessions in the whole cluster.
     pub sessions: usize,
-    /// Znodes.
+    /// The number of znodes.
     pub znodes: usize,
     /// Ephemeral znodes.
     pub ephemerals: u64,
-    /// Bytes of all paths and data.
+    /// The total size of all paths and data, in bytes.
     pub data_bytes: u64,
     /// Hash of the state: equal on all nodes with the same applied index.
     pub digest: String,

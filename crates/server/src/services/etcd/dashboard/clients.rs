@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::connected::CallerView;
 
-/// Lists `some` of the `total` clients.
+/// Lists the clients in `some`, and reports `total` as the total number of clients.
 pub(crate) fn clients(some: &[CallerView], total: usize, server: &Server) -> Value {
     let clients: Vec<Value> = some.iter().map(|one| client(one, server)).collect();
     json!({ "clients": clients, "clients_total": total })

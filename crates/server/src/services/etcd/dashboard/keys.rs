@@ -14,7 +14,7 @@ const KEYS_MAX: i64 = 100;
 const LEASES_MAX: usize = 100;
 /// Keys listed per lease.
 const LEASE_KEYS_MAX: usize = 5;
-/// Bytes of a value that are shown.
+/// The maximum number of bytes of a value to show.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// The first key of a page; `None` for the first page.
@@ -23,7 +23,7 @@ pub(crate) type Cursor = Option<Vec<u8>>;
 /// The revision to read, and the viewer's rights.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct At {
-    /// 0 is the newest.
+    /// The revision to read; 0 means the latest.
     pub(crate) revision: i64,
     /// Whether the viewer may read all keys.
     pub(crate) all: bool,

@@ -1,6 +1,6 @@
 //! The dashboard's Keys page and its routes.
 //!
-//! | path | what it gives |
+//! | path | response |
 //! | --- | --- |
 //! | `/dashboard/keys/REVISION/PREFIX` | JSON: a page of keys, and leases; revision 0 is the newest; `?from=` takes `next` |
 //! | `/dashboard/key/REVISION/KEY` | JSON: a key with its value; `?raw=` names a key that is not UTF-8 |

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::keys::{locked, text};
 
-/// Watched ranges listed per member.
+/// The maximum number of watched ranges to list per member.
 const LISTED_MAX: usize = 100;
 /// Watched keys are truncated to this length, so the response fits in one RPC.
 const KEY_BYTES_MAX: usize = 256;
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes a server with one client, which watches these keys and ranges.
+    /// Creates a server with one client, which watches these keys and ranges.
     fn watching(watched: &[(&str, &str)]) -> etcd::Server {
         let config = etcd::ServerConfig::new(NodeId(1), RequestId(1));
         let mut server = etcd::Server::new(config, 1);

@@ -163,7 +163,7 @@ fn ecdsa(
     EcdsaKeyPair::from_pkcs8(by, pkcs8, &SystemRandom::new())
 }
 
-/// How an RSA algorithm signs and verifies.
+/// The signing and verification parameters of an RSA algorithm.
 fn rsa_of(algorithm: Algorithm) -> (&'static dyn RsaEncoding, &'static RsaParameters) {
     match algorithm {
         Algorithm::RS384 => (&signature::RSA_PKCS1_SHA384, &signature::RSA_PKCS1_2048_8192_SHA384),

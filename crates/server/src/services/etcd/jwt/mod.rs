@@ -41,7 +41,7 @@ fn five_minutes() -> u64 {
     300
 }
 
-/// Tokens cannot be signed or verified.
+/// An error that prevents tokens from being signed or verified.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages document the variants")]
 pub enum JwtError {
@@ -60,7 +60,7 @@ pub enum JwtError {
 struct Claims {
     username: String,
     revision: u64,
-    /// In seconds since 1970.
+    /// The expiry time in Unix seconds.
     exp: u64,
 }
 

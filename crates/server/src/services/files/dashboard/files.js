@@ -1,5 +1,6 @@
-// The Files page: chunkservers, disks and repair, and a browser with previews and the replicas of each chunk.
-// The address `#files/PATH?AFTER` selects the file, or the directory and its page.
+// The Files page shows chunkservers, disks and repair progress. It also has a file browser that
+// shows previews and each chunk's replicas. The URL fragment `#files/PATH?AFTER` selects a file, or
+// one page of a directory listing.
 
 import { pack, showData } from "./data.js";
 import { byId, bytes, fillTable, make, say, span, whole } from "./dom.js";
@@ -80,7 +81,7 @@ export function openPage() {
 export function updatePage(cluster) {
   const { state, text, next = "" } = summarize(cluster);
   say(byId("files-note"), `${text} ${state === "unused" ? "To store a file, run: quorate fs put FILE /" : next}`);
-  // Any request would start an unused service.
+  // Avoid sending requests to an unused service, because any request would start it.
   const isServing = cluster.nodes.some(({ files }) => files?.state === "serving");
   byId("files-browser")?.toggleAttribute("hidden", !isServing);
   if (isServing && isHealthDue) updateHealth();
@@ -114,7 +115,7 @@ async function browse() {
   const names = path.split("/").filter(Boolean);
   const content = await showPath(`/${names.join("/")}`, after).catch((error) => [make("p", { class: "error", text: error.message })]);
   if (address !== browsed) return;
-  // The link that was followed is about to be replaced.
+  // Move the focus, because the link that the user followed is about to be replaced.
   if (document.activeElement?.matches("#files-browser a")) byId("files-path")?.focus();
   const crumbs = names.flatMap((name, at) => [" / ", link(name, names.slice(0, at + 1).join("/"))]);
   byId("files-path")?.replaceChildren(link("Root", ""), ...crumbs);
@@ -161,7 +162,7 @@ function showReplicas(nodes, wanted) {
   return pill(nodes.length < wanted ? "warn" : "good", nodes.sort((a, b) => a - b).map((node) => `n${node}`).join(", "));
 }
 
-/** Fills in later, because reading a lost chunk takes long to fail. @param {string} path @param {Entry} file */
+/** Loads in the background, because a read of a lost chunk is slow to fail. @param {string} path @param {Entry} file */
 function preview(path, file) {
   const place = make("div", { text: "Loading the preview…" });
   request(path, `OPEN&data=true&length=${PREVIEW_BYTES}`)
@@ -188,7 +189,7 @@ function encodePath(path) {
   return `/${path.split("/").filter(Boolean).map(encodeURIComponent).join("/")}`;
 }
 
-/** A typed address may contain a stray `%`. @param {string} text */
+/** A URL typed by the user may contain a stray `%`. @param {string} text */
 function decode(text) {
   try {
     return decodeURIComponent(text);

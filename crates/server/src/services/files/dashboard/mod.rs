@@ -1,4 +1,4 @@
-//! The data of the dashboard's Files page: WebHDFS' reads, below `/dashboard`.
+//! Serves the WebHDFS read operations under `/dashboard`, for the dashboard's Files page.
 
 use axum::Router;
 use axum::extract::{Extension, State};
@@ -37,7 +37,7 @@ async fn read(
     let refusal = dashboard.show_data((GROUP, "file"), Look::own(Visit(visitor))).await?;
     let Ok(files) = admitted.try_recv() else { return Ok(refusal) };
     let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Silent)?;
-    // A stored page must never run with the dashboard's origin.
+    // A stored HTML file must never run with the dashboard's origin.
     let inert = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),

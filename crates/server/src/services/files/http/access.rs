@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 use crate::services::files::config::Config;
 use crate::tls::ClientCertificate;
 
-/// The owner of what the node's own services create.
+/// The owner of files that the node's own services create.
 const SYSTEM_USER: &str = "quorate";
 
 pub(crate) struct Access {
@@ -25,16 +25,16 @@ pub(crate) struct Access {
     groups_by_user: BTreeMap<String, Vec<String>>,
     /// The names by which a browser may address this machine.
     host_names: Vec<String>,
-    /// The user of each token that a child process holds.
+    /// Maps each token that was granted to a child process to its user.
     pub(super) grants: RefCell<HashMap<String, String>>,
 }
 
-/// What a connection says about its client.
+/// Information about the client at the other end of a connection.
 #[derive(Default)]
 pub(super) struct Peer {
     pub(super) is_loopback: bool,
     pub(super) needs_grant: bool,
-    /// The common name in its certificate.
+    /// The common name in the client's certificate.
     pub(super) certified: Option<String>,
 }
 
@@ -60,14 +60,15 @@ impl Access {
         })
     }
 
-    /// The user on whose behalf a request is made, or why it is refused.
+    /// Returns the user on whose behalf a request is made, or the reason for refusing the request.
     pub(super) fn identify(
         &self,
         peer: &Peer,
         head: &Parts,
         request: &Request,
     ) -> Result<Caller, &'static str> {
-        // Where an address is the only protection, DNS rebinding would defeat it.
+        // If access is restricted only by the client's address, also guard against DNS rebinding,
+        // which would bypass that restriction.
         let guard = if self.authenticates || self.allows_anonymous { other_site } else { stranger };
         guard(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
         let token = request.token().map(str::to_owned).or_else(|| shown_token(&head.headers));
@@ -112,7 +113,8 @@ impl Access {
         Ok(Some(self.caller(&owner.name)))
     }
 
-    /// The user that another service of this node names. An empty name is the superuser.
+    /// Returns the caller for a user name supplied by another service on this node. An empty name
+    /// means the superuser.
     pub(super) fn trusted(&self, user: &str) -> Caller {
         if user.is_empty() { Caller::superuser(SYSTEM_USER) } else { self.caller(user) }
     }

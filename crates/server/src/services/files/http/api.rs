@@ -1,4 +1,4 @@
-//! What all requests share, and their calls to the master.
+//! The state shared by all request handlers, and their calls to the master.
 
 use std::rc::Rc;
 
@@ -11,10 +11,10 @@ use super::access::Access;
 use crate::services::files::config::Config;
 use crate::services::files::hub::Hub;
 
-/// The memory for parts of bodies that are still arriving.
+/// The memory budget for request bodies that are still being received.
 const RECEIVING_BYTES_MAX: usize = 512 << 20;
 
-/// The error is the reply to send.
+/// A handler's result. The error value is the HTTP response to send.
 pub(super) type Handled<T> = Result<T, Response>;
 
 pub(crate) struct Api {
@@ -22,7 +22,7 @@ pub(crate) struct Api {
     pub(super) access: Access,
     pub(super) settings: Settings,
     pub(super) connections_max: usize,
-    /// One permit for each byte.
+    /// The memory budget for request bodies, with one permit per byte.
     pub(super) receiving: Semaphore,
 }
 
@@ -43,7 +43,8 @@ impl Api {
         }
     }
 
-    /// Answers the query, if there is one, and replaces it with that for the next page.
+    /// Runs the query in `next`, if there is one, and replaces it with the query for the following
+    /// page.
     pub(super) async fn next_page(&self, next: &mut Option<Query>) -> Handled<Option<Answer>> {
         let Some(query) = next.take() else { return Ok(None) };
         let answer = self.query(query.clone()).await??;
@@ -73,7 +74,7 @@ impl Api {
     }
 }
 
-/// Words a reply that is not the expected result.
+/// Converts an unexpected reply from the master into an error response.
 pub(super) fn failure(reply: Reply) -> Response {
     let Reply::Failed(_, error) = reply else {
         unreachable!("a reply of the wrong kind: {reply:?}")
@@ -81,7 +82,8 @@ pub(super) fn failure(reply: Reply) -> Response {
     explain(error)
 }
 
-/// Clients retry after a 503, perhaps at another node, and give up after a 403.
+/// Converts an error into a response. After a 503, clients retry, possibly on another node. After a
+/// 403, they give up.
 pub(super) fn explain(error: Error) -> Response {
     match error {
         Error::Unknown | Error::NoLeader | Error::Busy | Error::Interrupted => {

@@ -27,19 +27,19 @@ use crate::clock::unix_ms;
 use crate::tls::renewal::Renewed;
 use crate::tls::{common_name, handshakes};
 
-/// How long a client may leave its connection unused, or a reply unread.
+/// How long a client may stay idle or leave a reply unread.
 const IDLE_MAX: Duration = Duration::from_secs(600);
-/// How long an unwanted body is read before its connection is closed.
+/// How long to keep draining an unwanted request body before closing the connection.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(30);
-/// The limit on the head of a request, and on each read of a body.
+/// The size limit for a request's headers, and for each read of its body.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
 const TOO_MANY: &[u8] = b"HTTP/1.1 503 Too Many Connections\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 
-/// How a listener treats its clients.
+/// The settings of a listener.
 #[derive(Clone)]
 pub(crate) struct Port {
     pub(crate) tls: Option<Renewed<ServerConfig>>,
-    /// Whether it serves only the node's child processes.
+    /// Whether the listener serves only the node's child processes.
     pub(crate) needs_grant: bool,
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, port: Port) {
     }
 }
 
-/// Counts as open until it is dropped.
+/// A client connection. It is counted as open until this value is dropped.
 struct Connection {
     api: Rc<Api>,
     port: Port,
@@ -157,7 +157,7 @@ impl Drop for Connection {
         let hub = &self.api.hub;
         hub.shared.activity().connections -= 1;
         if *hub.shared.closing.borrow() {
-            // The control thread waits for the last connection.
+            // Wake the control thread, which waits for the last connection to close.
             hub.flush();
         }
     }

@@ -1,4 +1,4 @@
-//! Replies, whole or streamed.
+//! Response bodies, either buffered or streamed.
 
 use std::io;
 use std::pin::Pin;
@@ -15,10 +15,11 @@ use super::api::Handled;
 
 pub(super) type Reply = hyper::Response<Content>;
 
-/// The body of a reply. The first part is fetched before the head is sent, so that most errors get a status.
+/// The body of a reply. The first part is fetched before the headers are sent, so that most errors
+/// can be reported with an HTTP status.
 pub(super) struct Content {
     pub(super) first: Bytes,
-    /// An error here cuts the connection.
+    /// The rest of the body. An error in this stream closes the connection.
     pub(super) rest: Option<LocalBoxStream<'static, Handled<Bytes>>>,
 }
 

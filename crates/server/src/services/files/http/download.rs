@@ -1,4 +1,4 @@
-//! Replies of any length: the bytes of a file, and the entries of a directory.
+//! Streams responses of unbounded length: file contents and directory listings.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use super::api::{Api, Handled, explain};
 use super::content::{Content, Reply, whole};
 use crate::services::files::hub::Transferring;
 
-/// Reads a range of a file, one page of extents after another.
+/// Reads a range of a file, one page of extents at a time.
 struct Reader {
     api: Rc<Api>,
     query: Query,
@@ -24,7 +24,7 @@ struct Reader {
 }
 
 struct Page {
-    /// The extents, until their transfer begins.
+    /// The extents to read. The list is emptied when the transfer begins.
     extents: Vec<Extent>,
     transfer: Transferring,
     bytes_left: u64,
@@ -71,7 +71,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// Starts a page at the first unread byte, and returns that byte's chunk.
+    /// Looks up a page of extents starting at the first unread byte, and returns the chunk that
+    /// holds that byte.
     async fn look_up(&mut self) -> Handled<ChunkId> {
         let (offset, length) = (self.unread.start, self.unread.end - self.unread.start);
         self.query.ask = Ask::Read { offset, length, file_id: Some(self.file_id) };
@@ -107,7 +108,7 @@ pub(super) async fn checksum(api: &Rc<Api>, query: Query) -> Handled<Response> {
     Ok(checksum.finish())
 }
 
-/// Lists a directory, one page after another.
+/// Lists a directory, one page at a time.
 struct Lister {
     api: Rc<Api>,
     listing: Listing,

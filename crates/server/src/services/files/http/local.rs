@@ -65,7 +65,7 @@ async fn call(api: &Rc<Api>, user: &str, request: hyper::Request<Bytes>) -> io::
     Ok(FileReply { status: head.status.as_u16(), body: body.into() })
 }
 
-/// The first grant opens the private port.
+/// Creates a grant. The private port is opened when the first grant is created.
 async fn grant(api: Rc<Api>, user: String, port: &mut Option<SocketAddr>) -> io::Result<Grant> {
     let address = match *port {
         Some(address) => address,

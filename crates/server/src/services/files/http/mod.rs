@@ -1,9 +1,10 @@
-//! WebHDFS over HTTP/1.1. `quorate_webhdfs` parses requests and words replies; this module carries them out.
+//! WebHDFS over HTTP/1.1. `quorate_webhdfs` parses requests and formats replies; this module
+//! executes the requests.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `connections`, `local` | requests from the network, and from the node's other services |
-//! | `access` | who the user is |
+//! | `access` | authentication |
 //! | `routing` | carries out an operation |
 //! | `api` | calls to the master |
 //! | `upload`, `download`, `content` | streams of bytes |

@@ -1,4 +1,4 @@
-//! Operations on what the master knows about chunkservers and replicas.
+//! Operations that report the master's view of chunkservers and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::api::{Api, Handled, failure};
 
 const PROBLEMS_MAX: usize = 1_000;
-/// The chunks in one request, so that the control thread is never held up for long.
+/// The maximum number of chunks per request, so that the control thread is never blocked for long.
 const LOCATED_MAX: usize = 4_096;
 
 pub(super) async fn health(api: &Api) -> Handled<Response> {

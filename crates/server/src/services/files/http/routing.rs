@@ -1,4 +1,4 @@
-//! Carries out an operation.
+//! Dispatches and executes WebHDFS operations.
 
 use std::rc::Rc;
 
@@ -9,7 +9,8 @@ use super::content::{Reply, whole};
 use super::upload::Source;
 use super::{download, reports, upload};
 
-/// The futures of rare and long operations are boxed, to keep that of a metadata request small.
+/// Rare and long-running operations are boxed, so that the future for a metadata request stays
+/// small.
 pub(super) async fn carry_out(
     api: &Rc<Api>,
     operation: Operation,

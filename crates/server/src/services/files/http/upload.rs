@@ -18,11 +18,12 @@ use super::api::{Api, Handled, explain};
 use crate::clock::unix_ms;
 use crate::services::files::hub::Transferring;
 
-/// How long a client may pause inside a body.
+/// How long a client may pause while sending a request body.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// How long an upload waits for memory.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Up to this size, writing a file in vain is cheaper than asking the master first.
+/// Files up to this size are written without asking the master first, because a wasted write is
+/// cheaper than the check.
 const UNASKED_BYTES_MAX: u64 = 64 << 10;
 
 /// The unread part of a request's body.
@@ -60,7 +61,8 @@ impl Source {
         Ok(true)
     }
 
-    /// The next `most` bytes, or fewer at the end, with their share of the memory.
+    /// Reads the next `most` bytes, or fewer at the end of the body. Returns them with their share
+    /// of the memory budget.
     async fn take<'a>(&mut self, api: &'a Api, most: u32) -> Handled<(Bytes, SemaphorePermit<'a>)> {
         let wanted = self.length().unwrap_or(u64::MAX).min(most.into()) as usize;
         let Ok(Ok(permit)) =
@@ -81,7 +83,8 @@ impl Source {
         Ok((buffer.freeze().slice(..filled), permit))
     }
 
-    /// Reads to the end. Many clients send the whole body before they look at the reply.
+    /// Reads and discards the rest of the body. Many clients send the whole body before they look
+    /// at the reply.
     pub(super) async fn discard(mut self) {
         while matches!(self.has_more().await, Ok(true)) {
             self.ready = Bytes::new();
@@ -97,7 +100,7 @@ pub(super) async fn stream(api: &Api, edit: Edit, body: &mut Source) -> Handled<
         ControlFlow::Continue(replication) => replication,
         ControlFlow::Break(outcome) => return Ok(outcome),
     };
-    // An append that is passed whole continues the file's open chunk.
+    // If an append is submitted in one piece, it is added to the file's open chunk.
     let is_whole = matches!(edit.change, Change::Append { .. })
         && body.length().is_some_and(|length| length <= RECORD_BYTES_MAX.into());
     let step_bytes = if is_whole { RECORD_BYTES_MAX } else { PIECE_BYTES_MAX };
@@ -132,7 +135,8 @@ pub(super) async fn record(api: &Api, edit: Edit, body: &mut Source) -> Handled<
     commit(api.hub.begin_transfer(), replication, bytes, edit).await
 }
 
-/// The number of replicas to write, or the outcome if it is known without the body.
+/// Returns the number of replicas to write, or the final outcome if that can be decided without
+/// reading the body.
 async fn admit(api: &Api, edit: &Edit, body: &Source) -> Handled<ControlFlow<Outcome, u16>> {
     let is_small = body.length().is_some_and(|length| length <= UNASKED_BYTES_MAX);
     let replication = match &edit.change {

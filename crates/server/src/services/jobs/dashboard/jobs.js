@@ -27,7 +27,7 @@ const COLUMNS = [
   ["Submitted", (job) => clock(job.submitted_ms), "right"], ["Time", (job) => span(job.elapsed_ms), "right"], ["Output", ({ output }) => output],
 ];
 
-/** The chosen job (0 follows the newest), and what is on the page. */
+/** The selected job (0 means the newest), and the content currently shown. */
 const shown = { id: 0, list: "", job: "", nextLoad: 0 };
 
 /** @param {Cluster} cluster */
@@ -117,7 +117,7 @@ function category({ id, state, is_backup }) {
   return kind in COLOURS ? kind : "commit, cleanup";
 }
 
-/** Puts each attempt into the first row of its node that is free. @param {Attempt[]} attempts */
+/** Puts each attempt into its node's first free row. @param {Attempt[]} attempts */
 function rowsOf(attempts) {
   /** @type {Attempt[][]} */
   const rows = [];

@@ -1,4 +1,4 @@
-//! Carries out the service's actions, and reports what becomes of them.
+//! Executes the service's actions and reports their results.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::process::Process;
 use super::setup::Setup;
 use super::transfer::{FetchError, fetch_segments};
 
-/// What a reduce has fetched, and its last fetch from each node.
+/// The segments that a reduce task has fetched, and its most recent fetch from each node.
 #[derive(Default)]
 struct Input {
     segments: Vec<Segment>,
@@ -68,7 +68,7 @@ impl Attempts {
     }
 
     fn report(&self, id: AttemptId, event: Event) {
-        // This fails only while the node stops.
+        // Sending fails only while the node is shutting down.
         _ = self.events.send(Request::Event(id, event));
     }
 

@@ -47,8 +47,8 @@ impl Folders {
         self.attempt(id).with_added_extension(extension)
     }
 
-    /// Moves a map's output to where the task cannot change it. A link is refused, because the node would follow it
-    /// with its own rights.
+    /// Moves a map task's output to a place where the task cannot modify it. Links are refused,
+    /// because the node would follow them with its own privileges.
     pub(super) fn keep_output(
         &self,
         id: AttemptId,
@@ -96,7 +96,7 @@ impl Folders {
         }
     }
 
-    /// Deletes a job's files but its logs, and the logs of much older jobs.
+    /// Deletes all of a job's files except its logs. Also deletes the logs of much older jobs.
     pub(super) fn release(&self, job: JobId) {
         discard(self.job(job));
         let is_old = |other: JobId| {
@@ -108,12 +108,13 @@ impl Folders {
     }
 }
 
-/// The entries of a folder that can be read.
+/// Lists a folder's entries, skipping any that cannot be read.
 pub(super) fn entries(folder: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
     fs::read_dir(folder).into_iter().flatten().flatten()
 }
 
-/// Visits everything below a folder, each folder before its contents. Follows no links.
+/// Visits everything below a folder, each folder before its contents. Does not follow symbolic
+/// links.
 pub(super) fn walk(root: &Path, mut visit: impl FnMut(&Path, &fs::Metadata)) {
     let mut paths = vec![root.to_path_buf()];
     while let Some(path) = paths.pop() {

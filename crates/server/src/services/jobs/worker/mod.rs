@@ -1,13 +1,14 @@
-//! The worker's thread. It starts with its first order, and has the low priority that its task processes inherit.
+//! The worker's thread, which starts when the first order arrives. It runs at a low priority, and
+//! its task processes inherit that priority.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `setup` | what the thread knows about its node |
+//! | `setup` | the node settings that the thread needs |
 //! | `attempts` | carries out the service's actions |
 //! | `process` | runs one task process |
 //! | `usage` | measures memory and disk space |
 //! | `folders` | where map output and logs are kept |
-//! | `transfer` | sends those between nodes |
+//! | `transfer` | sends map output and logs between nodes |
 
 mod attempts;
 mod folders;
@@ -35,10 +36,11 @@ use attempts::Attempts;
 pub(super) use setup::LANE;
 use setup::Setup;
 
-/// Work for the thread. Its amount is bounded by the cluster's slots.
+/// A work item for the thread. The number of pending items is bounded by the number of slots in the
+/// cluster.
 pub(super) enum Order {
     Act(Action),
-    /// Answer another node.
+    /// Serve a request from another node.
     Serve(Box<Detached>),
     Log(LogRequest),
 }
@@ -50,7 +52,7 @@ pub(super) struct LogRequest {
     pub(super) answer: oneshot::Sender<io::Result<Vec<u8>>>,
 }
 
-/// The control thread's way to the worker.
+/// The control thread's handle to the worker.
 pub(super) struct WorkerThread {
     setup: Arc<Setup>,
     door: Door<Request>,
@@ -70,7 +72,8 @@ impl WorkerThread {
         self.setup.roster.send_replace(roster.clone());
     }
 
-    /// If the thread could not start, attempts fail, and run on other nodes.
+    /// Sends an order to the thread. If the thread could not be started, attempts fail here and are
+    /// retried on other nodes.
     pub(super) fn order(&self, order: Order) {
         let Err(unsent) = self.orders.get_or_init(|| self.start()).send(order) else { return };
         let id = match unsent.0 {
@@ -117,7 +120,8 @@ async fn work(
     mut orders: mpsc::UnboundedReceiver<Order>,
     events: mpsc::UnboundedSender<Request>,
 ) {
-    // On Linux this concerns only the calling thread. It fails if the node's priority is lower still.
+    // On Linux this affects only the calling thread. It fails if the node already runs at an even
+    // lower priority.
     _ = rustix::process::setpriority_process(None, setup.config.task_nice.into());
     for folder in setup.sandbox.exposed() {
         tracing::warn!(

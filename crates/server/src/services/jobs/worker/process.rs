@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::setup::Setup;
 use super::usage::{check_disk, check_memory};
 
-/// How often limits are checked, and progress and the log are passed on.
+/// The interval for checking limits and for forwarding progress and log output.
 const TICK: Duration = Duration::from_millis(200);
 /// How long a process may take to read its order.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -66,7 +66,7 @@ impl<'a> Process<'a> {
             ending = process.watch(stdout, &mut stderr, progress) => ending,
             () = stop.notified() => Some(Ending::Stopped),
         };
-        // The process has not been waited for, so no other group can have its number.
+        // The process has not been reaped yet, so its process group id cannot have been reused.
         _ = Pid::from_raw(pid as i32).map(|group| kill_process_group(group, Signal::KILL));
         let status = child.wait().await?;
         _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
@@ -97,7 +97,7 @@ impl<'a> Process<'a> {
                     self.save_log();
                     let began = Instant::now();
                     let checked = self.check_limits();
-                    // A task with very many files is checked less often.
+                    // A task with a very large number of files is checked less often.
                     tick = began + (20 * began.elapsed()).clamp(TICK, 10 * TICK);
                     checked.map(|()| None)
                 }
@@ -148,7 +148,7 @@ impl<'a> Process<'a> {
             ));
         }
         check_memory(self.setup, self.pid)?;
-        // A full disk is no reason to skip a record.
+        // If the disk is full, do not blame the current input record, or it might be skipped.
         check_disk(self.setup, &self.setup.folders.attempt(work.id), 0)
             .inspect_err(|_| self.record = None)
     }
@@ -196,13 +196,15 @@ async fn start(setup: &Setup, order: &TaskOrder) -> io::Result<Child> {
     std::fs::create_dir_all(&order.shared)?;
     let mut child = command(order).spawn()?;
     if let Some(stdin) = &mut child.stdin {
-        // If the process has died, its exit status and stderr say more than a broken pipe.
+        // If the process has died, its exit status and stderr are more informative than a broken
+        // pipe error.
         _ = timeout(START_TIMEOUT, stdin.write_all(line.as_bytes())).await?;
     }
     Ok(child)
 }
 
-/// Runs the node's own build, even if an upgrade has replaced the file. The node's environment may hold secrets.
+/// Builds a command that runs the same binary as the node, even if an upgrade has replaced the
+/// file. The task does not inherit the node's environment, which may hold secrets.
 fn command(order: &TaskOrder) -> Command {
     let is_public = |name: &str| ["PATH", "LANG", "TZ"].contains(&name) || name.starts_with("LC_");
     let mut command = Command::new("/proc/self/exe");

@@ -1,4 +1,4 @@
-//! What the worker's thread knows about its node.
+//! The node settings that the worker's thread needs.
 
 use std::io;
 
@@ -22,9 +22,10 @@ pub(super) struct Setup {
     pub(super) node: u64,
     pub(super) config: Config,
     pub(super) folders: Folders,
-    /// The rules that all attempts have in common.
+    /// The sandbox rules that apply to all attempts.
     pub(super) sandbox: Sandbox,
-    /// Attempts fail below this much free space, before the log refuses writes.
+    /// Attempts fail when free disk space drops below this value, which happens before the log
+    /// starts refusing writes.
     pub(super) free_bytes_min: u64,
     pub(super) file_system: Option<FileSystem>,
     pub(super) roster: watch::Sender<Roster>,

@@ -1,5 +1,6 @@
-//! Sends map output and logs between nodes, one request per connection. The connections are authenticated and encrypted
-//! like all others between members. Map output carries its own checksums, which the reduce verifies.
+//! Sends map output and logs between nodes, one request per connection. The connections are
+//! authenticated and encrypted like all others between members. Map output carries its own
+//! checksums, which the reduce task verifies.
 //!
 //! ```text
 //! request   length 8 | JSON
@@ -23,7 +24,7 @@ use super::usage::check_disk;
 use crate::channel::{Channel, Detached};
 
 const PIECE_BYTES: usize = 256 << 10;
-/// The size of a request or a log.
+/// The maximum size of a request or a log.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// A transfer fails if it makes no progress for this long.
 const STALL: Duration = Duration::from_secs(5);
@@ -34,7 +35,7 @@ enum Wanted {
     Log(AttemptId),
 }
 
-/// Which side made a fetch fail.
+/// A failed fetch, classified by the side that caused the failure.
 pub(super) enum FetchError {
     Source(io::Error),
     Here(String),
@@ -126,7 +127,8 @@ pub(super) async fn fetch_log(setup: &Setup, node: u64, id: AttemptId) -> io::Re
     Ok(Connection::ask(setup, node, &Wanted::Log(id)).await?.read_message().await?.into())
 }
 
-/// Adds a reduce's segment of each map to `out`, until one fails. Output on this node stays where it is.
+/// Fetches a reduce task's segment of each map output and adds it to `out`, stopping at the first
+/// failure. Output that is already on this node is not copied.
 pub(super) async fn fetch_segments(
     setup: &Setup,
     reduce: AttemptId,

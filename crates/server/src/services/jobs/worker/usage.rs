@@ -1,5 +1,5 @@
-//! Measures what an attempt uses. Sampling needs no privileges, unlike control groups, and does not break runtimes that
-//! reserve much address space, unlike `RLIMIT_AS`.
+//! Measures an attempt's resource usage by sampling. Unlike cgroups, sampling needs no privileges.
+//! Unlike `RLIMIT_AS`, it does not break runtimes that reserve a lot of address space.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -8,18 +8,19 @@ use std::path::{Path, PathBuf};
 use super::folders::{entries, walk};
 use super::setup::Setup;
 
-/// Says how the processes break the memory limit, if they do.
+/// Returns an error message if the processes exceed the memory limit.
 pub(super) fn check_memory(setup: &Setup, process: u32) -> Result<(), String> {
     check("memory", memory_bytes(process), setup.config.task_memory_bytes)
 }
 
-/// Says how the files in a folder, and `more` bytes, break a limit on disk space, if they do.
+/// Returns an error message if the files in a folder, plus `more` bytes, exceed a disk space limit.
 pub(super) fn check_disk(setup: &Setup, folder: &Path, more: u64) -> Result<(), String> {
     let mut used = more;
     walk(folder, |_, file| used = used.saturating_add(file.blocks() * 512));
     check("disk", used, setup.config.task_disk_bytes)?;
     let free = rustix::fs::statvfs(folder).map_or(u64::MAX, |disk| disk.f_bavail * disk.f_frsize);
-    // Tasks without sizeable files go on. Among them are the cleanups.
+    // Tasks that use little disk space, including cleanup tasks, may continue on a nearly full
+    // disk.
     if used > 1 << 20 && free.saturating_sub(more) < setup.free_bytes_min {
         return Err(format!(
             "the disk of node {} is nearly full, with {} MiB free",
@@ -40,7 +41,7 @@ fn check(what: &str, used: u64, limit: u64) -> Result<(), String> {
     ))
 }
 
-/// The resident memory of a process and its descendants, without mapped files.
+/// The resident memory of a process and its descendants, excluding mapped files.
 fn memory_bytes(root: u32) -> u64 {
     let (mut processes, mut pages) = (vec![u64::from(root)], 0);
     while let Some(process) = processes.pop() {
@@ -54,7 +55,7 @@ fn memory_bytes(root: u32) -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// The numbers in a file; none if its process has ended.
+/// Reads the numbers in a `/proc` file. The result is empty if the process has exited.
 fn numbers(path: &Path) -> Vec<u64> {
     let text = fs::read_to_string(path).unwrap_or_default();
     text.split_whitespace().filter_map(|word| word.parse().ok()).collect()

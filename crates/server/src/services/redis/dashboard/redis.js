@@ -1,4 +1,4 @@
-// The Redis page: the order of the chain, and the figures of each replica.
+// The Redis page shows the order of the chain and each replica's statistics.
 
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 

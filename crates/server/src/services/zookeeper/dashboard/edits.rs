@@ -43,7 +43,8 @@ enum Edit {
 }
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
-/// The first connection id for edits. The range lies between those of clients and admin commands.
+/// The first connection id for edits. These ids lie between the ranges used for clients and for
+/// admin commands.
 const VISITS_FROM: u64 = 1 << 62;
 
 /// An in-process ZooKeeper client for the dashboard.
@@ -136,7 +137,7 @@ impl Visit<'_> {
         self.door.push(Arrival::Request(request));
     }
 
-    /// Sends a packet, given with its length prefix.
+    /// Sends a packet, which must include its length prefix.
     fn send(&self, packet: Bytes) {
         let (connection, packet) = (self.connection, packet.slice(LENGTH_BYTES..));
         self.ask(ClientRequest::Packet { connection, packet });

@@ -1,6 +1,6 @@
 //! The dashboard's Znodes page and its routes.
 //!
-//! | path | what it gives |
+//! | path | response |
 //! | --- | --- |
 //! | `/dashboard/znodes/PATH` | JSON: a znode and its children |
 //! | `/dashboard/watches/znodes/PATH` | JSON: the watches on it, by node |

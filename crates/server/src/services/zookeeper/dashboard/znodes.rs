@@ -12,7 +12,7 @@ use crate::dashboard::LISTED_MAX;
 
 /// Watches listed per znode and member.
 const WATCHES_MAX: usize = 100;
-/// Bytes of a znode's data that are shown.
+/// The maximum number of bytes of a znode's data to show.
 const DATA_BYTES_MAX: usize = 64 << 10;
 
 /// A znode and its children; `None` if it does not exist.
@@ -101,7 +101,8 @@ fn client(client: ClientView) -> Value {
     })
 }
 
-/// This node's watches on a znode. An unknown znode is hidden too: this node may lag, and its ACL may deny access.
+/// This node's watches on a znode. Watches on an unknown znode are hidden too, because this node
+/// may be lagging and the znode's ACL may deny access.
 pub(super) fn watches(path: &str, tree: &Tree, server: &Server) -> Value {
     if tree.readable(path, &[anyone()]).is_err() {
         return json!({ "hidden": true });

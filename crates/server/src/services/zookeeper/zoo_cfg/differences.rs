@@ -4,7 +4,8 @@ use std::path::Path;
 
 use super::settings::{Setting, Settings};
 
-/// Keys that are ignored silently, because they tune something that is absent or automatic. `*` is a wildcard.
+/// Keys that are ignored silently, because they tune a feature that Quorate lacks or manages
+/// automatically. `*` is a wildcard.
 const WITHOUT_EFFECT: &[&str] = &[
     "admin.httpVersion",
     "admin.idleTimeout",

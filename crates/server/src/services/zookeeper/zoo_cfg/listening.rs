@@ -1,5 +1,5 @@
-//! Listen addresses from `clientPort`, `secureClientPort`, `admin.*` and `server.N`. The node never listens on a wider
-//! address than ZooKeeper would.
+//! Derives the listen addresses from `clientPort`, `secureClientPort`, `admin.*` and `server.N`.
+//! The node never listens on a wider address than ZooKeeper would.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -203,7 +203,7 @@ mod tests {
         }
     }
 
-    /// The lines of other servers need not say where their clients connect.
+    /// The `server.N` lines of other servers may omit the client address.
     #[test]
     fn only_the_own_port_must_be_known() {
         let text =

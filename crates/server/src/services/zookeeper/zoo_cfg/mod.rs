@@ -10,8 +10,9 @@
 //! | `metrics` | the Prometheus port |
 //! | `differences` | all remaining keys, for warnings |
 //!
-//! As in ZooKeeper, ports listen on all interfaces by default. The exception is the admin port, which defaults to
-//! loopback. A setting that requires authentication, encryption or a narrower address either works or prevents startup.
+//! As in ZooKeeper, ports listen on all interfaces by default. The exception is the admin port,
+//! which defaults to loopback. If a setting requires authentication, encryption or a narrower
+//! address and cannot be enforced, startup fails.
 
 mod differences;
 mod listening;
@@ -139,7 +140,7 @@ impl Reader {
         config.connections_max = self.settings.take_limit("maxCnxns")?.unwrap_or(0);
         if let Some(bytes) = self.settings.take_decoded("jute.maxbuffer")? {
             config.packet_bytes_max = bytes;
-            // The same key sizes the clients' buffers.
+            // The same setting also determines the size of the clients' buffers.
             config.listing_bytes_max = bytes;
         }
         Ok(())

@@ -52,7 +52,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
     lines
 }
 
-/// Key and value: the first `=`, `:` or blank that is not escaped ends the key.
+/// Splits a line into key and value. The key ends at the first unescaped `=`, `:` or whitespace.
 fn split(line: &str) -> (&str, &str) {
     let mut is_escaped = false;
     let end = line.find(|c| {
@@ -66,7 +66,7 @@ fn split(line: &str) -> (&str, &str) {
 }
 
 fn unescape(text: &str) -> Result<String, String> {
-    // Java's escapes are UTF-16: a character beyond the first 65,536 takes two.
+    // Java's escapes are UTF-16 code units, so a character above U+FFFF takes two escapes.
     let mut units = Vec::with_capacity(text.len());
     let mut rest = text.chars();
     while let Some(c) = rest.next() {

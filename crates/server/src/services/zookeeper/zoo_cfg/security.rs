@@ -1,5 +1,5 @@
-//! The encryption and authentication settings of `zoo.cfg`. Each one either works or prevents startup, so the node
-//! never admits clients that ZooKeeper would reject.
+//! The encryption and authentication settings of `zoo.cfg`. If a setting cannot be enforced,
+//! startup fails, so the node never admits clients that ZooKeeper would reject.
 
 use std::path::PathBuf;
 

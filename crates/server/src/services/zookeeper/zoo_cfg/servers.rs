@@ -18,7 +18,7 @@ pub(super) fn node_id(server: u64) -> u64 {
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) id: u64,
-    /// An IPv6 address is in brackets.
+    /// The host. An IPv6 address is enclosed in brackets.
     pub(super) host: String,
     pub(super) port: u16,
     pub(super) is_observer: bool,
@@ -35,7 +35,7 @@ pub(super) struct Endpoint {
     pub(super) port: u16,
 }
 
-/// The lines `server.N`, in the order of the ids.
+/// Takes the `server.N` lines, sorted by id.
 pub(super) fn take_servers(
     settings: &mut Settings,
     warnings: &mut Vec<String>,
@@ -146,7 +146,7 @@ pub(super) fn is_observer(role: &str) -> Option<bool> {
 }
 
 impl Endpoint {
-    /// `[address:]port`, or nothing.
+    /// Parses `[address:]port`. Returns `None` for empty text.
     fn parse(text: &str) -> Result<Option<Self>, std::num::ParseIntError> {
         if text.is_empty() {
             return Ok(None);
@@ -165,7 +165,7 @@ fn split_host(text: &str) -> Option<(String, &str)> {
     let (host, rest) = match text.strip_prefix('[') {
         Some(inner) => {
             let (host, rest) = inner.split_once("]:")?;
-            // A name may be in brackets too.
+            // A host name may also be enclosed in brackets.
             let is_address = host.parse::<IpAddr>().is_ok_and(|address| address.is_ipv6());
             (if is_address { format!("[{host}]") } else { host.to_owned() }, rest)
         }
@@ -182,7 +182,7 @@ mod tests {
     use super::super::ZooCfg;
     use super::super::tests::read;
 
-    /// Roles (in any case) and weights determine the voters, and `server.0` is renumbered.
+    /// Roles (case-insensitive) and weights determine the voters, and `server.0` is renumbered.
     #[test]
     fn voters_are_those_that_decided_in_zookeeper() {
         let ensemble = |lines: &str| {

@@ -1,4 +1,5 @@
-//! The settings of a `zoo.cfg`. Reading a setting removes it, so the remaining ones are the unsupported ones.
+//! The settings of a `zoo.cfg`. Reading a setting removes it, so only unsupported settings remain
+//! at the end.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -22,12 +23,12 @@ impl Setting {
         ConfigError::ZooCfg { path: self.path.clone(), line: self.line, cause: cause.into() }
     }
 
-    /// An error that quotes the setting before the cause.
+    /// Builds an error that quotes the setting and then gives the cause.
     pub(super) fn refused(&self, cause: &str) -> ConfigError {
         self.wrong(format!("{}: {cause}", self.shown()))
     }
 
-    /// `key=value` for messages. Passwords are omitted.
+    /// Formats the setting as `key=value` for messages. Passwords are omitted.
     pub(super) fn shown(&self) -> String {
         let Self { key, text, .. } = self;
         if key.to_ascii_lowercase().contains("password") {

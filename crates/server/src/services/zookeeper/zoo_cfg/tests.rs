@@ -182,7 +182,7 @@ fn mistakes_are_named() {
 const THREE: &str =
     "server.1=localhost:2888:3888\nserver.2=localhost:2889:3889\nserver.3=localhost:2890:3890\n";
 
-/// ZK-18: all properties syntaxes give the same configuration.
+/// ZK-18: every variant of the properties syntax gives the same configuration.
 #[test]
 fn a_file_means_the_same_in_every_form() {
     let plain = format!("tickTime=2000\ndataDir=HERE\nclientPort=2181\n{THREE}");
