@@ -124,7 +124,7 @@ impl<S: Service> Replica<S> {
             }
             SnapshotInput::Loaded { meta, reader } => {
                 if matches!(self.files.loading, Loading::Asked) {
-                    let machine = S::Machine::default();
+                    let machine = self.machine.blank();
                     self.files.loading = Loading::Reading { last: meta.last, machine, reader };
                 }
             }

@@ -50,6 +50,12 @@ pub trait StateMachine: Default {
         bytes: usize,
     ) -> Result<Progress, BadSnapshot>;
 
+    /// An initial state to restore a snapshot into. It keeps this machine's local resources, such as scratch storage.
+    #[must_use]
+    fn blank(&self) -> Self {
+        Self::default()
+    }
+
     /// Restores a whole snapshot in one call.
     fn restore(reader: &mut dyn Read) -> Result<Self, BadSnapshot> {
         let mut state = Self::default();

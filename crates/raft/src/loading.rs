@@ -77,7 +77,7 @@ impl<S: Service> Replica<S> {
     pub(crate) fn begin_reading(&mut self, now: Time, meta: SnapshotMeta, reader: Box<dyn Read>) {
         // Ignore a superseded snapshot. Its replacement has been requested separately.
         if matches!(self.loading, Loading::Asked) && meta.last.index >= self.raft.base().index {
-            let machine = S::Machine::default();
+            let machine = self.machine.blank();
             self.loading = Loading::Reading(Reading { meta, reader, machine }.into());
             self.read_slice(now);
         }

@@ -6,6 +6,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -285,7 +286,7 @@ impl Worker {
 }
 
 /// Truncates a file in small steps.
-fn shrink(file: &File, to: u64) -> io::Result<()> {
+pub(crate) fn shrink(file: &File, to: u64) -> io::Result<()> {
     let mut bytes = file.metadata()?.len();
     while bytes > to {
         bytes = bytes.saturating_sub(GIVEN_BACK_BYTES).max(to);
@@ -315,6 +316,17 @@ fn write_zeros(mut file: &File, bytes: u64) -> io::Result<()> {
     let there = file.seek(SeekFrom::End(0))?;
     io::copy(&mut io::repeat(0).take(bytes.saturating_sub(there)), &mut file)?;
     Ok(())
+}
+
+/// Creates an unlinked temporary file in the log directory. If the process dies before unlinking it, the next start
+/// removes it because of its suffix.
+pub(crate) fn create_unlinked(log: &Path) -> io::Result<File> {
+    static NUMBER: AtomicU64 = AtomicU64::new(0);
+    let name = format!("scratch-{}.unfinished", NUMBER.fetch_add(1, Ordering::Relaxed));
+    let path = log.join(name);
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+    std::fs::remove_file(path)?;
+    Ok(file)
 }
 
 fn ignore_missing(error: io::Error) -> io::Result<()> {

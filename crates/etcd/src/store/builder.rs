@@ -2,7 +2,7 @@
 
 use super::auth::Auth;
 use super::lease::LEASE_TTL_MIN;
-use super::versions::Version;
+use super::version::Version;
 use super::{Alarm, Store};
 use crate::{LeaseId, Revision};
 

@@ -345,7 +345,7 @@ mod tests {
     use quorate_contracts::Random;
 
     use super::*;
-    use crate::store::versions::{Position, Version};
+    use crate::store::version::{Position, Version};
     use crate::{LeaseId, Revision};
 
     /// An index and a reference `BTreeMap`.

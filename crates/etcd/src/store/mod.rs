@@ -2,7 +2,8 @@
 //!
 //! | file | what it keeps |
 //! | --- | --- |
-//! | `versions` | compact storage of key versions, with incremental snapshots |
+//! | `version`, `versions` | compact storage of key versions, with incremental snapshots |
+//! | `archive` | old versions that have left memory |
 //! | `index` | each key's latest version, and range counts |
 //! | `mvcc` | history and compaction |
 //! | `range` | reads |
@@ -17,6 +18,7 @@
 //! come from the leader that took over most recently ([`Body::Reign`]). An earlier leader's
 //! expiration could arrive after its successor has confirmed a renewal.
 
+mod archive;
 mod auth;
 mod builder;
 mod clients;
@@ -29,14 +31,17 @@ mod short;
 mod sliced;
 mod snapshot;
 mod txn;
+mod version;
 mod versions;
 
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{BadSnapshot, LogIndex, Progress, StateMachine, Term};
 
+pub use archive::{Archive, EagerArchive, Page};
 pub use auth::{Access, Auth, ROOT};
 pub(crate) use builder::StoreBuilder;
 pub use clients::WINDOW;
@@ -47,7 +52,8 @@ pub use range::{is_in_order, rest_of};
 pub(crate) use snapshot::VersionReader;
 use txn::read_only;
 pub(crate) use txn::{is_read_only, is_serializable};
-pub(crate) use versions::{Position, Version, VersionId, decode as decode_version};
+pub(crate) use version::{Position, Version, decode as decode_version};
+pub(crate) use versions::VersionId;
 
 use crate::command::{AuthChange, Body, Caller, Command, Event, Outcome, Reply, Tag};
 use crate::messages::etcdserverpb as pb;
@@ -80,6 +86,13 @@ pub struct Store {
 }
 
 impl Store {
+    /// An empty store that moves superseded versions to `archive`.
+    pub fn with_archive(archive: Arc<dyn Archive>) -> Self {
+        let mut store = Self::default();
+        store.mvcc.versions.pages.archive = Some(archive);
+        store
+    }
+
     /// The newest revision.
     pub fn revision(&self) -> Revision {
         self.mvcc.current
@@ -212,6 +225,10 @@ impl StateMachine for Store {
             [versions.digest(), self.leases.digest(), self.auth.digest(), self.clients.digest()];
         let numbers = numbers.into_iter().fold(0, |hash, number| mix(hash ^ number as u64));
         parts.into_iter().chain(alarms).fold(numbers, u64::wrapping_add)
+    }
+
+    fn blank(&self) -> Self {
+        self.mvcc.versions.pages.archive.clone().map_or_else(Self::default, Self::with_archive)
     }
 
     fn begin_snapshot(&mut self) {

@@ -12,7 +12,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::index::{Index, Order, Walk};
-use super::versions::{Position, Version, VersionId, Versions};
+use super::version::{Encoded, Position, Version};
+use super::versions::{VersionId, Versions};
 use crate::messages::mvccpb::{Event, KeyValue, event::EventType};
 use crate::{KeyRange, LeaseId, Refusal, Revision};
 
@@ -78,8 +79,19 @@ impl Mvcc {
         self.current
     }
 
-    pub(crate) fn get(&self, id: VersionId) -> Version<'_> {
-        self.versions.get(id)
+    /// Decodes a key's latest version.
+    pub(crate) fn get(&self, newest: VersionId) -> Version<'_> {
+        self.versions.get(newest)
+    }
+
+    /// Fetches any version, from the archive if necessary.
+    pub(crate) fn read(&self, id: VersionId) -> Encoded<'_> {
+        self.versions.read(id)
+    }
+
+    /// Identifies a version without reading the archive.
+    pub(crate) fn key_and_position(&self, id: VersionId) -> (&[u8], Position) {
+        (self.versions.key(id), self.versions.position(id))
     }
 
     /// Checks that a revision is readable. `None` means the latest.
@@ -145,7 +157,7 @@ impl Mvcc {
 
     /// The previous version of the same key, which may be a tombstone.
     fn before(&self, id: VersionId) -> Option<VersionId> {
-        let Version { key, at, .. } = self.versions.get(id);
+        let (key, at) = self.key_and_position(id);
         let newest = self.index.get(&self.versions, key)?;
         self.versions.as_of(newest, Revision(at.revision.0 - 1))
     }
@@ -163,7 +175,8 @@ impl Mvcc {
 
     /// Converts a version to its API message, reusing the caller's copy of the key.
     pub(crate) fn key_value_of(&self, key: Bytes, id: VersionId) -> KeyValue {
-        let version = self.versions.get(id);
+        let encoded = self.read(id);
+        let version = encoded.decode();
         KeyValue {
             key,
             create_revision: version.created.0,
@@ -217,13 +230,12 @@ impl Mvcc {
     }
 
     fn leave_history(&mut self, id: VersionId) {
-        let Version { key, at, version, .. } = self.versions.get(id);
+        let at = self.versions.position(id);
         self.floor = at;
-        // A key's first version can only follow a tombstone, which has already been freed.
-        if version == 1 {
+        if id.is_live() && self.versions.is_alone(id) {
             return;
         }
-        let key = key.to_vec();
+        let key = self.versions.key(id).to_vec();
         let Some(newest) = self.index.get(&self.versions, &key) else { return };
         self.versions.drop_before(newest, at);
         if id.is_live() {
@@ -280,19 +292,7 @@ impl Mvcc {
     pub(super) fn rebuild(&mut self) {
         let mut all: Vec<VersionId> = std::mem::take(&mut self.history).into();
         self.sort_by_key(&mut all);
-        let mut newest: Vec<VersionId> = Vec::with_capacity(all.len());
-        for id in &all {
-            match newest
-                .last_mut()
-                .filter(|last| self.versions.key(**last) == self.versions.key(*id))
-            {
-                Some(last) => {
-                    self.versions.supersede(*last, *id);
-                    *last = *id;
-                }
-                None => newest.push(*id),
-            }
-        }
+        let newest = self.versions.rebuild_chains(&all);
         self.index = Index::build(&self.versions, &newest);
         all.retain(|id| self.versions.position(*id) > self.floor);
         all.sort_by_cached_key(|id| self.versions.position(*id));

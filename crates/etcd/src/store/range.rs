@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 use super::index::Order;
 use super::mvcc::Mvcc;
-use super::versions::{Version, VersionId};
+use super::version::{Encoded, Version};
+use super::versions::VersionId;
 use crate::messages::etcdserverpb::RangeRequest;
 use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::messages::etcdserverpb::{RangeResponse, ResponseHeader};
@@ -53,7 +54,7 @@ fn one(mvcc: &Mvcc, request: &RangeRequest, key: KeyRange<'_>) -> RangeResponse 
         found = Some(id);
         ControlFlow::Break(())
     });
-    let wanted = |id: &VersionId| !request.count_only && passes(request, &mvcc.get(*id));
+    let wanted = |id: &VersionId| !request.count_only && passes(mvcc, request, *id);
     let key_value = |id| {
         let kv = mvcc.key_value_of(request.key.clone(), id);
         without_value_if(request.keys_only, kv)
@@ -103,7 +104,8 @@ pub(crate) fn piece(
         if kvs.len() as i64 >= limit {
             return ControlFlow::Break(());
         }
-        let version = mvcc.get(id);
+        let encoded = mvcc.read(id);
+        let version = encoded.decode();
         if bytes >= bytes_max {
             next = Some(Bytes::copy_from_slice(version.key));
             return ControlFlow::Break(());
@@ -133,7 +135,8 @@ pub(crate) fn measure(mvcc: &Mvcc, request: &RangeRequest, keys_max: u64) -> Mea
     let limit = u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
     let mut measured = Measured { bytes: 0, keys: 0, next: None };
     mvcc.walk(range, readable_revision(request), order(request), |id| {
-        let version = mvcc.get(id);
+        let encoded = mvcc.read(id);
+        let version = encoded.decode();
         if measured.keys >= limit {
             return ControlFlow::Break(());
         }
@@ -199,7 +202,7 @@ fn has_filters(request: &RangeRequest) -> bool {
 fn collect(mvcc: &Mvcc, request: &RangeRequest, keys: KeyRange<'_>, max: usize) -> Vec<VersionId> {
     let mut found = Vec::new();
     mvcc.walk(keys, readable_revision(request), order(request), |id| {
-        if passes(request, &mvcc.get(id)) {
+        if passes(mvcc, request, id) {
             found.push(id);
         }
         if found.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -207,7 +210,12 @@ fn collect(mvcc: &Mvcc, request: &RangeRequest, keys: KeyRange<'_>, max: usize) 
     found
 }
 
-fn passes(request: &RangeRequest, version: &Version<'_>) -> bool {
+fn passes(mvcc: &Mvcc, request: &RangeRequest, id: VersionId) -> bool {
+    if !has_filters(request) {
+        return true;
+    }
+    let encoded = mvcc.read(id);
+    let version = encoded.decode();
     let within =
         |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
     within(version.at.revision.0, request.min_mod_revision, request.max_mod_revision)
@@ -215,15 +223,17 @@ fn passes(request: &RangeRequest, version: &Version<'_>) -> bool {
 }
 
 fn sort(mvcc: &Mvcc, request: &RangeRequest, found: &mut [VersionId]) {
-    let compare = |a: &VersionId, b: &VersionId| {
-        compare_by(request.sort_target(), &mvcc.get(*a), &mvcc.get(*b))
-    };
-    match (request.sort_target(), request.sort_order()) {
-        (SortTarget::Key, _) => {}
-        (_, SortOrder::Descend) => found.sort_by(|a, b| compare(b, a)),
-        // If the request has a sort target but no sort order, sort in ascending order.
-        _ => found.sort_by(compare),
+    if request.sort_target() == SortTarget::Key {
+        return;
     }
+    let mut read: Vec<(VersionId, Encoded<'_>)> =
+        found.iter().map(|id| (*id, mvcc.read(*id))).collect();
+    read.sort_by(|(_, a), (_, b)| {
+        let order = compare_by(request.sort_target(), &a.decode(), &b.decode());
+        // The default order is ascending.
+        if request.sort_order() == SortOrder::Descend { order.reverse() } else { order }
+    });
+    found.iter_mut().zip(read).for_each(|(place, (id, _))| *place = id);
 }
 
 fn compare_by(target: SortTarget, a: &Version<'_>, b: &Version<'_>) -> Ordering {

@@ -18,7 +18,7 @@ use super::auth::Auth;
 use super::clients::Clients;
 use super::lease::LEASE_BYTES;
 use super::mvcc::Mvcc;
-use super::versions::Position;
+use super::version::Position;
 use super::{Alarm, Store};
 use crate::{LeaseId, Revision};
 
@@ -140,7 +140,8 @@ impl Store {
         let mut versions = match self.restoring.take() {
             Some(versions) => versions,
             None => {
-                let (store, versions) = VersionReader::begin(reader)?;
+                let (mut store, versions) = VersionReader::begin(reader)?;
+                store.mvcc.versions.pages.archive = self.mvcc.versions.pages.archive.take();
                 *self = store;
                 versions
             }

@@ -11,7 +11,7 @@ use super::index::Order;
 use super::lease::Leases;
 use super::mvcc::Mvcc;
 use super::range::{range, readable_revision};
-use super::versions::{Position, Version};
+use super::version::{Position, Version};
 use crate::messages::etcdserverpb as pb;
 use crate::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::messages::etcdserverpb::request_op::Request;
@@ -262,7 +262,7 @@ fn holds(mvcc: &Mvcc, compare: &pb::Compare) -> bool {
     let (mut all, mut any) = (true, false);
     mvcc.walk(keys, None, Order::Ascending, |id| {
         any = true;
-        all = satisfies(compare, &mvcc.get(id));
+        all = satisfies(compare, &mvcc.read(id).decode());
         if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     if any { all } else { compare.target() != CompareTarget::Value && satisfies(compare, &MISSING) }

@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! slot   data 16 | length of the key 4 | chain 4
-//! data   key | mod revision, sub, version (0: a tombstone) | mod - create, lease | value       numbers: varints
 //! ```
 //!
 //! Versions are immutable, so an incremental snapshot needs to save only the versions that are
@@ -11,52 +10,41 @@
 //!
 //! `index` maps keys to versions, and `mvcc` decides when to free a version.
 
+mod archiving;
+
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_contracts::Progress;
 
-use crate::packed::put_varint;
-use crate::{LeaseId, Revision};
+use super::archive::{Location, Pages};
+use super::version::{Encoded, Position, Version, decode, encode, position};
+use crate::Revision;
 
 /// A version's slot number and tombstone flag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct VersionId(u32);
 
-/// Orders changes by revision, then by position within the transaction.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct Position {
-    pub(crate) revision: Revision,
-    pub(crate) sub: u32,
-}
-
-/// A decoded version.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Version<'a> {
-    pub(crate) key: &'a [u8],
-    pub(crate) value: &'a [u8],
-    /// The mod revision and the position within that transaction.
-    pub(crate) at: Position,
-    /// The revision at which the key was created.
-    pub(crate) created: Revision,
-    /// The number of puts since creation, or 0 for a tombstone.
-    pub(crate) version: u64,
-    pub(crate) lease: LeaseId,
-}
-
-impl<'a> Version<'a> {
-    /// Creates a version that marks a key as deleted.
-    pub(crate) fn tombstone(key: &'a [u8], at: Position) -> Self {
-        Self { key, value: &[], at, created: Revision(0), version: 0, lease: LeaseId::NONE }
-    }
+#[derive(Debug)]
+struct Slot {
+    data: Data,
+    key_bytes: u32,
+    /// The index of the key's chain, if the key has several versions.
+    chain: u32,
 }
 
 #[derive(Debug)]
-struct Slot {
-    /// The encoded version, or empty if the slot is free.
-    data: Box<[u8]>,
-    key_bytes: u32,
-    /// For a key's latest version, the index of its chain of older versions.
-    chain: u32,
+enum Data {
+    /// Empty if the slot is free. A key's latest version is always in memory.
+    Memory(Box<[u8]>),
+    Archived(Location),
+}
+
+/// The versions of one key.
+#[derive(Debug)]
+struct Chain {
+    newest: VersionId,
+    older: VecDeque<VersionId>,
 }
 
 const NO_CHAIN: u32 = u32::MAX;
@@ -68,12 +56,14 @@ const CHUNK: usize = 4096;
 pub(crate) struct Versions {
     chunks: Vec<Vec<Slot>>,
     free: Vec<u32>,
-    chains: Vec<VecDeque<VersionId>>,
+    chains: Vec<Chain>,
     free_chains: Vec<u32>,
     bytes: u64,
     count: u64,
     digest: u64,
     snapshotting: Option<Snapshotting>,
+    pub(super) pages: Pages,
+    queue: archiving::Queue,
 }
 
 /// A snapshot being taken.
@@ -118,18 +108,23 @@ impl Versions {
     ) -> Option<VersionId> {
         let version =
             decode(&data, key_bytes as usize).filter(|version| !version.key.is_empty())?;
-        let tombstone = version.version == 0;
-        Some(self.add_encoded(data, key_bytes, tombstone))
+        let (tombstone, is_first) = (version.version == 0, version.version == 1);
+        let id = self.add_encoded(data, key_bytes, tombstone);
+        // Most keys are written only once, so a first version is not worth a lookup.
+        if !is_first {
+            self.archive_during_restore(id);
+        }
+        Some(id)
     }
 
     fn add_encoded(&mut self, data: Box<[u8]>, key_bytes: u32, tombstone: bool) -> VersionId {
         self.bytes += data.len() as u64;
         self.count += 1;
-        self.digest = self.digest.wrapping_add(digest(&data));
-        let new = Slot { data, key_bytes, chain: NO_CHAIN };
+        self.digest = self.digest.wrapping_add(digest(crc32c::crc32c(&data), data.len()));
+        let new = Slot { data: Data::Memory(data), key_bytes, chain: NO_CHAIN };
         let slot = match self.free.pop() {
             Some(slot) => {
-                self.set_aside(slot, None);
+                self.set_aside(slot, |_| None);
                 *self.slot_mut(slot) = new;
                 slot
             }
@@ -150,42 +145,108 @@ impl Versions {
 
     /// Frees a version, which must have no chain.
     pub(crate) fn drop_version(&mut self, id: VersionId) {
+        let (checksum, bytes) = self.checksum_and_size(id);
+        self.bytes -= bytes as u64;
+        self.count -= 1;
+        self.digest = self.digest.wrapping_sub(digest(checksum, bytes));
         let slot = self.slot_mut(id.slot());
         assert_eq!(slot.chain, NO_CHAIN, "the older versions of a key outlive it");
-        let (data, key_bytes) = (std::mem::take(&mut slot.data), slot.key_bytes);
-        self.bytes -= data.len() as u64;
-        self.count -= 1;
-        self.digest = self.digest.wrapping_sub(digest(&data));
-        self.set_aside(id.slot(), Some((data, key_bytes)));
+        let key_bytes = slot.key_bytes;
+        match std::mem::replace(&mut slot.data, Data::Memory(Box::default())) {
+            Data::Memory(data) => self.set_aside(id.slot(), |_| Some((data, key_bytes))),
+            Data::Archived(at) => {
+                self.set_aside(id.slot(), |pages| Some((pages.read(at).into(), key_bytes)));
+                self.pages.free(at);
+            }
+        }
         self.free.push(id.slot());
     }
 
-    pub(crate) fn get(&self, id: VersionId) -> Version<'_> {
-        let slot = self.slot(id.slot());
-        decode(&slot.data, slot.key_bytes as usize).expect("a version's bytes are our own")
+    /// Decodes a key's latest version. Older versions need [`read`](Self::read).
+    pub(crate) fn get(&self, newest: VersionId) -> Version<'_> {
+        let Slot { data: Data::Memory(data), key_bytes, .. } = self.slot(newest.slot()) else {
+            unreachable!("a key's latest version is never archived")
+        };
+        decode(data, *key_bytes as usize).expect("stored versions are well-formed")
     }
 
+    /// Fetches any version, from the archive if necessary.
+    pub(crate) fn read(&self, id: VersionId) -> Encoded<'_> {
+        self.read_slot(id.slot())
+    }
+
+    fn read_slot(&self, slot: u32) -> Encoded<'_> {
+        let slot = self.slot(slot);
+        let data = match &slot.data {
+            Data::Memory(data) => Cow::Borrowed(&data[..]),
+            Data::Archived(at) => Cow::Owned(self.pages.read(*at)),
+        };
+        Encoded { data, key_bytes: slot.key_bytes }
+    }
+
+    #[inline]
     pub(crate) fn key(&self, id: VersionId) -> &[u8] {
         let slot = self.slot(id.slot());
-        &slot.data[..slot.key_bytes as usize]
+        match &slot.data {
+            Data::Memory(data) => &data[..slot.key_bytes as usize],
+            Data::Archived(_) => self.key_of_chain(slot.chain),
+        }
+    }
+
+    #[cold]
+    fn key_of_chain(&self, chain: u32) -> &[u8] {
+        self.key(self.chains[chain as usize].newest)
     }
 
     pub(crate) fn position(&self, id: VersionId) -> Position {
         let slot = self.slot(id.slot());
-        position(&slot.data[slot.key_bytes as usize..]).expect("a version's bytes are our own").0
+        match &slot.data {
+            Data::Memory(data) => {
+                position(&data[slot.key_bytes as usize..])
+                    .expect("stored versions are well-formed")
+                    .0
+            }
+            Data::Archived(at) => self.pages.record(*at).position(),
+        }
+    }
+
+    /// Whether this is the only stored version of its key.
+    pub(crate) fn is_alone(&self, id: VersionId) -> bool {
+        self.slot(id.slot()).chain == NO_CHAIN
     }
 
     /// Makes `new` the latest version of its key, superseding `old`.
     pub(crate) fn supersede(&mut self, old: VersionId, new: VersionId) {
-        let mut chain = std::mem::replace(&mut self.slot_mut(old.slot()).chain, NO_CHAIN);
+        let chain = self.share_chain(old, new);
+        chain.newest = new;
+        chain.older.push_back(old);
+        self.archive_later(old);
+    }
+
+    /// Points `other` at the chain of `newest`, and creates that chain if necessary.
+    fn share_chain(&mut self, newest: VersionId, other: VersionId) -> &mut Chain {
+        let mut chain = self.slot(newest.slot()).chain;
         if chain == NO_CHAIN {
             chain = self.free_chains.pop().unwrap_or_else(|| {
-                self.chains.push(VecDeque::new());
+                self.chains.push(Chain { newest, older: VecDeque::new() });
                 self.chains.len() as u32 - 1
             });
+            self.chains[chain as usize].newest = newest;
+            self.slot_mut(newest.slot()).chain = chain;
         }
-        self.chains[chain as usize].push_back(old);
-        self.slot_mut(new.slot()).chain = chain;
+        self.slot_mut(other.slot()).chain = chain;
+        &mut self.chains[chain as usize]
+    }
+
+    /// Builds the chains after a restore, given all versions sorted by key and age. Returns each key's latest version.
+    pub(crate) fn rebuild_chains(&mut self, sorted: &[VersionId]) -> Vec<VersionId> {
+        let keys: Vec<_> = sorted.chunk_by(|a, b| self.key(*a) == self.key(*b)).collect();
+        (self.chains, self.free_chains, self.queue) = Default::default();
+        self.chunks.iter_mut().flatten().for_each(|slot| slot.chain = NO_CHAIN);
+        for pair in keys.iter().flat_map(|versions| versions.windows(2)) {
+            self.supersede(pair[0], pair[1]);
+        }
+        keys.iter().filter_map(|versions| versions.last().copied()).collect()
     }
 
     /// Finds a key's version as of `revision`, starting from the key's latest version.
@@ -204,20 +265,21 @@ impl Versions {
         if chain == NO_CHAIN {
             return;
         }
-        while let Some(oldest) = self.chains[chain as usize].front().copied() {
+        while let Some(oldest) = self.chains[chain as usize].older.front().copied() {
             if self.position(oldest) >= position {
                 return;
             }
-            self.chains[chain as usize].pop_front();
+            self.chains[chain as usize].older.pop_front();
+            self.slot_mut(oldest.slot()).chain = NO_CHAIN;
             self.drop_version(oldest);
         }
-        self.chains[chain as usize] = VecDeque::new();
+        self.chains[chain as usize].older = VecDeque::new();
         self.free_chains.push(chain);
         self.slot_mut(newest.slot()).chain = NO_CHAIN;
     }
 
     fn older(&self, newest: VersionId) -> Option<&VecDeque<VersionId>> {
-        self.chains.get(self.slot(newest.slot()).chain as usize)
+        self.chains.get(self.slot(newest.slot()).chain as usize).map(|chain| &chain.older)
     }
 
     /// The size of all versions in bytes, including overhead.
@@ -232,7 +294,18 @@ impl Versions {
 
     /// One version's contribution to [`digest`](Self::digest).
     pub(crate) fn digest_of(&self, id: VersionId) -> u64 {
-        digest(&self.slot(id.slot()).data)
+        let (checksum, bytes) = self.checksum_and_size(id);
+        digest(checksum, bytes)
+    }
+
+    fn checksum_and_size(&self, id: VersionId) -> (u32, usize) {
+        match &self.slot(id.slot()).data {
+            Data::Memory(data) => (crc32c::crc32c(data), data.len()),
+            Data::Archived(at) => {
+                let record = self.pages.record(*at);
+                (record.checksum, record.bytes as usize)
+            }
+        }
     }
 
     fn slots(&self) -> u32 {
@@ -259,11 +332,11 @@ impl Versions {
     }
 
     /// Saves a slot's old content on its first change during a snapshot.
-    fn set_aside(&mut self, slot: u32, old: Option<Content>) {
+    fn set_aside(&mut self, slot: u32, old: impl FnOnce(&Pages) -> Option<Content>) {
         if let Some(snapshotting) = &mut self.snapshotting
             && (snapshotting.cursor..snapshotting.end).contains(&slot)
         {
-            snapshotting.aside.entry(slot).or_insert(old);
+            snapshotting.aside.entry(slot).or_insert_with(|| old(&self.pages));
         }
     }
 
@@ -287,10 +360,10 @@ impl Versions {
                     write(&data, key_bytes);
                 }
                 None => {
-                    let Slot { data, key_bytes, .. } = self.slot(slot);
+                    let Encoded { data, key_bytes } = self.read_slot(slot);
                     written += data.len();
                     if !data.is_empty() {
-                        write(data, *key_bytes);
+                        write(&data, key_bytes);
                     }
                 }
             }
@@ -303,59 +376,15 @@ impl Versions {
     }
 }
 
-fn encode(version: &Version<'_>) -> Box<[u8]> {
-    let mut data = Vec::with_capacity(version.key.len() + version.value.len() + 24);
-    data.extend_from_slice(version.key);
-    put_varint(&mut data, version.at.revision.0 as u64);
-    put_varint(&mut data, version.at.sub.into());
-    put_varint(&mut data, version.version);
-    if version.version > 0 {
-        put_varint(&mut data, (version.at.revision.0 - version.created.0) as u64);
-        put_varint(&mut data, version.lease.0 as u64);
-        data.extend_from_slice(version.value);
-    }
-    data.into_boxed_slice()
-}
-
-/// Decodes a version with the given key length. Returns `None` if it is malformed.
-pub(crate) fn decode(data: &[u8], key_bytes: usize) -> Option<Version<'_>> {
-    let (key, rest) = data.split_at_checked(key_bytes)?;
-    let (at, rest) = position(rest)?;
-    let (version, rest) = varint(rest)?;
-    if version == 0 {
-        return Some(Version::tombstone(key, at));
-    }
-    let (age, rest) = varint(rest)?;
-    let (lease, value) = varint(rest)?;
-    let created = Revision(at.revision.0.checked_sub(age as i64)?);
-    Some(Version { key, value, at, created, version, lease: LeaseId(lease as i64) })
-}
-
-fn position(data: &[u8]) -> Option<(Position, &[u8])> {
-    let (revision, rest) = varint(data)?;
-    let (sub, rest) = varint(rest)?;
-    Some((Position { revision: Revision(revision as i64), sub: sub as u32 }, rest))
-}
-
-fn varint(data: &[u8]) -> Option<(u64, &[u8])> {
-    let mut value = 0;
-    for (at, byte) in data.iter().enumerate().take(10) {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if byte & 0x80 == 0 {
-            return Some((value, &data[at + 1..]));
-        }
-    }
-    None
-}
-
 /// Mixes the checksum with the splitmix64 finalizer, so that sums of many digests are well distributed.
-fn digest(data: &[u8]) -> u64 {
-    crate::store::mix(u64::from(crc32c::crc32c(data)) | (data.len() as u64) << 32)
+fn digest(checksum: u32, bytes: usize) -> u64 {
+    crate::store::mix(u64::from(checksum) | (bytes as u64) << 32)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::LeaseId;
 
     fn version(key: &'static [u8], revision: i64, version: u64) -> Version<'static> {
         let created =

@@ -1,5 +1,6 @@
 //! A test fixture: a single-node cluster with a manual clock.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{
@@ -13,7 +14,7 @@ use quorate_etcd::messages::mvccpb::Event;
 use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Response, Server, ServerConfig, StreamId,
 };
-use quorate_etcd::store::Store;
+use quorate_etcd::store::{EagerArchive, Store};
 
 pub(crate) const ME: NodeId = NodeId(1);
 
@@ -40,7 +41,7 @@ impl House {
         configure(&mut config);
         let mut house = Self {
             server: Server::new(config, 7),
-            store: Store::default(),
+            store: Store::with_archive(Arc::new(EagerArchive)),
             now: Time::from_millis(1_000),
             index: 0,
             calls: 0,

@@ -1,5 +1,6 @@
 //! Tests of the store: golden scripts, error messages and comparison with a reference model.
 
+mod archive;
 mod db;
 mod errors;
 mod model;

@@ -14,13 +14,14 @@
 //! `UPDATE_GOLDENFILES=1` regenerates the results.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use quorate_contracts::{LogIndex, Progress, StateMachine, Term, WireWriter};
 use quorate_etcd::command::{AuthChange, Body, Caller, Command, Event, Outcome, Reply, Tag};
 use quorate_etcd::messages::authpb::{Permission, permission::Type};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::mvccpb::KeyValue;
-use quorate_etcd::store::Store;
+use quorate_etcd::store::{EagerArchive, Store};
 use quorate_etcd::{ClientId, LeaseId, Refusal, Sequence, check, prefix_end};
 
 #[test]
@@ -56,10 +57,15 @@ fn play(script: &str) -> String {
     out
 }
 
-#[derive(Default)]
 pub(crate) struct Player {
     pub(crate) store: Store,
     index: u64,
+}
+
+impl Default for Player {
+    fn default() -> Self {
+        Self { store: Store::with_archive(Arc::new(EagerArchive)), index: 0 }
+    }
 }
 
 impl Player {
@@ -103,7 +109,8 @@ pub(crate) fn copy(store: &mut Store) -> Store {
     store.begin_snapshot();
     let mut bytes = Vec::new();
     while store.snapshot_slice(10, &mut bytes) == Progress::More {}
-    let copy = Store::restore(&mut &bytes[..]).expect("a snapshot can be read");
+    let mut copy = store.blank();
+    copy.restore_slice(&mut &bytes[..], usize::MAX).expect("a snapshot can be read");
     assert_eq!(copy.digest(), store.digest(), "a copy has the digest of the original");
     copy
 }

@@ -1,6 +1,7 @@
 //! Runs the workloads under the planned faults, then the recovery phase and the final checks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_checker::formats::json_lines;
@@ -9,7 +10,7 @@ use quorate_contracts::{NodeId, Random, RequestId, StateMachine, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::prefix_end;
 use quorate_etcd::server::{Server, ServerConfig};
-use quorate_etcd::store::Store;
+use quorate_etcd::store::{EagerArchive, Store};
 use quorate_sim::{MessageFault, World};
 
 use super::Planted;
@@ -43,7 +44,7 @@ pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) +
     move |node, seed| {
         let mut config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
         config.client_idle_ms = client_idle_ms;
-        (Store::default(), Server::new(config, seed))
+        (Store::with_archive(Arc::new(EagerArchive)), Server::new(config, seed))
     }
 }
 

@@ -112,16 +112,16 @@ fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize) -> Slice {
     let mut slice = Slice { events: Vec::new(), next: watch.next, looked_at: 0 };
     let mut bytes = 0;
     for id in mvcc.written_since(watch.next) {
-        let version = mvcc.get(id);
-        if version.at.revision >= slice.next {
+        let (key, at) = mvcc.key_and_position(id);
+        if at.revision >= slice.next {
             if slice.looked_at >= budget || bytes >= RESPONSE_BYTES {
-                slice.next = version.at.revision;
+                slice.next = at.revision;
                 return slice;
             }
-            slice.next = version.at.revision.next();
+            slice.next = at.revision.next();
         }
         slice.looked_at += 1;
-        if watch.keys().contains(version.key) && watch.wants(id.is_live(), version.at.revision) {
+        if watch.keys().contains(key) && watch.wants(id.is_live(), at.revision) {
             let event = Telling::new(mvcc, id).event(watch.prev_kv);
             bytes += event.encoded_len();
             slice.events.push(event);

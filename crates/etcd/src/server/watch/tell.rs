@@ -74,15 +74,15 @@ impl Hub {
         let mut wanted: BTreeMap<WatchRef, Vec<Event>> = BTreeMap::new();
         for id in mvcc.written_since(first) {
             let mut telling = Telling::new(mvcc, id);
-            let version = mvcc.get(id);
-            for to in self.watching(version.key) {
+            let (key, at) = mvcc.key_and_position(id);
+            for to in self.watching(key) {
                 let Some(stream) =
                     self.streams.get(&to.0).filter(|stream| !stream.lagging.contains(&to.1))
                 else {
                     continue;
                 };
                 if let Some(watch) = stream.watches.get(&to.1)
-                    && watch.wants(id.is_live(), version.at.revision)
+                    && watch.wants(id.is_live(), at.revision)
                 {
                     wanted.entry(to).or_default().push(telling.event(watch.prev_kv));
                 }

@@ -24,6 +24,7 @@
 //! | `dashboard`, `status` | the Keys page; `/status` |
 //! | `api`, `desk` | the handlers' shared state, and their handle to the group |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
+//! | `archive` | old versions of keys in temporary files |
 //! | `arrival` | messages between connections and the front |
 //! | `direct`, `watcher` | fast paths: replies and watch events written directly to a connection |
 //! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
@@ -35,6 +36,7 @@
 
 mod about;
 mod api;
+mod archive;
 mod arrival;
 mod body;
 mod calls;

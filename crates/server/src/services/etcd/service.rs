@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use axum::Router;
 use quorate_contracts::GroupId;
@@ -13,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::api::{About, Api};
+use super::archive::FileArchive;
 use super::connected::Connected;
 use super::desk::Desk;
 use super::front::EtcdFront;
@@ -112,7 +114,8 @@ fn start(
     let (serving, connected) = (Rc::new(Notify::new()), Rc::new(Connected::default()));
     let front = EtcdFront::new(door.clone(), serving.clone(), signed, connected.clone());
     let server = Server::new(server_config(node)?, random_u64()?);
-    node.groups.host((GroupId::KEY_VALUE, Some("kv")), (Store::default(), server), front)?;
+    let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
+    node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), front)?;
 
     let desk = Desk::new(door);
     let about = About::new(node);

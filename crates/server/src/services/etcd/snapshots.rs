@@ -11,7 +11,6 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use prost::Message;
@@ -29,6 +28,7 @@ use tokio::sync::oneshot;
 use super::ETCD_VERSION;
 use super::api::Api;
 use super::body::Sender;
+use crate::disk::create_unlinked;
 use crate::inbox::Incoming;
 
 const PIECE_BYTES: u64 = 64 << 10;
@@ -83,17 +83,6 @@ fn make(taken: File, origin: &Origin, log: &Path) -> io::Result<(File, u64)> {
     let made = db::export(content, origin, create_unlinked(log)?, out).map_err(io::Error::other)?;
     file.rewind()?;
     Ok((file, made.bytes))
-}
-
-/// Creates an unlinked temporary file in the log directory. If the process dies before unlinking it, the next start
-/// removes it because of its suffix.
-fn create_unlinked(log: &Path) -> io::Result<File> {
-    static NUMBER: AtomicU64 = AtomicU64::new(0);
-    let name = format!("etcd-{}.unfinished", NUMBER.fetch_add(1, Ordering::Relaxed));
-    let path = log.join(name);
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
-    std::fs::remove_file(path)?;
-    Ok(file)
 }
 
 /// Encodes the members in etcd's database format.

@@ -1,0 +1,117 @@
+//! Tests of what the archive holds. The scripts and the model check that it changes no result.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+use quorate_contracts::{Progress, StateMachine};
+use quorate_etcd::command::{Body, Command};
+use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::store::{Archive, Page, Store};
+
+use super::script::Player;
+
+#[derive(Clone, Debug, Default)]
+struct Counting {
+    bytes: Arc<AtomicUsize>,
+    reads: Arc<AtomicUsize>,
+    is_rotten: bool,
+}
+
+#[derive(Debug)]
+struct CountedPage(Bytes, Counting);
+
+impl Archive for Counting {
+    fn recent_bytes(&self) -> usize {
+        2_000
+    }
+
+    fn page_bytes(&self) -> usize {
+        1_000
+    }
+
+    fn store(&self, page: Bytes) -> Box<dyn Page> {
+        self.bytes.fetch_add(page.len(), Relaxed);
+        Box::new(CountedPage(page, self.clone()))
+    }
+}
+
+impl Page for CountedPage {
+    fn read(&self, range: Range<usize>) -> io::Result<Vec<u8>> {
+        self.1.reads.fetch_add(1, Relaxed);
+        let mut data = self.0.read(range)?;
+        data[50] ^= u8::from(self.1.is_rotten);
+        Ok(data)
+    }
+}
+
+impl Drop for CountedPage {
+    fn drop(&mut self) {
+        self.1.bytes.fetch_sub(self.0.len(), Relaxed);
+    }
+}
+
+/// Writes 1,000 values of 100 bytes to ten keys. Each value holds its revision.
+fn overwrite(store: Store) -> Player {
+    let mut player = Player::default();
+    player.store = store;
+    for revision in 2..1_002 {
+        let (key, value) = (format!("k{}", revision % 10).into(), format!("{revision:100}").into());
+        player.apply(Command::of_server(Body::Put(pb::PutRequest {
+            key,
+            value,
+            ..Default::default()
+        })));
+    }
+    player
+}
+
+fn value_at_revision_15(store: &Store) -> Bytes {
+    let request = pb::RangeRequest { key: "k5".into(), revision: 15, ..Default::default() };
+    store.range(&request).unwrap().kvs.remove(0).value
+}
+
+fn snapshot(store: &mut Store) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    store.begin_snapshot();
+    while store.snapshot_slice(1_000, &mut bytes) == Progress::More {}
+    bytes
+}
+
+/// KV-1: a read of an old revision fetches one version, and compaction fetches none.
+#[test]
+fn old_versions_are_archived_until_they_are_compacted() {
+    let archive = Counting::default();
+    let mut player = overwrite(Store::with_archive(Arc::new(archive.clone())));
+    assert!(archive.bytes.load(Relaxed) > 100_000);
+    assert_eq!(value_at_revision_15(&player.store), format!("{:100}", 15));
+    player.apply(Command::of_server(Body::Compact(pb::CompactionRequest {
+        revision: 1_001,
+        physical: false,
+    })));
+    player.apply(Command::of_server(Body::CollectGarbage));
+    assert_eq!((archive.bytes.load(Relaxed), archive.reads.load(Relaxed)), (0, 1));
+}
+
+/// KV-6: members with and without an archive exchange snapshots, and loading one does not hold its history in memory.
+#[test]
+fn a_snapshot_is_archived_while_it_loads() {
+    let (archive, mut plain) = (Counting::default(), overwrite(Store::default()).store);
+    let bytes = snapshot(&mut plain);
+    let (mut store, mut reader) =
+        (Store::with_archive(Arc::new(archive.clone())).blank(), &bytes[..]);
+    assert_eq!(store.restore_slice(&mut reader, 60_000).unwrap(), Progress::More);
+    assert!(archive.bytes.load(Relaxed) > 45_000);
+    assert_eq!(store.restore_slice(&mut reader, usize::MAX).unwrap(), Progress::Done);
+    assert_eq!((store.digest(), store.bytes()), (plain.digest(), plain.bytes()));
+    assert_eq!(snapshot(&mut store), bytes);
+}
+
+#[test]
+#[should_panic(expected = "cannot read revision 15 from its temporary file: wrong checksum")]
+fn a_damaged_version_is_never_served() {
+    let archive = Counting { is_rotten: true, ..Counting::default() };
+    value_at_revision_15(&overwrite(Store::with_archive(Arc::new(archive))).store);
+}
