@@ -7,6 +7,7 @@
 //! | `group` | one Raft group: a replica behind its gate, and its client-facing front |
 //! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
+//! | `detector` | decides when a silent member is suspected |
 //! | `following` | applies changes in the member list to the groups |
 //! | `younger` | adds groups to an existing cluster |
 //!
@@ -21,12 +22,14 @@
 //! The caller provides sockets, files and the clock, defines each service's requests, and chooses the order of inputs.
 
 mod deadlines;
+mod detector;
 mod following;
 mod gated;
 mod group;
 mod node;
 mod younger;
 
+pub use detector::Detector;
 pub use following::{Due, Following, Taken};
 pub use gated::{Gated, Outlet};
 pub use group::{Environment, Event, Front, Group, Hosted, Probe};

@@ -195,6 +195,7 @@ impl Host {
                 tracing::info!(%member, "lost the connection to a member");
                 self.tell_all(|| Event::MemberLost(member));
             }
+            Incoming::MemberSuspected(member) => self.tell_all(|| Event::MemberLost(member)),
             Incoming::Look(group, looking) => {
                 if let Some(group) = self.node.group_mut(group) {
                     group.look(looking);

@@ -25,6 +25,8 @@ pub(crate) enum Incoming {
     Message { line: Rc<Line>, group: GroupId, body: Bytes },
     /// A member's connection was lost.
     MemberLost(NodeId),
+    /// A member has been silent for too long, although its connection is open.
+    MemberSuspected(NodeId),
     /// A dashboard query about a group's state.
     Look(GroupId, crate::dashboard::Looking),
     /// Take a snapshot of a group, and report its last entry.

@@ -148,8 +148,14 @@ fn host_groups(
     views.host(node, &mut groups)?;
 
     let (introduction, traffic) = (data_dir.introduction(), Traffic::default());
-    let members =
-        Members::new(introduction, trust.clone(), silence(config), random_u64()?, traffic.clone());
+    let members = Members::new(
+        introduction,
+        trust.clone(),
+        silence(config),
+        is_adaptive(config),
+        random_u64()?,
+        traffic.clone(),
+    );
     let (news, said, is_catching_up) = (Vec::new(), Said::default(), false);
     let shared = Shared { storage, members, news, said, is_catching_up };
     let registry = enrolment.door();
@@ -180,6 +186,12 @@ fn host_own_groups(
 /// A member that is silent for this long counts as lost.
 fn silence(config: &ServeConfig) -> Duration {
     Duration::from_millis(config.election_timeout_min_ms)
+}
+
+/// An election timeout that the operator has chosen stays in force, unless adaptive detection is requested too.
+fn is_adaptive(config: &ServeConfig) -> bool {
+    let is_default = silence(config) == quorate_raft::Timing::default().election_min;
+    config.adaptive_failure_detection.unwrap_or(is_default)
 }
 
 /// The handles through which the member and admin ports reach the groups and services.

@@ -82,6 +82,7 @@ pub(super) async fn run<F: Front>(
         setup.introduction,
         setup.trust.clone(),
         SILENCE,
+        false,
         random_u64()?,
         Traffic::default(),
     );

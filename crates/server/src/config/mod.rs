@@ -64,6 +64,10 @@ pub struct ServeConfig {
     pub election_timeout_min_ms: u64,
     /// The longest election timeout.
     pub election_timeout_max_ms: u64,
+    /// Lets the other members suspect this node before the election timeout. On by default, unless that timeout is
+    /// changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub adaptive_failure_detection: Option<bool>,
     /// Enables lease reads: a leader answers linearizable reads locally while no other leader can have been elected.
     /// The value bounds the clock drift between any two members, in parts per million. It must be the same on all
     /// members.
@@ -147,6 +151,7 @@ impl Default for ServeConfig {
             heartbeat_ms: 100,
             election_timeout_min_ms: 1_000,
             election_timeout_max_ms: 2_000,
+            adaptive_failure_detection: None,
             read_lease_drift_ppm: None,
             hibernate_after_ms: 5_000,
             segment_bytes: 64 << 20,

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
-use quorate_contracts::{GroupId, Malformed, NodeId, WireReader};
+use quorate_contracts::{GroupId, Malformed, NodeId, Wire, WireReader};
+use quorate_node::Detector;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
 use super::hello::{self, Refused};
+use super::keepalive::{Keepalive, now};
 use super::{HELLO_PATIENCE, Known, Lane, Lanes, SIGN_OF_LIFE, SIGNS_OF_LIFE, Traffic, Trust};
 use crate::channel::Channel;
 use crate::complaints::Complaints;
@@ -35,11 +37,36 @@ pub(crate) struct Line {
     over: Notify,
     /// Whether anything arrived since the last check.
     heard: Cell<bool>,
+    /// Present once the member has sent an adaptive keepalive.
+    detector: RefCell<Option<Detector>>,
 }
 
 impl Line {
     fn new(member: NodeId) -> Self {
-        Self { member, refused: Cell::new(None), over: Notify::new(), heard: Cell::new(false) }
+        Self {
+            member,
+            refused: Cell::new(None),
+            over: Notify::new(),
+            heard: Cell::new(false),
+            detector: RefCell::default(),
+        }
+    }
+
+    fn record_arrival(&self) {
+        self.heard.set(true);
+        if let Some(detector) = &mut *self.detector.borrow_mut() {
+            detector.record_arrival(now());
+        }
+    }
+
+    fn record_keepalive(&self, keepalive: &Keepalive, traffic: &Traffic) {
+        let (now, mut detector) = (now(), self.detector.borrow_mut());
+        let detector = detector.get_or_insert_with(|| Detector::new(now, keepalive.interval));
+        detector.record_delay(keepalive.delay);
+        if let Some(echo) = keepalive.echo {
+            detector.record_round_trip(now.since(echo));
+        }
+        traffic.record_timestamp(self.member, keepalive.timestamp, now);
     }
 
     /// The member at the other end.
@@ -153,15 +180,34 @@ pub(super) async fn listen(
     silence: Duration,
 ) -> Result<(), Refused> {
     let line = Rc::new(Line::new(member));
+    // A separate task, so that its timer is not polled for every packet.
+    let detector =
+        tokio::task::spawn_local(report_suspicions(line.clone(), inbox.clone(), silence));
     let result = tokio::select! {
         result = read_frames(channel, &line, inbox, traffic) => result,
         () = line.over.notified() => Ok(()),
         () = falls_silent(&line, silence) => Err(Refused::Mute(silence)),
     };
+    detector.abort();
     inbox.push(Incoming::MemberLost(member));
     match line.refused.get() {
         Some(Malformed(reason)) => Err(Refused::Malformed(reason)),
         None => result,
+    }
+}
+
+/// Runs the adaptive failure detector. A suspicion leaves the connection open, because it may be wrong.
+async fn report_suspicions(line: Rc<Line>, inbox: Inbox, silence: Duration) {
+    loop {
+        let deadline = line.detector.borrow().as_ref().and_then(Detector::deadline);
+        tokio::time::sleep(deadline.map_or(silence / SIGNS_OF_LIFE, |at| at.since(now()))).await;
+        if let Some(detector) = &mut *line.detector.borrow_mut()
+            && detector.check(now())
+        {
+            let timeout_ms = detector.timeout().as_millis();
+            tracing::info!(member = %line.member, timeout_ms, "a member has stopped responding");
+            inbox.push(Incoming::MemberSuspected(line.member));
+        }
     }
 }
 
@@ -194,10 +240,10 @@ async fn read_frames(
         match channel.try_read(&mut buffer) {
             Ok(0) => return Ok(()),
             Ok(read) => {
-                line.heard.set(true);
+                line.record_arrival();
                 traffic.received(line.member, read);
                 more = channel.may_hold_more();
-                take_frames(&mut buffer, line, inbox)?;
+                take_frames(&mut buffer, line, inbox, traffic)?;
             }
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => more = false,
             Err(_) => return Ok(()),
@@ -205,7 +251,12 @@ async fn read_frames(
     }
 }
 
-fn take_frames(buffer: &mut BytesMut, line: &Rc<Line>, inbox: &Inbox) -> Result<(), Refused> {
+fn take_frames(
+    buffer: &mut BytesMut,
+    line: &Rc<Line>,
+    inbox: &Inbox,
+    traffic: &Traffic,
+) -> Result<(), Refused> {
     while let Some(head) = buffer.first_chunk::<FRAME_HEADER_BYTES>() {
         let mut input = WireReader::from_slice(head);
         let (Ok(length), Ok(checksum)) = (input.u32(), input.u32()) else { return Ok(()) };
@@ -224,6 +275,9 @@ fn take_frames(buffer: &mut BytesMut, line: &Rc<Line>, inbox: &Inbox) -> Result<
         }
         let group = GroupId(body.get_u64());
         if group == SIGN_OF_LIFE {
+            if let Ok(keepalive) = Keepalive::decode(&mut WireReader::from_slice(&body)) {
+                line.record_keepalive(&keepalive, traffic);
+            }
             continue;
         }
         inbox.push(Incoming::Message { line: line.clone(), group, body });
@@ -268,7 +322,7 @@ mod tests {
         let line = Rc::new(Line::new(NodeId(2)));
         let take = |bytes: &[u8]| {
             let mut buffer = BytesMut::from(bytes);
-            let taken = take_frames(&mut buffer, &line, &inbox);
+            let taken = take_frames(&mut buffer, &line, &inbox, &Traffic::default());
             (taken.map_err(|refused| refused.to_string()), inbox.take().len())
         };
         let good = super::super::framed(&7_u64.to_be_bytes());

@@ -17,11 +17,13 @@
 //! | here | outgoing connections and their send queues |
 //! | `hello` | the handshake: identity and shared secret |
 //! | `line` | incoming connections |
+//! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
 //! | `lanes` | further connections, for bulk data |
 //! | `traffic` | byte counters |
 
 mod hello;
+mod keepalive;
 mod lanes;
 mod line;
 mod rejection;
@@ -45,6 +47,7 @@ use crate::channel::Channel;
 use crate::outbox::Outbox;
 use crate::tls::renewal::Renewed;
 pub(crate) use hello::{Introduction, Secret};
+use keepalive::Keepalive;
 pub(crate) use lanes::{Lane, Lanes, listen_on_lane};
 pub(crate) use line::{Acceptor, Line};
 use rejection::{LastRejection, Rejection};
@@ -56,6 +59,8 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 const SIGN_OF_LIFE: GroupId = GroupId(u64::MAX - 1);
 /// The number of keepalives sent within one silence timeout.
 const SIGNS_OF_LIFE: u32 = 4;
+/// Keepalives per silence timeout with adaptive failure detection.
+const ADAPTIVE_KEEPALIVES: u32 = 10;
 /// The handshake timeout.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
 /// A connection that closes this quickly counts as refused.
@@ -138,13 +143,14 @@ impl Members {
         own: Introduction,
         trust: Trust,
         silence: Duration,
+        is_adaptive: bool,
         seed: u64,
         traffic: Traffic,
     ) -> Self {
         let (ways, packets_sent) = (Ways::default(), Rc::new(Cell::new(0)));
-        let every = silence / SIGNS_OF_LIFE;
+        let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { SIGNS_OF_LIFE };
         let counts = (packets_sent.clone(), traffic.clone());
-        tokio::task::spawn_local(give_signs_of_life(ways.clone(), every, counts));
+        tokio::task::spawn_local(send_keepalives(ways.clone(), every, is_adaptive, counts));
         Self { own, trust, seed, ways, packets_sent, traffic }
     }
 
@@ -250,22 +256,28 @@ impl Members {
     }
 }
 
-/// Sends keepalives on idle connections.
-async fn give_signs_of_life(
+/// Sends keepalives. Adaptive ones also go to busy connections, because they measure the round trip.
+async fn send_keepalives(
     ways: Ways,
-    every: Duration,
+    interval: Duration,
+    is_adaptive: bool,
     (packets_sent, traffic): (Rc<Cell<u64>>, Traffic),
 ) {
-    let sign = framed(&SIGN_OF_LIFE.0.to_be_bytes());
     loop {
-        tokio::time::sleep(every).await;
-        for (to, way) in ways.borrow().iter().filter(|(_, way)| !way.used.replace(false)) {
-            if let Some(outbox) = &*way.outbox.borrow() {
-                packets_sent.set(packets_sent.get() + 1);
-                traffic.sent(*to, sign.len());
-                outbox.push(&sign);
-                outbox.flush();
-            }
+        let due = keepalive::now() + interval;
+        tokio::time::sleep(interval).await;
+        let timestamp = keepalive::now();
+        for (to, way) in ways.borrow().iter().filter(|(_, way)| is_adaptive || !way.used.take()) {
+            let Some(outbox) = &*way.outbox.borrow() else { continue };
+            let (delay, echo) = (timestamp.since(due), traffic.take_echo(*to, timestamp));
+            let packet = match is_adaptive {
+                true => frame(SIGN_OF_LIFE, &Keepalive { interval, delay, timestamp, echo }),
+                false => framed(&SIGN_OF_LIFE.0.to_be_bytes()),
+            };
+            packets_sent.set(packets_sent.get() + 1);
+            traffic.sent(*to, packet.len());
+            outbox.push(&packet);
+            outbox.flush();
         }
     }
 }

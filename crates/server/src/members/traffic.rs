@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
 /// The traffic with one member.
@@ -23,7 +23,11 @@ pub struct MemberTraffic {
 
 /// The counters, shared by the sending and receiving tasks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Traffic(Rc<RefCell<BTreeMap<NodeId, MemberTraffic>>>);
+pub(crate) struct Traffic {
+    counters: Rc<RefCell<BTreeMap<NodeId, MemberTraffic>>>,
+    /// Each member's last keepalive timestamp, and the local time at which it arrived.
+    timestamps: Rc<RefCell<BTreeMap<NodeId, (Time, Time)>>>,
+}
 
 impl Traffic {
     pub(super) fn sent(&self, to: NodeId, bytes: usize) {
@@ -38,14 +42,24 @@ impl Traffic {
         self.count(to, |member| member.lost += 1);
     }
 
+    pub(super) fn record_timestamp(&self, from: NodeId, timestamp: Time, now: Time) {
+        self.timestamps.borrow_mut().insert(from, (timestamp, now));
+    }
+
+    /// The echo for the next keepalive to a member.
+    pub(super) fn take_echo(&self, to: NodeId, now: Time) -> Option<Time> {
+        let (timestamp, arrived) = self.timestamps.borrow_mut().remove(&to)?;
+        Some(timestamp + now.since(arrived))
+    }
+
     fn count(&self, member: NodeId, add: impl FnOnce(&mut MemberTraffic)) {
-        let mut members = self.0.borrow_mut();
+        let mut members = self.counters.borrow_mut();
         let new = MemberTraffic { id: member.0, ..MemberTraffic::default() };
         add(members.entry(member).or_insert(new));
     }
 
     /// The counters of every member that has had traffic.
     pub(crate) fn counted(&self) -> Vec<MemberTraffic> {
-        self.0.borrow().values().copied().collect()
+        self.counters.borrow().values().copied().collect()
     }
 }

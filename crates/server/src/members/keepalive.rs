@@ -1,0 +1,48 @@
+//! The content of a keepalive frame, which feeds the receiver's failure detector.
+//!
+//! ```text
+//! interval 8 | delay 8 | timestamp 8 | echo 8        nanoseconds
+//! ```
+//!
+//! The receiver of an empty keepalive uses only the fixed timeout.
+
+use std::time::Duration;
+
+use quorate_contracts::{Malformed, Time, Wire, WireReader, WireWriter};
+
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(3600);
+
+pub(super) struct Keepalive {
+    /// The time until the next keepalive.
+    pub(super) interval: Duration,
+    /// How late the sender's timer was.
+    pub(super) delay: Duration,
+    /// The sender's clock.
+    pub(super) timestamp: Time,
+    /// The receiver's last timestamp, plus the time that the sender has held it.
+    pub(super) echo: Option<Time>,
+}
+
+impl Wire for Keepalive {
+    fn encode(&self, out: &mut WireWriter) {
+        out.u64(self.interval.as_nanos() as u64);
+        out.u64(self.delay.as_nanos() as u64);
+        out.u64(self.timestamp.as_nanos());
+        out.u64(self.echo.map_or(0, Time::as_nanos));
+    }
+
+    fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            interval: Duration::from_nanos(input.u64()?).clamp(INTERVAL_MIN, INTERVAL_MAX),
+            delay: Duration::from_nanos(input.u64()?),
+            timestamp: Time::from_nanos(input.u64()?),
+            echo: Some(Time::from_nanos(input.u64()?)).filter(|echo| *echo != Time::ZERO),
+        })
+    }
+}
+
+/// The clock of keepalives and failure detectors.
+pub(super) fn now() -> Time {
+    Time::ZERO + crate::clock::since_boot()
+}
