@@ -89,7 +89,7 @@ mod tests {
     fn detection_ms(gaps_ms: &[u32], round_trip_ms: u32) -> u128 {
         let (mut detector, mut now) = (Detector::new(Time::ZERO, 100 * MS), Time::ZERO);
         for gap in gaps_ms {
-            now = now + *gap * MS;
+            now += *gap * MS;
             detector.record_arrival(now);
             detector.record_round_trip(round_trip_ms * MS);
         }

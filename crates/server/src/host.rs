@@ -92,6 +92,9 @@ impl Host {
 
     /// Transfers leadership and answers pending requests before a shutdown. The caller must set a time limit.
     pub(crate) async fn wind_up(&mut self) {
+        // Admit the requests that have already arrived.
+        self.wake_at_once();
+        self.next_round().await;
         for event in [|| Event::HandOver, || Event::Drain] {
             self.tell_all(event);
             self.wake_at_once();

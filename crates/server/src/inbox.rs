@@ -99,6 +99,26 @@ impl<R> Door<R> {
         Self { group, requests: Rc::default(), spare: Rc::default(), inbox }
     }
 
+    /// Creates a queue that a task on this thread empties, instead of a group. Other tasks that are ready run first, so
+    /// their items share a batch.
+    pub(crate) fn with_handler(mut handle: impl FnMut(VecDeque<R>) + 'static) -> Self
+    where
+        R: 'static,
+    {
+        let door = Self::new(GroupId::SYSTEM, Inbox::new(Arc::default()));
+        let queue = door.clone();
+        tokio::task::spawn_local(async move {
+            loop {
+                queue.inbox.bell.notified().await;
+                queue.inbox.queue.borrow_mut().clear();
+                let batch = queue.take();
+                queue.requests.borrow_mut().reserve(batch.len().min(KEPT));
+                handle(batch);
+            }
+        });
+        door
+    }
+
     pub(crate) fn push(&self, request: R) {
         let mut requests = self.requests.borrow_mut();
         requests.push_back(request);

@@ -15,6 +15,7 @@
 //! | `calls` | calls between members, hosted beside the groups |
 //! | `idle` | empty groups, for measuring the overhead of a group |
 //! | `inbox` | the event loop's input queue |
+//! | `threads` | connection threads, and messages between threads |
 //! | `disk` | file I/O on dedicated threads |
 //! | `data_dir` | the data directory's identity and lock |
 //! | `found`, `recover`, `offline` | creates and repairs data directories offline |
@@ -30,8 +31,8 @@
 //! | `dashboard` | the web dashboard, and the player for simulated runs |
 //! | `config` | the configuration file, and ZooKeeper's `zoo.cfg` |
 //!
-//! A single thread runs a node's sockets and groups, because with few cores, handing work between
-//! threads costs more than it saves. Disk I/O runs on separate threads.
+//! The control thread runs all Raft groups. Disk I/O runs on separate threads, and so do client connections if there
+//! are enough cores.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 mod admin;
@@ -63,6 +64,7 @@ mod registry;
 mod restored;
 mod service;
 mod services;
+mod threads;
 mod tls;
 mod traces;
 mod views;

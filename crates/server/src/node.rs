@@ -32,6 +32,7 @@ use crate::registry::{Enrolment, Registry};
 use crate::restored::{AllRecovered, Restored, first_request};
 use crate::service::tell_service_manager;
 use crate::services::{self, Opening, Services, Start, Starting};
+use crate::threads::ConnectionThread;
 use crate::tls::renewal::{Certificates, Renewal};
 use crate::views::ViewService;
 
@@ -96,7 +97,9 @@ async fn run(
     tokio::task::spawn_local(renewal.watch());
 
     let trust = credentials.members.clone();
-    let (host, doors) = host_groups(config, own, &data_dir, (trust, certificates), opened)?;
+    let threads = ConnectionThread::start_all(config.connection_threads)?;
+    let (host, doors) =
+        host_groups(config, own, &data_dir, (trust, certificates), &threads, opened)?;
     let services = doors.services.clone();
     doors.open(config, data_dir, ports, credentials);
     tell_service_manager("READY=1");
@@ -114,6 +117,7 @@ fn host_groups(
     own: &MemberAddress,
     data_dir: &Rc<DataDir>,
     (trust, certificates): (Trust, Certificates),
+    threads: &[ConnectionThread],
     opened: Vec<Start>,
 ) -> Result<(Host, Doors), ServeError> {
     let roster = data_dir.roster()?.unwrap_or_else(|| configured(&config.members));
@@ -134,6 +138,7 @@ fn host_groups(
         data_dir,
         groups: Restored::new(config, data_dir, recovered)?,
         inbox: &inbox,
+        threads,
         enrolment: &enrolment,
         disk: storage.disk().gauge(),
         views: ViewService::new(&inbox),
@@ -241,11 +246,17 @@ impl Doors {
 /// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.
 async fn wind_up(services: &Services, host: &mut Host) {
     services.close();
-    if tokio::time::timeout(WIND_UP_PATIENCE, host.wind_up()).await.is_err() {
+    let wound_up = async {
+        services.quiesce().await;
+        host.wind_up().await;
+    };
+    if tokio::time::timeout(WIND_UP_PATIENCE, wound_up).await.is_err() {
         tracing::warn!(
             "stopped before all leadership was handed over and all requests were answered"
         );
     }
+    // Let the last replies reach the connection threads.
+    tokio::task::yield_now().await;
     services.flush().await;
 }
 

@@ -75,6 +75,9 @@ pub struct ServeConfig {
     pub read_lease_drift_ppm: Option<u32>,
     /// A group that is idle for this long stops sending heartbeats. 0 disables hibernation.
     pub hibernate_after_ms: u64,
+    /// The number of threads for client connections. By default, it depends on the number of cores.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connection_threads: Option<u8>,
     /// The size of a log segment.
     pub segment_bytes: u64,
     /// Space reserved so that the term and vote can still be saved on a full disk. Writes are
@@ -152,6 +155,7 @@ impl Default for ServeConfig {
             election_timeout_min_ms: 1_000,
             election_timeout_max_ms: 2_000,
             adaptive_failure_detection: None,
+            connection_threads: None,
             read_lease_drift_ppm: None,
             hibernate_after_ms: 5_000,
             segment_bytes: 64 << 20,

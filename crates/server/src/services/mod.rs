@@ -85,6 +85,13 @@ impl Services {
         self.0.iter().for_each(|service| service.close());
     }
 
+    /// After `close`, waits until the requests that other threads have accepted reach the control thread.
+    pub(crate) async fn quiesce(&self) {
+        for service in &*self.0 {
+            service.quiesce().await;
+        }
+    }
+
     /// Waits briefly for the last replies to be sent.
     pub(crate) async fn flush(&self) {
         for service in &*self.0 {

@@ -118,6 +118,11 @@ pub(crate) trait Running {
     /// Stops accepting connections, and tells connected clients that the node is shutting down.
     fn close(&self) {}
 
+    /// After `close`, waits until the requests that other threads have accepted reach the control thread.
+    fn quiesce(&self) -> LocalFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Waits briefly for the last replies to be sent.
     fn flush(&self) -> LocalFuture<'_, ()> {
         Box::pin(async {})

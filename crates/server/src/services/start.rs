@@ -13,6 +13,7 @@ use crate::members::{Lanes, Trust};
 use crate::node::ServeError;
 use crate::registry::Enrolment;
 use crate::restored::Restored;
+use crate::threads::ConnectionThread;
 use crate::tls::renewal::Renewal;
 use crate::views::ViewService;
 
@@ -36,6 +37,8 @@ pub(crate) struct Starting<'a> {
     pub(crate) groups: Restored<'a>,
     /// The event loop's inbox.
     pub(crate) inbox: &'a Inbox,
+    /// If there are none, connections run on the control thread.
+    pub(crate) threads: &'a [ConnectionThread],
     /// Reads and changes the member list.
     pub(crate) enrolment: &'a Enrolment,
     /// Statistics of the log's disk.

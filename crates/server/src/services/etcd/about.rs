@@ -26,7 +26,8 @@ const POLL: Duration = Duration::from_millis(20);
 impl Api {
     /// The status of this node and of its key/value group.
     pub(super) async fn node_status(&self) -> Result<(NodeStatus, GroupStatus), Status> {
-        let status = calls::status(&self.about.inbox).await.ok_or(Refusal::Stopped)?;
+        let status = self.ask_control(|control| async move { calls::status(&control.inbox).await });
+        let status = status.await?.ok_or(Refusal::Stopped)?;
         let group = status.groups.iter().find(|group| group.name == "kv").cloned();
         let group = group.ok_or(Refusal::Stopped)?;
         Ok((status, group))
@@ -103,7 +104,9 @@ impl Api {
 
     async fn lead(&self, to: NodeId) -> Result<(), Status> {
         let (answer, outcome) = oneshot::channel();
-        self.about.inbox.push(Incoming::Lead { group: GroupId::KEY_VALUE, to, answer });
+        self.about.control.run(move |control| {
+            control.inbox.push(Incoming::Lead { group: GroupId::KEY_VALUE, to, answer })
+        });
         match outcome.await {
             Ok(TransferOutcome::SteppedDown { .. }) => self.wait_until_led_by(to).await,
             Ok(TransferOutcome::NotLeader { .. }) => Err(Refusal::NotLeader.into()),

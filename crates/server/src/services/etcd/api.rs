@@ -2,8 +2,11 @@
 
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use quorate_contracts::NodeId;
+use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use tokio::sync::Semaphore;
 
@@ -15,6 +18,7 @@ use super::parting::Parting;
 use crate::inbox::Inbox;
 use crate::registry::Enrolment;
 use crate::services::Starting;
+use crate::threads::Remote;
 
 /// The memory budget for requests in flight. When it is used up, new requests wait.
 const ROOM_KIB: usize = 128 << 10;
@@ -23,16 +27,16 @@ const ROOM_KIB: usize = 128 << 10;
 /// further requests wait.
 const SNAPSHOTS_MAX: usize = 2;
 
-/// State shared by all request handlers.
+/// State shared by the request handlers of one thread.
 pub(crate) struct Api {
     pub(super) desk: Desk,
     pub(super) about: About,
     /// The request memory budget, one permit per KiB.
-    pub(super) room: Rc<Semaphore>,
+    pub(super) room: Arc<Semaphore>,
     /// Permits for large replies.
     pub(super) large: Places,
     /// Permits for snapshots.
-    pub(super) snapshots: Semaphore,
+    pub(super) snapshots: Arc<Semaphore>,
     /// Call and byte counters.
     pub(super) counts: Counts,
     /// The open connections.
@@ -40,18 +44,52 @@ pub(crate) struct Api {
     pub(super) parting: Parting,
 }
 
+/// The limits and the connection count, which cover all threads.
+#[derive(Clone)]
+pub(super) struct Shared {
+    room: Arc<Semaphore>,
+    large: Places,
+    snapshots: Arc<Semaphore>,
+    pub(super) connections: Arc<AtomicUsize>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        let [room, snapshots] = [ROOM_KIB, SNAPSHOTS_MAX].map(Semaphore::new).map(Arc::new);
+        Self { room, large: Places::default(), snapshots, connections: Arc::default() }
+    }
+}
+
+/// The handles that stay on the control thread.
+pub(super) struct Control {
+    pub(super) inbox: Inbox,
+    pub(super) enrolment: Enrolment,
+    /// The state of each thread that serves connections.
+    pub(super) apis: Vec<Remote<Api>>,
+    pub(super) connections: Arc<AtomicUsize>,
+}
+
 impl Api {
-    pub(crate) fn new(desk: Desk, about: About, connected: Rc<Connected>) -> Rc<Self> {
-        Rc::new(Self {
-            desk,
-            about,
-            room: Rc::new(Semaphore::new(ROOM_KIB)),
-            large: Places::default(),
-            snapshots: Semaphore::new(SNAPSHOTS_MAX),
-            counts: Counts::default(),
-            connected,
-            parting: Parting::default(),
-        })
+    /// Creates the state of one thread.
+    pub(super) fn new(
+        desk: Desk,
+        about: About,
+        Shared { room, large, snapshots, connections }: Shared,
+    ) -> Rc<Self> {
+        let (counts, parting) = Default::default();
+        let connected = Rc::new(Connected::new(connections));
+        Rc::new(Self { desk, about, room, large, snapshots, counts, connected, parting })
+    }
+
+    /// Runs a task on the control thread.
+    pub(super) async fn ask_control<F>(
+        &self,
+        task: impl FnOnce(Rc<Control>) -> F + Send + 'static,
+    ) -> Result<F::Output, Refusal>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        self.about.control.ask(task).await.map_err(|_| Refusal::Stopped)
     }
 
     /// Starts a graceful shutdown: clients will send new calls to other nodes.
@@ -71,12 +109,11 @@ pub(super) fn kib(bytes: usize) -> u32 {
 }
 
 /// Node settings that are fixed at startup, and handles for querying the event loop.
+#[derive(Clone)]
 pub(crate) struct About {
-    pub(super) inbox: Inbox,
+    pub(super) control: Remote<Control>,
     pub(super) cluster_id: u64,
     pub(super) node: NodeId,
-    /// Reads and changes the member list.
-    pub(super) enrolment: Enrolment,
     pub(super) schemes: Schemes,
     pub(super) request_bytes_max: usize,
     pub(super) quota_bytes: u64,
@@ -88,16 +125,15 @@ pub(crate) struct About {
 }
 
 impl About {
-    pub(crate) fn new(node: &Starting<'_>) -> Self {
+    pub(super) fn new(node: &Starting<'_>, control: Remote<Control>) -> Self {
         let (config, etcd) = (node.config, &node.config.services.etcd);
         let scheme = |tls| if tls { "https" } else { "http" };
         let schemes =
             Schemes { peer: scheme(config.member_tls.is_some()), client: scheme(etcd.needs_tls()) };
         Self {
-            inbox: node.inbox.clone(),
+            control,
             cluster_id: node.data_dir.identity().cluster.0,
             node: node.node(),
-            enrolment: node.enrolment.clone(),
             schemes,
             request_bytes_max: etcd.request_bytes_max,
             quota_bytes: etcd.quota_bytes,
@@ -114,6 +150,7 @@ impl About {
 }
 
 /// The URL schemes in the member list.
+#[derive(Clone)]
 pub(super) struct Schemes {
     /// The scheme of peer URLs.
     pub(super) peer: &'static str,

@@ -12,13 +12,14 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::direct::{Answer, Direct};
 use super::watcher::Watcher;
+use crate::inbox::Door;
 
 /// A message from a connection to the group.
-pub(crate) enum Arrival {
+pub(crate) enum Arrival<C = Caller, L = Listener> {
     /// A call, and the destination of its answer.
-    Call { context: Context, request: Box<Request>, caller: Caller },
+    Call { context: Context, request: Box<Request>, caller: C },
     /// A new stream, and the destination of its responses. Watch streams carry the client's credentials.
-    Opened { stream: StreamId, watcher: Option<Context>, listener: Listener },
+    Opened { stream: StreamId, watcher: Option<Context>, listener: L },
     /// A request that is passed on to the service.
     Asked(ClientRequest),
 }
@@ -29,6 +30,14 @@ pub(crate) enum Caller {
     Task(oneshot::Sender<Answer>),
     /// The connection itself (fast path).
     Direct(Direct),
+    /// A connection thread, and the call's ticket there.
+    Relay(Rc<Door<Relayed>>, u64),
+}
+
+/// A message from the front to a connection thread.
+pub(crate) enum Relayed {
+    Answer(u64, Answer),
+    Told(StreamId, Told),
 }
 
 impl Caller {
@@ -36,6 +45,7 @@ impl Caller {
         match self {
             Self::Task(task) => drop(task.send(answer)), // the client may have gone
             Self::Direct(call) => call.answer(answer),
+            Self::Relay(thread, ticket) => thread.push(Relayed::Answer(ticket, answer)),
         }
     }
 }
@@ -46,6 +56,8 @@ pub(crate) enum Listener {
     Task(mpsc::UnboundedSender<Told>),
     /// The connection itself (gRPC watches).
     Direct(Rc<Watcher>),
+    /// A connection thread.
+    Relay(Rc<Door<Relayed>>, StreamId),
 }
 
 impl Listener {
@@ -57,6 +69,7 @@ impl Listener {
             }
             (Self::Direct(watcher), Told::End(refusal)) => watcher.end(refusal),
             (Self::Direct(_), Told::KeepAlive(_)) => {}
+            (Self::Relay(thread, stream), told) => thread.push(Relayed::Told(*stream, told)),
         }
     }
 }

@@ -204,8 +204,13 @@ impl Api {
 
     /// This node's view of the member list.
     pub(super) async fn members(&self) -> Result<Vec<pb::Member>, Status> {
-        let now = self.about.enrolment.now().await.map_err(|_| Refusal::Stopped)?;
+        let now = self.progress().await?;
         Ok(self.about.schemes.members(&now.roster))
+    }
+
+    async fn progress(&self) -> Result<Progress, Refusal> {
+        let progress = self.ask_control(|control| async move { control.enrolment.now().await });
+        progress.await?.map_err(|_| Refusal::Stopped)
     }
 
     pub(super) async fn member_add(
@@ -271,7 +276,7 @@ impl Api {
         self.check_admin(context).await?;
         for attempt in 0..ATTEMPTS {
             let may_get_ready = attempt < PROMOTE_ATTEMPTS;
-            let now = self.about.enrolment.now().await.map_err(|_| Refusal::Stopped)?;
+            let now = self.progress().await?;
             let Progress { roster, connected: mut alive, .. } = now;
             alive.insert(self.about.node);
             let facts =
@@ -284,7 +289,10 @@ impl Api {
                 judged => judged?,
             };
             let change = Change { from: Some(roster.version), edit };
-            match self.about.enrolment.change(change, goal).await {
+            let changed = self.ask_control(move |control| async move {
+                control.enrolment.change(change, goal).await
+            });
+            match changed.await? {
                 Ok(roster) => return Ok(roster),
                 Err(NotChanged::OtherVersion | NotChanged::InProgress) => {
                     tokio::time::sleep(RETRY_DELAY).await;

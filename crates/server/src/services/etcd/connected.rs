@@ -6,6 +6,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_etcd::server::Context;
@@ -15,6 +17,8 @@ use quorate_etcd::server::Context;
 pub(crate) struct Connected {
     open: RefCell<BTreeMap<u64, Rc<Client>>>,
     next: Cell<u64>,
+    /// The number of connections on all threads.
+    total: Arc<AtomicUsize>,
 }
 
 /// The statistics of one connection.
@@ -54,6 +58,10 @@ pub(crate) struct CallerView {
 }
 
 impl Connected {
+    pub(super) fn new(total: Arc<AtomicUsize>) -> Self {
+        Self { total, ..Self::default() }
+    }
+
     /// Registers a new connection.
     pub(super) fn register(self: &Rc<Self>, peer: SocketAddr) -> Connection {
         let number = self.next.replace(self.next.get() + 1);
@@ -67,12 +75,8 @@ impl Connected {
             context: RefCell::default(),
         });
         self.open.borrow_mut().insert(number, client.clone());
+        self.total.fetch_add(1, Ordering::Relaxed);
         Connection { client, number, connected: self.clone() }
-    }
-
-    /// The number of open connections.
-    pub(crate) fn len(&self) -> usize {
-        self.open.borrow().len()
     }
 
     /// Returns the statistics of up to `most` connections, oldest first.
@@ -91,6 +95,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.connected.open.borrow_mut().remove(&self.number);
+        self.connected.total.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -176,8 +181,8 @@ mod tests {
         let view = connected.view(9).remove(0);
         assert_eq!((view.outstanding, view.streams, view.asked), (0, 1, 2));
         drop((watch, client, first));
-        assert_eq!(connected.len(), 1);
+        assert_eq!(connected.total.load(Ordering::Relaxed), 1);
         drop(other);
-        assert_eq!(connected.len(), 0);
+        assert_eq!(connected.total.load(Ordering::Relaxed), 0);
     }
 }

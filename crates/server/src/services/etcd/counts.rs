@@ -30,6 +30,7 @@ pub(super) struct Counts {
 }
 
 /// The counters of one method.
+#[derive(Clone)]
 pub(super) struct Method {
     pub(super) path: &'static str,
     /// The method name without the service.
@@ -51,11 +52,11 @@ impl Method {
         }
     }
 
-    fn count_outcome(&self, code: Option<Code>) {
+    fn count_outcome(&self, code: Option<Code>, calls: u64) {
         let mut handled = self.handled.borrow_mut();
         match handled.iter_mut().find(|(known, _)| *known == code) {
-            Some((_, count)) => *count += 1,
-            None => handled.push((code, 1)),
+            Some((_, count)) => *count += calls,
+            None => handled.push((code, calls)),
         }
     }
 }
@@ -71,7 +72,37 @@ impl Default for Counts {
     }
 }
 
+/// A copy of one thread's counters.
+pub(super) struct Copied {
+    methods: Vec<Method>,
+    received: u64,
+    sent: u64,
+}
+
 impl Counts {
+    pub(super) fn copy(&self) -> Copied {
+        let methods = self.methods.values().map(|method| Method::clone(method)).collect();
+        Copied { methods, received: self.received.get(), sent: self.sent.get() }
+    }
+
+    /// Adds up the counters of all threads.
+    pub(super) fn sum(threads: Vec<Copied>) -> Self {
+        let sum = Self::default();
+        for Copied { methods, received, sent } in threads {
+            sum.received.update(|bytes| bytes + received);
+            sum.sent.update(|bytes| bytes + sent);
+            for (total, method) in sum.methods.values().zip(methods) {
+                total.started.update(|calls| calls + method.started.get());
+                method
+                    .handled
+                    .take()
+                    .into_iter()
+                    .for_each(|(code, calls)| total.count_outcome(code, calls));
+            }
+        }
+        sum
+    }
+
     /// Looks up a method by its path.
     pub(super) fn method(&self, path: &str) -> Option<Rc<Method>> {
         self.methods.get(path).cloned()
@@ -132,7 +163,7 @@ impl Counted {
     /// Records the outcome. Only the first outcome counts.
     pub(super) fn finish(&self, code: Option<Code>) {
         if let Some(method) = self.method.take() {
-            method.count_outcome(code);
+            method.count_outcome(code, 1);
         }
     }
 }
@@ -160,13 +191,15 @@ mod tests {
         drop(call);
         drop(counts.begin("/etcdserverpb.Watch/Watch"));
         drop(counts.begin("/made.Up/Method"));
-        let text = counts.text();
+        let other_thread = Counts::default();
+        other_thread.begin(put).finish(None);
+        let text = Counts::sum(vec![counts.copy(), other_thread.copy()]).text();
         let put = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
         let watch =
             "grpc_method=\"Watch\",grpc_service=\"etcdserverpb.Watch\",grpc_type=\"bidi_stream\"";
         for line in [
-            format!("grpc_server_started_total{{{put}}} 3"),
-            format!("grpc_server_handled_total{{grpc_code=\"OK\",{put}}} 2"),
+            format!("grpc_server_started_total{{{put}}} 4"),
+            format!("grpc_server_handled_total{{grpc_code=\"OK\",{put}}} 3"),
             format!("grpc_server_handled_total{{grpc_code=\"Unavailable\",{put}}} 1"),
             format!("grpc_server_handled_total{{grpc_code=\"Canceled\",{watch}}} 1"),
         ] {

@@ -1,7 +1,7 @@
 //! The handle through which request handlers submit calls to the group and open streams.
 
-use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -18,12 +18,11 @@ use crate::inbox::Door;
 #[derive(Clone)]
 pub(crate) struct Desk {
     door: Door<Arrival>,
-    next_stream: Rc<Cell<u64>>,
 }
 
 impl Desk {
     pub(crate) fn new(door: Door<Arrival>) -> Self {
-        Self { door, next_stream: Rc::new(Cell::new(1)) }
+        Self { door }
     }
 
     /// Queues a call at once and returns the receiver for its answer.
@@ -78,8 +77,8 @@ impl Desk {
     }
 
     fn allocate_stream(&self) -> Asking {
-        let stream = StreamId(self.next_stream.get());
-        self.next_stream.set(stream.0 + 1);
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        let stream = StreamId(NEXT.fetch_add(1, Ordering::Relaxed));
         Asking { stream, door: self.door.clone() }
     }
 }

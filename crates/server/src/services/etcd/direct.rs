@@ -1,6 +1,7 @@
 //! Replies on the fast path, which are written directly to the connection without spawning a task.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate_etcd::Refusal;
 use quorate_etcd::grpc::Status;
@@ -14,7 +15,7 @@ use super::wire::Wire;
 
 /// A call whose reply is written directly to its connection.
 pub(crate) struct Direct {
-    room: Rc<Semaphore>,
+    room: Arc<Semaphore>,
     wire: Rc<Wire>,
     stream: StreamId,
     /// The call's share of the request memory budget, released on drop.
@@ -26,7 +27,7 @@ pub(crate) struct Direct {
 impl Direct {
     /// Takes over `kib` permits that the caller has removed from `room`.
     pub(super) fn new(
-        room: Rc<Semaphore>,
+        room: Arc<Semaphore>,
         kib: u32,
         wire: Rc<Wire>,
         stream: StreamId,

@@ -1,33 +1,36 @@
 //! The key/value group's front: passes requests to `quorate_etcd` and routes its replies to connections.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{Histogram, StateMachine};
+use quorate_contracts::{GroupId, Histogram, StateMachine};
 use quorate_etcd::Refusal;
 use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Server, StreamId};
 use quorate_raft::Replica;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+use super::api::Control;
 use super::arrival::{Arrival, Caller, Listener, Packed, Told};
-use super::connected::Connected;
+use super::connected::CallerView;
 use super::jwt::Signed;
 use super::status::Status;
 use super::{dashboard, passwords};
 use crate::admin::{ClientsStatus, GroupStatus, NodeStatus};
 use crate::dashboard::{LISTED_MAX, Look, Looking};
 use crate::group::{Front, Inspect};
-use crate::inbox::Door;
+use crate::inbox::{Door, Incoming};
+use crate::threads::ask_all;
 
 /// The front of the key/value group.
 pub(super) struct EtcdFront {
     door: Door<Arrival>,
     /// The JWT verifier, if one is configured.
     signed: Option<Signed>,
-    /// The open connections.
-    connected: Rc<Connected>,
+    control: Rc<Control>,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
     is_open: bool,
@@ -48,12 +51,12 @@ impl EtcdFront {
         door: Door<Arrival>,
         serving: Rc<Notify>,
         signed: Option<Signed>,
-        connected: Rc<Connected>,
+        control: Rc<Control>,
     ) -> Self {
         Self {
             door,
             signed,
-            connected,
+            control,
             serving,
             is_open: false,
             calls: FxHashMap::default(),
@@ -102,10 +105,20 @@ impl EtcdFront {
         }
     }
 
-    fn clients(&mut self, server: &Server) -> serde_json::Value {
-        let mut some = self.connected.view(LISTED_MAX);
-        some.iter_mut().for_each(|client| self.recognize(&mut client.context));
-        dashboard::clients(&some, self.connected.len(), server)
+    fn connections(&self) -> usize {
+        self.control.connections.load(Ordering::Relaxed)
+    }
+
+    /// Collects the clients of all threads, and submits the query again with them attached.
+    fn collect_clients(&self, mut looking: Looking) {
+        let control = self.control.clone();
+        tokio::task::spawn_local(async move {
+            let threads: Vec<_> =
+                ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
+            let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();
+            looking.look = Look::own(clients);
+            control.inbox.push(Incoming::Look(GroupId::KEY_VALUE, looking));
+        });
     }
 
     fn tell(&mut self, stream: StreamId, told: Told) {
@@ -178,7 +191,7 @@ impl Inspect<Server> for EtcdFront {
         status.services.etcd = Status {
             clients: ClientsStatus {
                 serving: self.is_open,
-                connections: self.connected.len(),
+                connections: self.connections(),
                 watches: service.watches(),
                 outstanding: self.calls.len(),
                 answers_us: self.answers.counts().collect(),
@@ -198,11 +211,19 @@ impl Inspect<Server> for EtcdFront {
         status.groups.push(GroupStatus::new("kv", &replica.status()));
     }
 
-    fn look(&mut self, replica: &Replica<Server>, looking: Looking) {
+    fn look(&mut self, replica: &Replica<Server>, mut looking: Looking) {
         let (store, service) = (replica.machine(), replica.service());
-        let shown = match &looking.look {
-            Look::Clients => Some(self.clients(service)),
-            look => dashboard::show(look, store, service),
+        let collected = match &mut looking.look {
+            Look::Clients => return self.collect_clients(looking),
+            Look::Own(own) => own.downcast_mut::<Vec<CallerView>>(),
+            Look::Watches(_) => None,
+        };
+        let shown = match collected {
+            Some(clients) => {
+                clients.iter_mut().for_each(|client| self.recognize(&mut client.context));
+                Some(dashboard::clients(clients, self.connections(), service))
+            }
+            None => dashboard::show(&looking.look, store, service),
         };
         looking.answer(shown);
     }

@@ -19,6 +19,7 @@ const REPLIES_MAX: usize = 64;
 const FEW_KEYS: i64 = 16;
 
 /// The pool of permits.
+#[derive(Clone)]
 pub(super) struct Places(Arc<Semaphore>);
 
 /// A permit for one large reply, released on drop.
@@ -135,16 +136,15 @@ pub(super) mod tests {
     use super::super::{gateway, listen, ranges};
     use super::*;
     use crate::inbox::{Door, Inbox};
-    use crate::registry::Enrolment;
+    use crate::threads::Remote;
 
     /// An `Api` without a store, and the queue that receives its calls.
     pub(in crate::services::etcd) fn api() -> (Rc<Api>, Door<Arrival>) {
         let inbox = Inbox::new(Arc::new(Notify::new()));
         let about = About {
-            inbox: inbox.clone(),
+            control: Remote::channel().0,
             cluster_id: 1,
             node: NodeId(1),
-            enrolment: Enrolment::new(inbox.clone()),
             schemes: Schemes { peer: "http", client: "http" },
             request_bytes_max: 1 << 20,
             quota_bytes: 1 << 30,
@@ -153,7 +153,7 @@ pub(super) mod tests {
             log: PathBuf::new(),
         };
         let door = Door::new(GroupId::KEY_VALUE, inbox);
-        (Api::new(Desk::new(door.clone()), about, Rc::default()), door)
+        (Api::new(Desk::new(door.clone()), about, Default::default()), door)
     }
 
     fn poll<F: Future>(call: Pin<&mut F>) -> Poll<F::Output> {

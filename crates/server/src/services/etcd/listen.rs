@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -19,6 +20,7 @@ use super::calls::{Calls, CertifiedUser};
 use super::config::Config;
 use super::wire::READ_TIMEOUT;
 use super::{http1, http2};
+use crate::threads::Remote;
 use crate::tls::renewal::{Renewal, Renewed};
 use crate::tls::unsecured::Unsecured;
 use crate::tls::{ClientCertificate, TlsError, common_name, handshakes};
@@ -60,16 +62,23 @@ impl Security {
 }
 
 /// Accepts connections until the task is aborted.
-pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, security: Option<Security>) {
-    let unsecured = Rc::new(Unsecured::new("an etcd client"));
-    loop {
-        match listener.accept().await {
+pub(crate) async fn accept(
+    apis: Vec<Remote<Api>>,
+    listener: TcpListener,
+    security: Option<Security>,
+) {
+    let unsecured = Arc::new(Unsecured::new("an etcd client"));
+    for api in apis.iter().cycle() {
+        match listener.accept().await.and_then(|(socket, peer)| Ok((socket.into_std()?, peer))) {
             Ok((socket, peer)) => {
-                let (api, security, unsecured) = (api.clone(), security.clone(), unsecured.clone());
-                tokio::task::spawn_local(async move {
-                    if let Err(reason) = welcome(api, socket, peer, security).await {
-                        unsecured.tell(peer, &reason);
-                    }
+                let (security, unsecured) = (security.clone(), unsecured.clone());
+                api.run(move |api| {
+                    let api = api.clone();
+                    tokio::task::spawn_local(async move {
+                        if let Err(reason) = welcome(api, socket, peer, security).await {
+                            unsecured.tell(peer, &reason);
+                        }
+                    });
                 });
             }
             Err(error) => {
@@ -83,10 +92,11 @@ pub(crate) async fn accept(api: Rc<Api>, listener: TcpListener, security: Option
 /// Sets up and serves a connection. Fails if the TLS handshake fails.
 async fn welcome(
     api: Rc<Api>,
-    socket: TcpStream,
+    socket: std::net::TcpStream,
     peer: SocketAddr,
     security: Option<Security>,
 ) -> io::Result<()> {
+    let socket = TcpStream::from_std(socket)?;
     if let Err(error) = set_up(&socket, READ_TIMEOUT) {
         tracing::debug!(%error, "cannot set socket options on an etcd connection");
     }

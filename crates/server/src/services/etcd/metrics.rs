@@ -4,14 +4,17 @@
 //! Peer round-trip times and backend commit durations are omitted, because Quorate has no such measurements.
 
 use std::fmt::Write;
+use std::future::ready;
 
 use hyper::{Response, StatusCode};
 
 use super::ETCD_VERSION;
 use super::api::Api;
 use super::body::{Body, plain};
+use super::counts::Counts;
 use crate::admin::{GroupStatus, NodeStatus};
 use crate::members::MemberTraffic;
+use crate::threads::ask_all;
 
 /// Answers `/metrics`.
 pub(super) async fn answer(api: &Api) -> Response<Body> {
@@ -21,13 +24,17 @@ pub(super) async fn answer(api: &Api) -> Response<Body> {
     let version = format!(
         "# TYPE etcd_server_version gauge\netcd_server_version{{server_version=\"{ETCD_VERSION}\"}} 1\n"
     );
-    let numbers = numbers(api, &status, &group);
+    let threads = api.ask_control(|control| async move {
+        ask_all(&control.apis, |api| ready(api.counts.copy())).await
+    });
+    let counts = Counts::sum(threads.await.unwrap_or_default());
+    let numbers = numbers(api, &counts, &status, &group);
     let syncs = syncs(&status.syncs_us, status.syncs_sum_us);
     let peers = peers(&status.member_traffic);
-    plain(StatusCode::OK, numbers + &version + &syncs + &peers + &api.counts.text())
+    plain(StatusCode::OK, numbers + &version + &syncs + &peers + &counts.text())
 }
 
-fn numbers(api: &Api, status: &NodeStatus, group: &GroupStatus) -> String {
+fn numbers(api: &Api, counts: &Counts, status: &NodeStatus, group: &GroupStatus) -> String {
     let kv = &status.services.etcd;
     let started = status.unix_ms.saturating_sub(status.uptime_ms) as f64 / 1e3;
     let numbers = [
@@ -45,12 +52,8 @@ fn numbers(api: &Api, status: &NodeStatus, group: &GroupStatus) -> String {
         ("etcd_debugging_mvcc_keys_total", "gauge", kv.keys as f64),
         ("etcd_debugging_mvcc_watcher_total", "gauge", kv.clients.watches as f64),
         ("etcd_debugging_mvcc_current_revision", "gauge", kv.revision as f64),
-        (
-            "etcd_network_client_grpc_received_bytes_total",
-            "counter",
-            api.counts.received.get() as f64,
-        ),
-        ("etcd_network_client_grpc_sent_bytes_total", "counter", api.counts.sent.get() as f64),
+        ("etcd_network_client_grpc_received_bytes_total", "counter", counts.received.get() as f64),
+        ("etcd_network_client_grpc_sent_bytes_total", "counter", counts.sent.get() as f64),
         ("process_resident_memory_bytes", "gauge", status.resident_bytes as f64),
         ("process_cpu_seconds_total", "counter", status.cpu_ms as f64 / 1e3),
         ("process_start_time_seconds", "gauge", started),

@@ -25,7 +25,7 @@
 //! | `api`, `desk` | the handlers' shared state, and their handle to the group |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `archive` | old versions of keys in temporary files |
-//! | `arrival` | messages between connections and the front |
+//! | `relay`, `arrival` | messages between connections and the front, also across threads |
 //! | `direct`, `watcher` | fast paths: replies and watch events written directly to a connection |
 //! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
 //! | `body`, `outgoing`, `large` | responses; the limit on large ones |
@@ -66,6 +66,7 @@ mod parting;
 mod passwords;
 mod probes;
 mod ranges;
+mod relay;
 mod service;
 mod snapshots;
 mod status;

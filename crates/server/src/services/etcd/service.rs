@@ -13,13 +13,14 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::api::{About, Api};
+use super::api::{About, Api, Control, Shared};
 use super::archive::FileArchive;
-use super::connected::Connected;
+use super::arrival::Arrival;
 use super::desk::Desk;
 use super::front::EtcdFront;
 use super::jwt::Signed;
 use super::listen::{Security, accept};
+use super::relay::Relay;
 use super::{config, dashboard};
 use crate::admin::{ClientsStatus, Metrics, NodeStatus, reachable};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
@@ -34,6 +35,7 @@ use crate::services::{
     LocalFuture, Opening, Running, Service, ServiceGroup, ServicesConfig, ServicesStatus, Start,
     Starting,
 };
+use crate::threads::{ConnectionThread, Remote, ask_all};
 use crate::tls::ClientTls;
 
 /// Describes the etcd service, whether or not it runs.
@@ -111,23 +113,40 @@ fn start(
     signed: Option<Signed>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let door = Door::new(GroupId::KEY_VALUE, node.inbox.clone());
-    let (serving, connected) = (Rc::new(Notify::new()), Rc::new(Connected::default()));
-    let front = EtcdFront::new(door.clone(), serving.clone(), signed, connected.clone());
+    let (serving, control) = (Rc::new(Notify::new()), start_apis(node, &door));
+    let front = EtcdFront::new(door.clone(), serving.clone(), signed, control.clone());
     let server = Server::new(server_config(node)?, random_u64()?);
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
     node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), front)?;
 
     let desk = Desk::new(door);
-    let about = About::new(node);
-    let api = Api::new(desk.clone(), about, connected);
+    let apis = control.apis.clone();
     let acceptor = listener.map(|listener| {
-        let api = api.clone();
+        let apis = apis.clone();
         tokio::task::spawn_local(async move {
             serving.notified().await;
-            accept(api, listener, security).await;
+            accept(apis, listener, security).await;
         })
     });
-    Ok(Box::new(Open { api, desk, acceptor }))
+    Ok(Box::new(Open { apis, desk, acceptor }))
+}
+
+/// Creates the handlers' state on each connection thread, or on this thread if there is none.
+fn start_apis(node: &Starting<'_>, front: &Door<Arrival>) -> Rc<Control> {
+    let ((control, jobs), shared) = (Remote::channel(), Shared::default());
+    let (about, connections) = (About::new(node, control), shared.connections.clone());
+    let start = |thread: &ConnectionThread| {
+        let (relay, about, shared) = (Relay::new(front.clone()), about.clone(), shared.clone());
+        thread.create(|| Api::new(Desk::new(relay.attach()), about, shared))
+    };
+    let mut apis: Vec<_> = node.threads.iter().map(start).collect();
+    if apis.is_empty() {
+        apis.push(Remote::new(Api::new(Desk::new(front.clone()), about, shared)));
+    }
+    let (inbox, enrolment) = (node.inbox.clone(), node.enrolment.clone());
+    let control = Rc::new(Control { inbox, enrolment, apis, connections });
+    tokio::task::spawn_local(jobs.serve(control.clone()));
+    control
 }
 
 fn server_config(node: &Starting<'_>) -> Result<ServerConfig, ServeError> {
@@ -145,7 +164,7 @@ fn server_config(node: &Starting<'_>) -> Result<ServerConfig, ServeError> {
 
 /// The running service.
 struct Open {
-    api: Rc<Api>,
+    apis: Vec<Remote<Api>>,
     desk: Desk,
     acceptor: Option<JoinHandle<()>>,
 }
@@ -153,11 +172,21 @@ struct Open {
 impl Running for Open {
     fn close(&self) {
         self.acceptor.iter().for_each(JoinHandle::abort);
-        self.api.send_goaway();
+    }
+
+    fn quiesce(&self) -> LocalFuture<'_, ()> {
+        Box::pin(ask_all(&self.apis, |api| async move {
+            api.send_goaway();
+            tokio::task::yield_now().await;
+        }))
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(self.api.flush())
+        Box::pin(ask_all(&self.apis, |api| async move {
+            // Let the last replies reach their connections.
+            tokio::task::yield_now().await;
+            api.flush().await;
+        }))
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {

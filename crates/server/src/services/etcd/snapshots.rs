@@ -69,7 +69,9 @@ async fn send_until(api: &Api, context: &Context, out: &Sender) -> Result<(), St
 /// Takes a snapshot and opens it. The open file stays readable if a newer snapshot replaces it.
 async fn take(api: &Api) -> Result<(File, EntryId), Status> {
     let (taken, last) = oneshot::channel();
-    api.about.inbox.push(Incoming::TakeSnapshot(GroupId::KEY_VALUE, taken));
+    api.about
+        .control
+        .run(|control| control.inbox.push(Incoming::TakeSnapshot(GroupId::KEY_VALUE, taken)));
     let last = last.await.map_err(|_| Refusal::Stopped)?;
     let path = api.about.log.join(finished_name(GroupId::KEY_VALUE, last));
     Ok((File::open(path).map_err(|error| failed(&error))?, last))

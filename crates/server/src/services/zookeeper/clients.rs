@@ -12,11 +12,12 @@ use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::wire::framing::{Frame, Framer};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::channel::Channel;
 use crate::inbox::Door;
 use crate::outbox::Outbox;
+use crate::threads::Remote;
 use crate::tls::renewal::Renewed;
 use crate::tls::subject;
 use crate::tls::unsecured::Unsecured;
@@ -107,25 +108,30 @@ pub(crate) struct ClientLimits {
 #[derive(Clone)]
 pub(crate) struct Reception {
     limits: ClientLimits,
-    door: Door<Arrival>,
+    /// The request queue of each thread that serves connections.
+    doors: Vec<Remote<Door<Arrival>>>,
     numbered: Rc<Cell<u64>>,
     places: Arc<Semaphore>,
-    unsecured: Rc<Unsecured>,
+    unsecured: Arc<Unsecured>,
 }
 
 impl Reception {
     /// Allows `connections_max` concurrent clients; 0 means no limit.
-    pub(crate) fn new(limits: ClientLimits, connections_max: usize, door: Door<Arrival>) -> Self {
+    pub(crate) fn new(
+        limits: ClientLimits,
+        connections_max: usize,
+        doors: Vec<Remote<Door<Arrival>>>,
+    ) -> Self {
         let places = match connections_max {
             0 => Semaphore::MAX_PERMITS,
             limit => limit.min(Semaphore::MAX_PERMITS),
         };
         Self {
             limits,
-            door,
+            doors,
             numbered: Rc::default(),
             places: Arc::new(Semaphore::new(places)),
-            unsecured: Rc::new(Unsecured::new("a client")),
+            unsecured: Arc::new(Unsecured::new("a client")),
         }
     }
 
@@ -135,11 +141,7 @@ impl Reception {
             match listener.accept().await {
                 Ok((stream, _)) => {
                     let Ok(place) = self.places.clone().acquire_owned().await else { return };
-                    let (reception, tls) = (self.clone(), tls.clone());
-                    tokio::task::spawn_local(async move {
-                        reception.welcome(stream, tls).await;
-                        drop(place);
-                    });
+                    self.hand_over(stream, tls.clone(), place);
                 }
                 Err(error) => {
                     // This usually means that the process has run out of file descriptors. Wait for
@@ -151,7 +153,45 @@ impl Reception {
         }
     }
 
-    async fn welcome(&self, stream: TcpStream, tls: Option<Renewed<ServerConfig>>) {
+    fn hand_over(
+        &self,
+        stream: TcpStream,
+        tls: Option<Renewed<ServerConfig>>,
+        place: OwnedSemaphorePermit,
+    ) {
+        self.numbered.update(|number| number + 1);
+        let connection = ConnectionId(self.numbered.get());
+        let (Some(door), Ok(stream)) = (thread_of(connection, &self.doors), stream.into_std())
+        else {
+            return;
+        };
+        let (limits, unsecured) = (self.limits, self.unsecured.clone());
+        door.run(move |door| {
+            let accepted = Accepted { connection, limits, door: door.clone(), unsecured };
+            tokio::task::spawn_local(async move {
+                accepted.welcome(stream, tls).await;
+                drop(place);
+            });
+        });
+    }
+}
+
+/// Selects a connection's thread from a list that has one item per thread.
+pub(super) fn thread_of<T>(connection: ConnectionId, threads: &[T]) -> Option<&T> {
+    threads.get((connection.0 as usize).checked_rem(threads.len())?)
+}
+
+/// A new connection on the thread that serves it.
+struct Accepted {
+    connection: ConnectionId,
+    limits: ClientLimits,
+    door: Rc<Door<Arrival>>,
+    unsecured: Arc<Unsecured>,
+}
+
+impl Accepted {
+    async fn welcome(&self, stream: std::net::TcpStream, tls: Option<Renewed<ServerConfig>>) {
+        let Ok(stream) = TcpStream::from_std(stream) else { return };
         let (Ok(peer), Ok(())) = (stream.peer_addr(), stream.set_nodelay(true)) else { return };
         let channel = match tls {
             None => Ok(Channel::plain(stream)),
@@ -166,8 +206,7 @@ impl Reception {
     async fn attend(&self, channel: Channel, peer: SocketAddr) {
         let Ok(secret) = secret() else { return };
         let certificate = channel.peer_certificate().and_then(|shown| subject(&shown));
-        let connection = ConnectionId(self.numbered.get() + 1);
-        self.numbered.set(connection.0);
+        let connection = self.connection;
         let channel = Rc::new(channel);
         let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
         let tap = Rc::new(Tap::default());

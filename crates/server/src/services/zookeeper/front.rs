@@ -1,6 +1,6 @@
 //! The coordination group's front: passes requests to `quorate_zk` and routes its replies to connections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_tex
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
 use tokio::sync::{Notify, mpsc};
 
-use super::clients::{Answer, Arrival, Client};
+use super::clients::{Answer, Arrival, thread_of};
+use super::sockets::{Addressed, Sockets};
 use super::status::Status;
 use super::{admin, dashboard};
 use crate::admin::{GroupStatus, NodeStatus};
@@ -38,13 +39,11 @@ pub(super) struct ZooKeeperFront {
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
     enrolment: Enrolment,
-    clients: BTreeMap<ConnectionId, Client>,
-    /// Clients that were written to in this round.
-    written: BTreeSet<ConnectionId>,
+    sockets: Sockets,
+    /// The reply queue of each connection thread.
+    threads: Vec<Door<Addressed>>,
     listeners: BTreeMap<ConnectionId, Listener>,
     next_question: u64,
-    /// Set during graceful shutdown, when reading from clients stops.
-    draining: bool,
     disk: DiskGauge,
 }
 
@@ -54,16 +53,16 @@ impl ZooKeeperFront {
         serving: Rc<Notify>,
         enrolment: Enrolment,
         disk: DiskGauge,
+        threads: Vec<Door<Addressed>>,
     ) -> Self {
         Self {
             door,
             serving,
             enrolment,
-            clients: BTreeMap::new(),
-            written: BTreeSet::new(),
+            sockets: Sockets::default(),
+            threads,
             listeners: BTreeMap::new(),
             next_question: QUESTIONS_FROM,
-            draining: false,
             disk,
         }
     }
@@ -72,12 +71,13 @@ impl ZooKeeperFront {
     fn admit(&mut self, arrival: Arrival) -> Option<ClientRequest> {
         match arrival {
             Arrival::Connected { connection, client } => {
-                self.clients.insert(connection, client);
+                self.sockets.insert(connection, client);
                 None
             }
             Arrival::Request(request) => {
                 if let ClientRequest::Closed { connection } = &request {
-                    self.end(*connection);
+                    self.sockets.close(*connection);
+                    self.listeners.remove(connection);
                 }
                 Some(request)
             }
@@ -107,36 +107,20 @@ impl ZooKeeperFront {
         connection
     }
 
-    fn end(&mut self, connection: ConnectionId) {
-        if let Some(client) = self.clients.remove(&connection) {
-            client.end();
-        } else {
-            self.listeners.remove(&connection);
-        }
-    }
-
-    fn write(&mut self, connection: ConnectionId, bytes: &Bytes) {
-        if let Some(client) = self.clients.get(&connection) {
-            client.push(bytes);
-            self.written.insert(connection);
-            return;
-        }
-        match self.listeners.remove(&connection) {
-            Some(Listener::Question(answer)) => {
-                answer(String::from_utf8_lossy(bytes).into_owned());
-            }
-            Some(Listener::Visitor(told)) if told.send(bytes.clone()).is_ok() => {
-                self.listeners.insert(connection, Listener::Visitor(told));
-            }
-            Some(Listener::Visitor(_)) | None => {}
-        }
-    }
-
-    fn tell_when_out(&self, connection: ConnectionId) {
-        let door = self.door.clone();
-        let tell = move || door.push(Arrival::Request(ClientRequest::Out { connection }));
-        if let Some(client) = self.clients.get(&connection) {
-            client.when_out(tell);
+    /// Handles a reply for a connection without a socket.
+    fn tell_listener(&mut self, connection: ConnectionId, reply: ClientReply) {
+        match reply {
+            ClientReply::Write { bytes, .. } => match self.listeners.remove(&connection) {
+                Some(Listener::Question(answer)) => {
+                    answer(String::from_utf8_lossy(&bytes).into_owned())
+                }
+                Some(Listener::Visitor(told)) if told.send(bytes).is_ok() => {
+                    self.listeners.insert(connection, Listener::Visitor(told));
+                }
+                Some(Listener::Visitor(_)) | None => {}
+            },
+            ClientReply::Close { .. } => drop(self.listeners.remove(&connection)),
+            _ => {}
         }
     }
 
@@ -149,12 +133,6 @@ impl ZooKeeperFront {
             door.push(Arrival::Request(ClientRequest::Reconfigured { id, outcome }));
         });
     }
-
-    fn pause(&self, connection: ConnectionId, paused: bool) {
-        if let Some(client) = self.clients.get(&connection) {
-            client.pause(paused || self.draining);
-        }
-    }
 }
 
 impl Front<Server> for ZooKeeperFront {
@@ -165,22 +143,25 @@ impl Front<Server> for ZooKeeperFront {
     }
 
     fn reply(&mut self, reply: ClientReply) {
-        match reply {
-            ClientReply::Write { connection, bytes } => self.write(connection, &bytes),
-            ClientReply::TellWhenOut { connection } => self.tell_when_out(connection),
-            ClientReply::Close { connection } => self.end(connection),
-            ClientReply::Pause { connection } => self.pause(connection, true),
-            ClientReply::Resume { connection } => self.pause(connection, false),
-            ClientReply::Reconfigure { id, wanted } => self.reconfigure(id, wanted),
+        let connection = match reply {
+            ClientReply::Reconfigure { id, wanted } => return self.reconfigure(id, wanted),
+            ClientReply::Write { connection, .. }
+            | ClientReply::TellWhenOut { connection }
+            | ClientReply::Close { connection }
+            | ClientReply::Pause { connection }
+            | ClientReply::Resume { connection } => connection,
+        };
+        if self.listeners.contains_key(&connection) {
+            self.tell_listener(connection, reply);
+        } else if let Some(thread) = thread_of(connection, &self.threads) {
+            thread.push((connection, reply));
+        } else {
+            self.sockets.carry_out(connection, reply, &self.door);
         }
     }
 
     fn flush(&mut self) {
-        for connection in std::mem::take(&mut self.written) {
-            if let Some(client) = self.clients.get(&connection) {
-                client.flush();
-            }
-        }
+        self.sockets.flush();
     }
 
     fn open(&mut self) {
@@ -200,12 +181,11 @@ impl Front<Server> for ZooKeeperFront {
     }
 
     fn drain(&mut self) {
-        self.draining = true;
-        self.clients.values().for_each(|client| client.pause(true));
+        self.sockets.drain();
     }
 
     fn is_busy(&self, replica: &Replica<Server>) -> bool {
-        replica.service().outstanding() > 0 || self.clients.values().any(Client::has_pending_output)
+        replica.service().outstanding() > 0 || self.sockets.has_pending_output()
     }
 }
 

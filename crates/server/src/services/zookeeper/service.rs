@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use axum::Router;
 use quorate_contracts::GroupId;
@@ -12,10 +13,12 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::clients::{Arrival, ClientLimits, Reception};
 use super::dashboard::Visitor;
 use super::front::{ZooKeeperFront, election_port};
+use super::sockets::Relay;
 use super::{admin, config, dashboard, metrics};
 use crate::admin::{Administrators, ClientsStatus, Metrics, NodeStatus};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
@@ -28,6 +31,7 @@ use crate::services::{
     LocalFuture, Opening, Running, Service, ServiceGroup, ServicesConfig, ServicesStatus, Start,
     Starting,
 };
+use crate::threads::{ConnectionThread, Remote, ask_all};
 use crate::tls::ClientTls;
 use crate::tls::renewal::Renewed;
 
@@ -36,6 +40,9 @@ pub(crate) struct ZooKeeper;
 
 /// A zxid is a position in the group's log.
 const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::COORDINATION, leap: 1 << 17 }];
+
+/// The time limit for the last replies at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Service for ZooKeeper {
     fn name(&self) -> &'static str {
@@ -131,11 +138,15 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
         (Door::new(GroupId::COORDINATION, node.inbox.clone()), Rc::new(Notify::new()));
     let (last, term) = node.groups.end(GroupId::COORDINATION);
     tracing::info!(%last, %term, "opened the log");
+    let (relays, doors) = start_relays(node, &door);
+    let reply_queue =
+        |relay: &Remote<Relay>| relay.clone().reply_queue(|relay, reply| relay.replies.push(reply));
     let front = ZooKeeperFront::new(
         door.clone(),
         serving.clone(),
         node.enrolment.clone(),
         node.disk.clone(),
+        relays.iter().map(reply_queue).collect(),
     );
     let server = Server::new(config.server(node.config)?);
     let group = (GroupId::COORDINATION, Some("coordination"));
@@ -145,7 +156,7 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
         packet_bytes_max: config.packet_bytes_max,
         backlog_bytes_max: config.client_backlog_bytes_max,
     };
-    let reception = Reception::new(limits, config.connections_max, door.clone());
+    let reception = Reception::new(limits, config.connections_max, doors);
     if config.read_only_mode {
         // Read-only clients may connect before this node has caught up. The service decides which
         // clients to admit.
@@ -153,7 +164,27 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
     }
     let acceptor = tokio::task::spawn_local(accept(reception, serving, ports));
     let visitor = Visitor::new(door.clone());
-    Ok(Box::new(Open { door, acceptor, visitor }))
+    Ok(Box::new(Open { door, acceptor, visitor, relays }))
+}
+
+/// Starts a relay on each connection thread. Also returns the queues that new connections are spread over.
+fn start_relays(
+    node: &Starting<'_>,
+    front: &Door<Arrival>,
+) -> (Vec<Remote<Relay>>, Vec<Remote<Door<Arrival>>>) {
+    let front = Remote::new(Rc::new(front.clone()));
+    if node.threads.is_empty() {
+        return (Vec::new(), vec![front]);
+    }
+    let start = |thread: &ConnectionThread| {
+        let (front, (door, jobs)) = (front.clone(), Remote::channel());
+        let relay = thread.create(|| Relay::new(front));
+        relay.run(|relay| {
+            drop(tokio::task::spawn_local(jobs.serve(Rc::new(relay.requests.clone()))))
+        });
+        (relay, door)
+    };
+    node.threads.iter().map(start).unzip()
 }
 
 /// Accepts clients once the node has caught up.
@@ -176,11 +207,25 @@ struct Open {
     acceptor: JoinHandle<()>,
     /// Applies edits from the dashboard.
     visitor: Visitor,
+    relays: Vec<Remote<Relay>>,
 }
 
 impl Running for Open {
     fn close(&self) {
         self.acceptor.abort();
+    }
+
+    fn quiesce(&self) -> LocalFuture<'_, ()> {
+        Box::pin(ask_all(&self.relays, |relay| async move {
+            relay.sockets.borrow_mut().drain();
+            tokio::task::yield_now().await;
+        }))
+    }
+
+    fn flush(&self) -> LocalFuture<'_, ()> {
+        Box::pin(async {
+            _ = timeout(FLUSH_TIMEOUT, ask_all::<_, _, ()>(&self.relays, Relay::flush)).await
+        })
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {

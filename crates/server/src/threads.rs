@@ -1,0 +1,212 @@
+//! Connection threads. They take sockets, TLS and framing off the control thread, which owns the replicated state.
+//!
+//! Threads share no state. They exchange batches of requests and replies over ordered channels, and each connection
+//! stays on one thread. To a service, a connection thread therefore looks like a little more network delay.
+
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::{Arc, Mutex};
+
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+use crate::inbox::Door;
+
+/// A connection thread blocks while this many of its batches wait for the control thread.
+const BATCHES_MAX: usize = 8;
+/// The default leaves no more threads than the control thread can keep busy.
+const DEFAULT_THREADS_MAX: usize = 8;
+
+type Job<T> = Box<dyn FnOnce(&Rc<T>) + Send>;
+
+/// A handle to a value that stays on its own thread. Jobs run there in the order in which they were sent.
+pub(crate) struct Remote<T>(mpsc::UnboundedSender<Job<T>>);
+
+/// The receiving end of a [`Remote`].
+pub(crate) struct Jobs<T>(mpsc::UnboundedReceiver<Job<T>>);
+
+impl<T> Clone for Remote<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T: 'static> Remote<T> {
+    pub(crate) fn channel() -> (Self, Jobs<T>) {
+        let (sender, jobs) = mpsc::unbounded_channel();
+        (Self(sender), Jobs(jobs))
+    }
+
+    /// Creates a handle to a value on the current thread.
+    pub(crate) fn new(value: Rc<T>) -> Self {
+        let (remote, jobs) = Self::channel();
+        spawn_local(jobs.serve(value));
+        remote
+    }
+
+    /// Queues a job. It is dropped if the value's thread has ended.
+    pub(crate) fn run(&self, job: impl FnOnce(&Rc<T>) + Send + 'static) {
+        _ = self.0.send(Box::new(job));
+    }
+
+    /// Starts a task on the value's thread. The task finishes even if nobody waits for its result.
+    pub(crate) fn ask<F>(
+        &self,
+        task: impl FnOnce(Rc<T>) -> F + Send + 'static,
+    ) -> oneshot::Receiver<F::Output>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let (answer, answered) = oneshot::channel();
+        self.run(move |value| {
+            let task = task(value.clone());
+            spawn_local(async move { _ = answer.send(task.await) });
+        });
+        answered
+    }
+
+    /// Returns a local queue that passes its items to the value in batches. It never blocks.
+    pub(crate) fn reply_queue<R: Send + 'static>(self, deliver: fn(&Rc<T>, R)) -> Door<R> {
+        Door::with_handler(move |batch| {
+            self.run(move |value| batch.into_iter().for_each(|reply| deliver(value, reply)));
+        })
+    }
+
+    /// Returns a function that passes a batch to the value. For backpressure, it blocks the calling thread while the
+    /// value's thread is behind. This cannot deadlock, because the control thread never waits for another thread.
+    pub(crate) fn request_sender<R: Send + 'static>(
+        self,
+        deliver: fn(&Rc<T>, R),
+    ) -> impl Fn(VecDeque<R>) {
+        let (take_slot, slots) = sync_channel(BATCHES_MAX);
+        let slots = Arc::new(Mutex::new(slots));
+        move |batch| {
+            _ = take_slot.send(());
+            let slot = Slot(slots.clone());
+            self.run(move |value| {
+                drop(slot);
+                batch.into_iter().for_each(|request| deliver(value, request));
+            });
+        }
+    }
+}
+
+/// Runs a task on each value's thread, and collects the results.
+pub(crate) async fn ask_all<T: 'static, F, C>(remotes: &[Remote<T>], task: fn(Rc<T>) -> F) -> C
+where
+    F: Future<Output: Send> + 'static,
+    C: Default + Extend<F::Output>,
+{
+    let answers: Vec<_> = remotes.iter().map(|remote| remote.ask(task)).collect();
+    let mut results = C::default();
+    for answer in answers {
+        results.extend(answer.await);
+    }
+    results
+}
+
+impl<T> Jobs<T> {
+    /// Runs jobs until the last handle is dropped.
+    pub(crate) async fn serve(mut self, value: Rc<T>) {
+        while let Some(job) = self.0.recv().await {
+            job(&value);
+        }
+    }
+}
+
+/// One batch in flight. Dropping it lets the sender continue, even if the batch was never delivered.
+struct Slot(Arc<Mutex<Receiver<()>>>);
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        _ = self.0.lock().map(|slots| slots.recv());
+    }
+}
+
+/// A connection thread. Dropping this handle ends the thread and closes its connections.
+pub(crate) struct ConnectionThread(Remote<()>);
+
+impl ConnectionThread {
+    /// Starts the configured number of threads, or a number that suits the machine.
+    pub(crate) fn start_all(configured: Option<u8>) -> io::Result<Vec<Self>> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        (0..configured.map_or(default_count(cores), usize::from)).map(|_| Self::start()).collect()
+    }
+
+    fn start() -> io::Result<Self> {
+        let ((remote, jobs), (report, started)) = (Remote::channel(), sync_channel(1));
+        std::thread::Builder::new().name("connections".into()).spawn(move || {
+            match Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
+                Ok(runtime) => {
+                    _ = report.send(Ok(()));
+                    runtime.block_on(jobs.serve(Rc::new(())));
+                }
+                Err(error) => _ = report.send(Err(error)),
+            }
+        })?;
+        started.recv().map_err(io::Error::other)?.map(|()| Self(remote))
+    }
+
+    /// Creates a value on this thread.
+    pub(crate) fn create<T: 'static>(
+        &self,
+        create: impl FnOnce() -> Rc<T> + Send + 'static,
+    ) -> Remote<T> {
+        let (remote, jobs) = Remote::channel();
+        self.0.run(|_| drop(spawn_local(jobs.serve(create()))));
+        remote
+    }
+}
+
+/// With fewer than four cores, passing work between threads costs more than it saves.
+fn default_count(cores: usize) -> usize {
+    if cores < 4 { 0 } else { (cores / 2).min(DEFAULT_THREADS_MAX) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    type Numbers = RefCell<Vec<usize>>;
+
+    #[test]
+    fn the_default_depends_on_the_cores() {
+        assert_eq!([1, 2, 3, 4, 8, 64].map(default_count), [0, 0, 0, 2, 4, 8]);
+    }
+
+    /// Sends a thousand batches from a new thread.
+    fn flood(remote: Remote<Numbers>) -> std::thread::JoinHandle<()> {
+        std::thread::spawn(|| {
+            let send = remote.request_sender(|seen, number| seen.borrow_mut().push(number));
+            (0..1_000).for_each(|batch| send([2 * batch, 2 * batch + 1].into()));
+        })
+    }
+
+    #[test]
+    fn requests_keep_their_order_and_their_backlog_is_bounded() {
+        let ((remote, Jobs(mut jobs)), seen) = (Remote::channel(), Rc::new(Numbers::default()));
+        flood(remote);
+        while let Some(job) = jobs.blocking_recv() {
+            std::thread::yield_now();
+            assert!(jobs.len() <= BATCHES_MAX);
+            job(&seen);
+        }
+        assert!(seen.take().into_iter().eq(0..2_000));
+    }
+
+    #[test]
+    fn a_blocked_sender_continues_when_the_receiver_ends() {
+        let (remote, jobs) = Remote::channel();
+        let sender = flood(remote);
+        while jobs.0.len() < BATCHES_MAX {
+            std::thread::yield_now();
+        }
+        drop(jobs);
+        assert!(sender.join().is_ok());
+    }
+}
