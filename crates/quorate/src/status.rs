@@ -41,6 +41,10 @@ pub(crate) struct Status {
     #[arg(long)]
     json: bool,
 
+    /// Exit with 1 unless every node is up and all data is fully replicated, so that a node can be stopped safely
+    #[arg(long, conflicts_with = "watch")]
+    strict: bool,
+
     /// Refresh every second
     #[arg(long)]
     watch: bool,
@@ -63,7 +67,8 @@ impl Status {
             return Ok(Done::Yes);
         }
         tell(&if self.json { as_json(&rows).to_string() } else { tables::text(&rows, colours()) });
-        Ok(if is_well(&rows) { Done::Yes } else { Done::No })
+        let passes = is_well(&rows) && (!self.strict || is_redundant(&rows));
+        Ok(if passes { Done::Yes } else { Done::No })
     }
 
     fn rows(&self, patience: Duration) -> Result<Vec<Row>, Failure> {
@@ -86,6 +91,15 @@ fn is_well(rows: &[Row]) -> bool {
     let works = |status: &NodeStatus| status.serves_all() && status.leaderless().next().is_none();
     let working = judged.iter().filter(|row| row.status.as_ref().is_some_and(works)).count();
     working > judged.len() / 2
+}
+
+/// Whether every member is up, nothing needs attention, and every running guest has a backup.
+fn is_redundant(rows: &[Row]) -> bool {
+    let is_safe = |guest: &guests::Survey<'_>| matches!(guest.state(rows).0, "protected" | "ended");
+    rows.iter().all(|row| row.removed || row.status.is_some())
+        && tables::remarks(rows).is_empty()
+        && chain::has_every_node(rows)
+        && guests::survey(rows).values().all(is_safe)
 }
 
 /// `--watch`
@@ -159,7 +173,7 @@ fn as_json(rows: &[Row]) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use quorate_server::GroupStatus;
+    use quorate_server::{GroupStatus, REDIS_CHAIN, RedisState, ViewStatus};
 
     use super::*;
 
@@ -184,6 +198,27 @@ mod tests {
             !is_well(&[good(), row(false, Some(1)), row(false, Some(1))]),
             "no keys are served"
         );
+    }
+
+    /// A restarted node must be back in the Redis chain before the next one stops.
+    #[test]
+    fn strict_status_waits_for_every_replica() {
+        let node = |state| {
+            let mut row = row(true, Some(1));
+            let status = row.status.as_mut().unwrap();
+            status.services.redis.state = state;
+            status.views = vec![ViewStatus {
+                name: REDIS_CHAIN.name.into(),
+                serving: vec![0],
+                ..Default::default()
+            }];
+            row
+        };
+        let with = |third| is_redundant(&[node(RedisState::Serving), node(RedisState::Off), third]);
+        assert!(with(node(RedisState::Serving)));
+        assert!(!with(node(RedisState::Joining)));
+        assert!(!with(node(RedisState::Unused)), "it has not heard of the chain yet");
+        assert!(!with(Row::default()));
     }
 
     /// Two of three voters are a majority, however many observers are down.

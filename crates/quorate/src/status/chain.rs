@@ -20,6 +20,16 @@ pub(super) fn summary(rows: &[Row]) -> Option<String> {
     Some(format!("Redis chain: {order} (head to tail), epoch {epoch}, {keys} keys, {memory}"))
 }
 
+/// Whether every node that has Redis enabled serves in the chain, if there is one.
+pub(super) fn has_every_node(rows: &[Row]) -> bool {
+    let Some((view, _)) = newest(rows) else { return true };
+    rows.iter().flat_map(|row| &row.status).all(|node| match node.services.redis.state {
+        RedisState::Off => true,
+        RedisState::Serving => view.serving.contains(&node.id),
+        _ => false,
+    })
+}
+
 pub(super) fn remarks(rows: &[Row]) -> impl Iterator<Item = String> {
     let too_short = newest(rows).and_then(|(view, replica)| {
         let (has, needs) = (view.serving.len(), replica.min_replicas);

@@ -155,7 +155,7 @@ fn of_member(name: &str, row: &Row, group: &GroupStatus, newest: u64) -> [Cell; 
     ]
 }
 
-fn remarks(rows: &[Row]) -> Vec<String> {
+pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     let answers = rows.iter().filter_map(|row| row.status.as_ref());
     let mut remarks: Vec<String> = answers.clone().filter_map(room).collect();
     if answers.clone().any(|status| !status.serves_all()) {
