@@ -193,8 +193,10 @@ impl Pipeline {
         self.open.clear();
     }
 
+    /// A batch that is smaller than the one in flight keeps growing, because each costs a sync on every replica.
     fn is_seal_due(&self) -> bool {
-        !self.open.pending.is_empty() && self.sealed.len() < IN_FLIGHT_BATCHES
+        let operations_min = self.sealed.back().map_or(1, |batch| batch.pending.len());
+        self.open.pending.len() >= operations_min && self.sealed.len() < IN_FLIGHT_BATCHES
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
