@@ -126,8 +126,11 @@ impl Proposals {
         self.replies.extend(waiter.reply(Err(error)));
     }
 
+    /// Under load, commands gather until there are as many as in flight, so that batches stay large.
     fn can_launch(&self) -> bool {
-        self.has_leader && !self.queue.is_empty() && self.flights.len() < BATCHES_MAX
+        let in_flight: usize = self.flights.iter().map(|flight| flight.waiters.len()).sum();
+        let is_large = self.queue.len() >= in_flight.max(1) || self.queued_bytes >= BATCH_BYTES;
+        self.has_leader && is_large && self.flights.len() < BATCHES_MAX
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {

@@ -71,6 +71,14 @@ impl Chain {
         self.sent.push_back((piece.bytes, None));
     }
 
+    /// Whether small writes should wait for the small piece in flight, as in Nagle's algorithm. They then share one
+    /// message and one sync on each replica.
+    fn should_gather(&self, cx: &Context, waiting: &VecDeque<Bytes>) -> bool {
+        let small = cx.config.piece_bytes as usize / 16;
+        self.sent.back().is_some_and(|(bytes, _)| bytes.len() < small)
+            && waiting.iter().try_fold(small, |left, bytes| left.checked_sub(bytes.len())).is_some()
+    }
+
     /// The size limit of the next piece.
     fn room(&self, cx: &Context) -> usize {
         let is_open = ((self.tail.length - self.acknowledged) as usize) < cx.config.window_bytes;
@@ -123,7 +131,9 @@ impl Stream {
     /// Sends as many bytes as the window allows, or requests a new chunk.
     pub(super) fn flush(&mut self, cx: &mut Context) {
         if let Some(chain) = &mut self.chain {
-            while let Some(bytes) = next_piece(&mut self.waiting, chain.room(cx)) {
+            while !chain.should_gather(cx, &self.waiting)
+                && let Some(bytes) = next_piece(&mut self.waiting, chain.room(cx))
+            {
                 chain.send(cx, bytes);
             }
         } else if !self.is_idle() && !self.allocating && self.retry_at <= cx.now {

@@ -12,6 +12,7 @@ use super::disks::Disks;
 use super::hub::{Hub, Order, Orders};
 use super::links::Links;
 
+const BUSY_TRANSFERS: usize = 8;
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Driver {
@@ -33,6 +34,10 @@ impl Driver {
         let started = Instant::now();
         let mut timer = std::pin::pin!(tokio::time::sleep_until(started));
         loop {
+            // If CPUs are scarce, let waiting clients run first, so that their requests share a round.
+            if self.hub.transfer_count() >= BUSY_TRANSFERS {
+                std::thread::yield_now();
+            }
             // Yield so that the sockets are read before any timer fires.
             tokio::task::yield_now().await;
             self.now = Time::ZERO + started.elapsed();

@@ -122,6 +122,10 @@ impl Hub {
         Transferring { id, outputs, hub: self.clone() }
     }
 
+    pub(super) fn transfer_count(&self) -> usize {
+        self.transfers.borrow().len()
+    }
+
     pub(super) fn deliver(&self, id: Transfer, output: Output) {
         if let Some(transfer) = self.transfers.borrow().get(&id) {
             _ = transfer.send(Box::new(output));
