@@ -161,10 +161,8 @@ impl Reception {
     ) {
         self.numbered.update(|number| number + 1);
         let connection = ConnectionId(self.numbered.get());
-        let (Some(door), Ok(stream)) = (thread_of(connection, &self.doors), stream.into_std())
-        else {
-            return;
-        };
+        let Ok(stream) = stream.into_std() else { return };
+        let door = &self.doors[thread_of(connection, self.doors.len())];
         let (limits, unsecured) = (self.limits, self.unsecured.clone());
         door.run(move |door| {
             let accepted = Accepted { connection, limits, door: door.clone(), unsecured };
@@ -176,9 +174,9 @@ impl Reception {
     }
 }
 
-/// Selects a connection's thread from a list that has one item per thread.
-pub(super) fn thread_of<T>(connection: ConnectionId, threads: &[T]) -> Option<&T> {
-    threads.get((connection.0 as usize).checked_rem(threads.len())?)
+/// The index of the thread that serves a connection.
+pub(super) fn thread_of(connection: ConnectionId, threads: usize) -> usize {
+    connection.0 as usize % threads
 }
 
 /// A new connection on the thread that serves it.

@@ -14,7 +14,8 @@ use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Se
 use tokio::sync::{Notify, mpsc};
 
 use super::clients::{Answer, Arrival, thread_of};
-use super::sockets::{Addressed, Sockets};
+use super::relay::Replies;
+use super::sockets::Sockets;
 use super::status::Status;
 use super::{admin, dashboard};
 use crate::admin::{GroupStatus, NodeStatus};
@@ -41,7 +42,7 @@ pub(super) struct ZooKeeperFront {
     enrolment: Enrolment,
     sockets: Sockets,
     /// The reply queue of each connection thread.
-    threads: Vec<Door<Addressed>>,
+    threads: Vec<Replies>,
     listeners: BTreeMap<ConnectionId, Listener>,
     next_question: u64,
     disk: DiskGauge,
@@ -53,7 +54,7 @@ impl ZooKeeperFront {
         serving: Rc<Notify>,
         enrolment: Enrolment,
         disk: DiskGauge,
-        threads: Vec<Door<Addressed>>,
+        threads: Vec<Replies>,
     ) -> Self {
         Self {
             door,
@@ -153,8 +154,9 @@ impl Front<Server> for ZooKeeperFront {
         };
         if self.listeners.contains_key(&connection) {
             self.tell_listener(connection, reply);
-        } else if let Some(thread) = thread_of(connection, &self.threads) {
-            thread.push((connection, reply));
+        } else if !self.threads.is_empty() {
+            let thread = thread_of(connection, self.threads.len());
+            self.threads[thread].push(connection, reply);
         } else {
             self.sockets.carry_out(connection, reply, &self.door);
         }
@@ -162,6 +164,7 @@ impl Front<Server> for ZooKeeperFront {
 
     fn flush(&mut self) {
         self.sockets.flush();
+        self.threads.iter_mut().for_each(Replies::flush);
     }
 
     fn open(&mut self) {

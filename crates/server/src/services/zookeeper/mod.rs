@@ -6,7 +6,7 @@
 //! | `config`, `zoo_cfg` | its table in the configuration; ZooKeeper's own configuration file |
 //! | `front` | passes requests to the group and routes its replies |
 //! | `clients` | client connections |
-//! | `sockets` | writes replies to connections, on any thread |
+//! | `sockets`, `relay` | writing replies to connections, also across threads |
 //! | `status`, `metrics` | `/status` and Prometheus metrics |
 //! | `admin`, `commands` | the commands of ZooKeeper's AdminServer |
 //! | `conf` | the configuration under ZooKeeper's key names |
@@ -22,6 +22,7 @@ mod config;
 mod dashboard;
 mod front;
 mod metrics;
+mod relay;
 mod service;
 mod sockets;
 mod status;

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::clients::{Arrival, ClientLimits, Reception};
 use super::dashboard::Visitor;
 use super::front::{ZooKeeperFront, election_port};
-use super::sockets::Relay;
+use super::relay::{Relay, Replies};
 use super::{admin, config, dashboard, metrics};
 use crate::admin::{Administrators, ClientsStatus, Metrics, NodeStatus};
 use crate::config::{ConfigError, MemberAddress, ServeConfig};
@@ -139,14 +139,12 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
     let (last, term) = node.groups.end(GroupId::COORDINATION);
     tracing::info!(%last, %term, "opened the log");
     let (relays, doors) = start_relays(node, &door);
-    let reply_queue =
-        |relay: &Remote<Relay>| relay.clone().reply_queue(|relay, reply| relay.replies.push(reply));
     let front = ZooKeeperFront::new(
         door.clone(),
         serving.clone(),
         node.enrolment.clone(),
         node.disk.clone(),
-        relays.iter().map(reply_queue).collect(),
+        relays.iter().map(Replies::new).collect(),
     );
     let server = Server::new(config.server(node.config)?);
     let group = (GroupId::COORDINATION, Some("coordination"));

@@ -1,0 +1,113 @@
+//! Carries requests from a connection thread to the front, and replies back.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId};
+
+use super::clients::Arrival;
+use super::sockets::Sockets;
+use crate::inbox::Door;
+use crate::threads::Remote;
+
+/// Larger replies are passed on without a copy.
+const COPIED_BYTES_MAX: usize = 4 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
+
+/// A reply and the connection that it is for.
+type Addressed = (ConnectionId, ClientReply);
+
+/// Stands in for the front on a connection thread.
+pub(super) struct Relay {
+    pub(super) sockets: Rc<RefCell<Sockets>>,
+    pub(super) requests: Door<Arrival>,
+    /// If several batches of replies are waiting, they share one flush.
+    replies: Door<Addressed>,
+}
+
+impl Relay {
+    pub(super) fn new(front: Remote<Door<Arrival>>) -> Rc<Self> {
+        let sockets = Rc::new(RefCell::new(Sockets::default()));
+        let send = front.request_sender(|front, request| front.push(Arrival::Request(request)));
+        let shared = sockets.clone();
+        let requests = Door::with_handler(move |batch: VecDeque<Arrival>| {
+            let mut sockets = shared.borrow_mut();
+            send(batch.into_iter().filter_map(|arrival| admit(&mut sockets, arrival)).collect());
+        });
+        let (shared, door) = (sockets.clone(), requests.clone());
+        let replies = Door::with_handler(move |batch| {
+            let mut sockets = shared.borrow_mut();
+            for (connection, reply) in batch {
+                sockets.carry_out(connection, reply, &door);
+            }
+            sockets.flush();
+        });
+        Rc::new(Self { sockets, requests, replies })
+    }
+
+    /// Waits until all replies are sent. The caller must set a time limit.
+    pub(super) async fn flush(self: Rc<Self>) {
+        tokio::task::yield_now().await;
+        while self.sockets.borrow().has_pending_output() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+fn admit(sockets: &mut Sockets, arrival: Arrival) -> Option<ClientRequest> {
+    match arrival {
+        Arrival::Connected { connection, client } => {
+            sockets.insert(connection, client);
+            None
+        }
+        Arrival::Request(request) => {
+            if let ClientRequest::Closed { connection } = request {
+                sockets.close(connection);
+            }
+            Some(request)
+        }
+        _ => unreachable!("the admin port runs on the control thread"),
+    }
+}
+
+/// The front's end of a relay. It copies small replies into a shared buffer, because freeing each of them on another
+/// thread would slow down the allocator.
+pub(super) struct Replies {
+    queue: Door<Addressed>,
+    buffer: BytesMut,
+    /// The connection that the buffered bytes are for.
+    buffered: ConnectionId,
+}
+
+impl Replies {
+    pub(super) fn new(relay: &Remote<Relay>) -> Self {
+        let queue = relay.clone().reply_queue(|relay, reply| relay.replies.push(reply));
+        Self { queue, buffer: BytesMut::with_capacity(BUFFER_BYTES), buffered: ConnectionId(0) }
+    }
+
+    pub(super) fn push(&mut self, connection: ConnectionId, reply: ClientReply) {
+        match reply {
+            ClientReply::Write { bytes, .. } if bytes.len() <= COPIED_BYTES_MAX => {
+                if connection != self.buffered || self.buffer.len() >= BUFFER_BYTES {
+                    self.flush();
+                    self.buffered = connection;
+                }
+                self.buffer.extend_from_slice(&bytes);
+            }
+            reply => {
+                self.flush();
+                self.queue.push((connection, reply));
+            }
+        }
+    }
+
+    pub(super) fn flush(&mut self) {
+        if !self.buffer.is_empty() {
+            let (connection, bytes) = (self.buffered, self.buffer.split().freeze());
+            self.queue.push((connection, ClientReply::Write { connection, bytes }));
+        }
+    }
+}
