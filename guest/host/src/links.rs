@@ -16,6 +16,10 @@ use crate::system::{Poller, Token};
 
 const HEADER_BYTES: usize = 4;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// Small messages travel in a circle from edge to primary to backup, so no reply carries TCP's acknowledgement. Linux
+/// then sends a separate one for each, unless it is told to delay them. It forgets that, so it is told again after this
+/// many reads.
+const DELAY_ACKS_EVERY: u64 = 32;
 const READ_BYTES: usize = 256 << 10;
 /// Non-urgent messages are buffered until their total size reaches this limit.
 const DEFERRED_BYTES_MAX: usize = 16 << 10;
@@ -27,6 +31,7 @@ struct Link {
     stream: Stream,
     input: BytesMut,
     backlog_max: usize,
+    reads: u64,
 }
 
 pub(crate) struct Links {
@@ -50,7 +55,8 @@ impl Links {
         let Ok(stream) = Stream::new(fd, &self.poller, Token::Link(self.last)) else { return };
         let backlog_max =
             if peer == Peer::Remote { REMOTE_BACKLOG_BYTES_MAX } else { MEMBER_BACKLOG_BYTES_MAX };
-        self.links.insert(self.last, Link { stream, input: BytesMut::new(), backlog_max });
+        self.links
+            .insert(self.last, Link { stream, input: BytesMut::new(), backlog_max, reads: 0 });
         self.events.push_back((self.last, LinkEvent::Opened(peer)));
     }
 
@@ -91,7 +97,13 @@ impl Links {
     }
 
     fn read(&mut self, id: LinkId) -> io::Result<()> {
-        let Some(Link { stream, input, .. }) = self.links.get_mut(&id) else { return Ok(()) };
+        let Some(Link { stream, input, reads, .. }) = self.links.get_mut(&id) else {
+            return Ok(());
+        };
+        *reads += 1;
+        if reads.is_multiple_of(DELAY_ACKS_EVERY) {
+            _ = rustix::net::sockopt::set_tcp_quickack(&stream.fd, false);
+        }
         match stream.read(&mut self.buffer)? {
             Some([]) => return Err(ErrorKind::UnexpectedEof.into()),
             bytes => input.extend_from_slice(bytes.unwrap_or_default()),
