@@ -100,12 +100,12 @@ class QuorateCluster:
     """`quorate up` as a child process, on free ports, under a temporary directory. `place` is where tests keep files."""
 
     def __init__(self, binary, nodes=3, directory=None, config=None, ports_for=None, more=()):
-        """`config` is a file for `quorate up --config`; `ports_for` keeps ports for so many nodes; `more` are other arguments."""
+        """`config` is a file for `quorate up --config` (default: E2E_CONFIG); `ports_for` keeps ports for so many nodes; `more` are other arguments."""
         self.binary = os.path.abspath(binary)
         self.nodes = nodes
         self.owned = directory is None
         self.dir = self.place = directory or tempfile.mkdtemp(prefix="quorate-e2e-")
-        self.config = config
+        self.config = config or os.environ.get("E2E_CONFIG")
         self.more = list(more)
         self.offset = free_offset(ports_for or nodes)
         self.log = open(os.path.join(self.dir, "up.log"), "ab")

@@ -3,13 +3,13 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use clap::Args;
+use quorate_client::{Stream, Tls};
 use quorate_contracts::Random;
 use quorate_zk::wire::framing::{Frame, Framer};
 use quorate_zk::wire::{
@@ -17,7 +17,6 @@ use quorate_zk::wire::{
 };
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::cluster::{ClusterFile, NodeEntry, ask_status};
 use crate::failure::{Done, Failure, Kind, say, tell};
@@ -51,6 +50,10 @@ pub(crate) struct Sessions {
     #[arg(long)]
     at_leader: bool,
 
+    /// Connect to the TLS ports. The admin ports must use TLS too (see `quorate --help` for certificate settings)
+    #[arg(long)]
+    tls: bool,
+
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -67,7 +70,8 @@ const AT_ONCE: usize = 200;
 /// State shared by all sessions.
 #[derive(Default)]
 struct Census {
-    servers: Vec<SocketAddr>,
+    servers: Vec<String>,
+    tls: Option<Tls>,
     timeout_ms: u32,
     /// Sessions that are currently connected.
     served: usize,
@@ -111,9 +115,25 @@ impl Sessions {
         Ok(if storm.expired == 0 { Done::Yes } else { Done::No })
     }
 
+    fn servers(&self, nodes: &[NodeEntry]) -> Result<Vec<String>, Failure> {
+        let address =
+            |node: &NodeEntry| if self.tls { node.zookeeper_tls } else { Some(node.zookeeper) };
+        let servers: Option<_> =
+            nodes.iter().map(|node| Some(address(node)?.to_string())).collect();
+        let help = "start it with `[zookeeper.tls]` in its configuration";
+        servers.ok_or_else(|| {
+            Failure::new(
+                Kind::Unreachable,
+                "open sessions over TLS",
+                "the cluster has no TLS ports",
+                help,
+            )
+        })
+    }
+
     async fn measure(&self, nodes: &[NodeEntry]) -> Result<Storm, Failure> {
-        let servers = nodes.iter().map(|node| node.zookeeper).collect();
-        let census = Census { servers, timeout_ms: self.timeout_ms, ..Census::default() };
+        let (servers, tls) = (self.servers(nodes)?, crate::admin::tls(self.tls)?);
+        let census = Census { servers, tls, timeout_ms: self.timeout_ms, ..Census::default() };
         let census = Rc::new(RefCell::new(census));
         let leader = leader(nodes)?;
         let first = nodes.iter().position(|node| node.id == leader.id).filter(|_| self.at_leader);
@@ -244,14 +264,18 @@ impl Session {
     }
 
     /// Connects to the next server and attaches the session. Its id becomes 0 if it has expired.
-    async fn join(&mut self) -> io::Result<(TcpStream, Framer, BytesMut)> {
-        let (server, timeout_ms) = {
+    async fn join(&mut self) -> io::Result<(Stream, Framer, BytesMut)> {
+        let (server, tls, timeout_ms) = {
             let census = self.census.borrow();
-            (census.servers[self.server % census.servers.len()], census.timeout_ms)
+            (
+                census.servers[self.server % census.servers.len()].clone(),
+                census.tls.clone(),
+                census.timeout_ms,
+            )
         };
         let patience = Duration::from_millis(timeout_ms.into()) / 3;
         let joined = tokio::time::timeout(patience, async {
-            let mut stream = TcpStream::connect(server).await?;
+            let mut stream = Stream::dial(server, tls).await?;
             let request = ConnectRequest {
                 last_zxid_seen: self.last_zxid,
                 timeout_ms: timeout_ms as i32,
@@ -274,7 +298,7 @@ impl Session {
     /// Pings until the connection is lost or the run ends. Returns whether the run has ended.
     async fn be_idle(
         &mut self,
-        mut stream: TcpStream,
+        mut stream: Stream,
         mut framer: Framer,
         mut buffer: BytesMut,
     ) -> bool {
@@ -312,7 +336,7 @@ impl Session {
 }
 
 async fn next_packet(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     framer: &mut Framer,
     buffer: &mut BytesMut,
 ) -> io::Result<Bytes> {
