@@ -63,8 +63,8 @@ def summarize_output(system: System, row: str) -> object:
         return terasort.validate(lines) if row == "sort" else {word: int(count) for word, count in map(bytes.split, lines)}
 
 
-def resident_mib(servers: list[int]) -> float:
-    """The sum over the servers, the children of this process, and all their descendants."""
+def memory_mib(servers: list[int]) -> tuple[float, float]:
+    """The sums of RSS and of PSS over the servers, the children of this process, and all their descendants."""
     parents, pages = {}, {}
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
         with contextlib.suppress(OSError):
@@ -73,18 +73,26 @@ def resident_mib(servers: list[int]) -> float:
     family = {os.getpid(), *servers}
     while children := {pid for pid, parent in parents.items() if parent in family} - family:
         family |= children
-    return sum(pages[pid] for pid in family - {os.getpid()}) * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+    family.remove(os.getpid())
+    return sum(pages[pid] for pid in family) * os.sysconf("SC_PAGE_SIZE") / (1 << 20), sum(map(proportional_kib, family)) / 1024
+
+
+def proportional_kib(pid: int) -> int:
+    try:
+        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().split("Pss:")[1].split()[0])
+    except (OSError, IndexError):
+        return 0
 
 
 def run_job(system: System, row: str) -> Results:
     os.sync()
     with ThreadPoolExecutor() as pool:
-        began, peak = time.monotonic(), 0.0
+        began, samples = time.monotonic(), []
         job = pool.submit(shell, system.jobs[row])
-        while row == "sort" and wait([job], 0.1).not_done:
-            peak = max(peak, resident_mib(system.servers.pids if system.servers else []))
+        while row == "sort" and wait([job], 0.25).not_done:
+            samples.append(memory_mib(system.servers.pids if system.servers else []))
         job.result()
-        return {row: time.monotonic() - began} | ({"memory": peak} if peak else {})
+        return {row: time.monotonic() - began} | dict(zip(("memory", "pss"), map(max, zip(*samples, strict=True)), strict=False))
 
 
 def coordination(system: System, servers: WebHdfs) -> Results:

@@ -29,7 +29,8 @@ def table(rounds: Rounds, megabytes: int) -> str:
         "mawk": "the same, streaming with `mawk`",
         "small": "word count of 1 MB, seconds",
         "sort": f"sort of {megabytes:,} MB, seconds",
-        "memory": "its peak resident memory, MiB in all processes",
+        "memory": "its peak memory in MiB: RSS summed over all processes",
+        "pss": "the same as PSS, which counts shared pages once",
     }
     rows = ([title, *(cell(rounds, system, row) for system in SYSTEMS)] for row, title in titles.items() if f"Quorate {row}" in rounds[0])
     return "".join(f"| {' | '.join(cells)} |\n" for cells in (["job", *SYSTEMS], ["---", *["--:"] * len(SYSTEMS)], *rows))

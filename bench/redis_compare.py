@@ -14,8 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop"))
 import redis_report
 import systems
+from busy import busy_cores
 
 KEYS = 10_000
 PIPELINES = (1, 32)
@@ -144,6 +146,8 @@ def measure_chain(servers: Servers, seen: Results) -> None:
         return sum(log.read_text().count("became leader") for log in Path(servers.folder).glob("n*/node.log"))
 
     seen["zookeeper alone"], before = p99_ms(), elections()
+    with busy_cores():
+        seen["zookeeper busy"] = p99_ms()
     benchmark = ["redis-benchmark", "-u", "redis://" + servers.addresses[0], "-t", "set,get", "-d", "100", "-n", "20000", "-l", "-q"]
     with running(["timeout", str(servers.options.seconds + 5), *benchmark], Path(os.devnull)):
         seen["zookeeper beside"] = p99_ms()

@@ -43,6 +43,7 @@ It does not make Redis' failover safe or its replicas' reads fresh; see [Quorate
 | --- | --: | --: | --: |
 {row(rounds, "reads per CPU second of the busiest node: at all nodes, at the tail only", "all capacity 0", "tail capacity 0")}
 {row(rounds, "ZooKeeper `setData` p99 in ms at 1,000/s: beside `redis-benchmark`, alone", "zookeeper beside", "zookeeper alone")}
+{row(rounds, "the same: beside `redis-benchmark`, beside [endless loops](README.md#the-machine)", "zookeeper beside", "zookeeper busy")}
 
 Elections during `redis-benchmark`: {sum(seen["elections"] for seen in rounds):.0f}.
 

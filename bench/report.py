@@ -9,7 +9,7 @@ import limits
 OURS = "quorate"
 TITLES = {"zookeeper": "Apache ZooKeeper", "etcd": "etcd"}
 # Default settings that affect the results.
-NOTES = {"etcd": ["- Both systems use an election timeout of 1 to 2 s."]}
+NOTES = {"etcd": ["- Both systems use an election timeout of 1 to 2 s. Quorate also has [adaptive failure detection](../failures.md#failure-detection)."]}
 
 
 def brief(seen):

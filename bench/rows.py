@@ -8,6 +8,8 @@ import subprocess
 import time
 from dataclasses import dataclass
 
+from systems import Running
+
 
 @dataclass
 class Load:
@@ -112,9 +114,28 @@ class Entries:
         }
 
 
+@dataclass
+class Overwrites:
+    """Memory after many puts to the same 1,000 keys, without compaction."""
+
+    name: str
+    title: str
+    count: int
+    alone = True
+
+    def measure(self, running: Running, _: int) -> dict[str, float]:
+        flags = f"bench kv --servers {running.hosts} --clients 24 --in-flight 32 --keys 1000 --seconds 1 --warmup 0 --json"
+        puts = 0
+        while puts < self.count:
+            # Each run first writes every key once.
+            puts += 1000 + json.loads(subprocess.check_output([running.quorate, *flags.split()]))["operations"]
+        return {"puts": puts, "resident_mib": running.resident_mib()}
+
+
 def rows(service, entries):
     """The rows of a service."""
-    return (ZK if service == "zk" else KV) + [Entries("entries", "{:,} entries of 100 B".format(entries), entries)]
+    overwrites = Overwrites("overwrites", f"{entries:,} puts of 256 B to 1,000 keys", entries)
+    return (ZK if service == "zk" else [*KV, overwrites]) + [Entries("entries", "{:,} entries of 100 B".format(entries), entries)]
 
 
 SERIALIZABLE = ("--serializable",)

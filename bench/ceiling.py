@@ -1,0 +1,70 @@
+#!/usr/bin/env python3
+"""Measures the CPU time per operation on the leader's control thread, with and without connection threads.
+
+The inverse is the most that a node could serve if its other threads had cores of their own. All clients connect to the leader.
+The control thread is pinned to one core, and everything else runs on the others.
+"""
+
+import argparse
+import json
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop"))
+from cluster import QuorateCluster
+
+LOADS = {
+    "etcd get, 300 clients": "kv --clients 300 --reads 100",
+    "etcd put, 300 clients": "kv --clients 300",
+    "ZooKeeper read, 300 clients": "zk --clients 300 --reads 100",
+    "ZooKeeper write, 300 clients": "zk --clients 300",
+    "ZooKeeper read, 24 clients x 32": "zk --clients 24 --in-flight 32 --reads 100",
+    "ZooKeeper write, 24 clients x 32": "zk --clients 24 --in-flight 32",
+}
+CORES = os.sched_getaffinity(0)
+
+
+def control_ns(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0])
+
+
+def measure(cluster: QuorateCluster, load: str, seconds: int) -> float:
+    """Microseconds per operation, including the load's setup."""
+    name, port = ("kv", "etcd") if load.startswith("kv") else ("coordination", "zookeeper")
+    leader = cluster.members()[next(group["leader"] for group in cluster.status()[1]["groups"] if group["name"] == name)]
+    os.sched_setaffinity(leader["pid"], {max(CORES)})
+    before = control_ns(leader["pid"])
+    flags = f"bench {load} --servers {leader[port]} --keys 100 --seconds {seconds} --warmup 0 --json"
+    operations = json.loads(subprocess.check_output([cluster.binary, *flags.split()]))["operations"]
+    used = control_ns(leader["pid"]) - before
+    os.sched_setaffinity(leader["pid"], os.sched_getaffinity(0))
+    return float(used / 1000 / operations)
+
+
+def measure_all(binary: str, threads: int, seconds: int) -> list[float]:
+    with tempfile.NamedTemporaryFile("w", suffix=".toml") as config:
+        print(f"connection_threads = {threads}", file=config, flush=True)
+        with QuorateCluster(binary, config=config.name) as cluster:
+            return [measure(cluster, load, seconds) for load in LOADS.values()]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=int, default=2)
+    options = parser.parse_args()
+    os.sched_setaffinity(0, CORES - {max(CORES)})
+    rounds = [[measure_all(options.quorate, threads, options.seconds) for threads in (0, len(CORES) // 2)] for _ in range(options.rounds)]
+    print("| load | one thread, µs | ceiling, per s | with connection threads, µs | ceiling, per s | ratio |\n| --- |" + " --: |" * 5)
+    for row, name in enumerate(LOADS):
+        costs = [statistics.median(pair[side][row] for pair in rounds) for side in (0, 1)]
+        ratio = statistics.median(several[row] / one[row] for one, several in rounds)
+        print(f"| {name} |", *(f"{cost:.1f} | {round(1e6 / cost, -3):,.0f} |" for cost in costs), f"**{ratio:.2f}** |")
+
+
+main()
