@@ -1,6 +1,6 @@
 //! Connection threads. They take sockets, TLS and framing off the control thread, which owns the replicated state.
 //!
-//! Threads share no state. They exchange batches of requests and replies over ordered channels, and each connection
+//! Threads share only limits and counters. They exchange batches of requests and replies over ordered channels, and each connection
 //! stays on one thread. To a service, a connection thread therefore looks like a little more network delay.
 
 use std::collections::VecDeque;

@@ -4,14 +4,14 @@
 //! filter, or a sort other than by key, requires a full scan, because the API applies the limit
 //! last. The count ignores filters and the limit.
 
-use std::cmp::Ordering;
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use super::index::Order;
 use super::mvcc::Mvcc;
-use super::version::{Encoded, Version};
+use super::version::Version;
 use super::versions::VersionId;
 use crate::messages::etcdserverpb::RangeRequest;
 use crate::messages::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -19,6 +19,9 @@ use crate::messages::etcdserverpb::{RangeResponse, ResponseHeader};
 use crate::messages::mvccpb::KeyValue;
 use crate::packed::{message_bytes, number_bytes, text_bytes};
 use crate::{KeyRange, RangeEnd, Revision};
+
+/// A step of a long range ends after this much reading from the archive.
+const READ_COST_MAX: usize = 2 << 20;
 
 /// Reads a range. The header reports the revision `seen`, regardless of which revision is read.
 pub(crate) fn range(mvcc: &Mvcc, request: &RangeRequest, seen: Revision) -> RangeResponse {
@@ -99,17 +102,18 @@ pub(crate) fn piece(
     // Counting at an older revision may scan all keys, so do it only once.
     let count = if is_first { mvcc.count(keys, revision) as i64 } else { 0 };
     let limit = if request.limit > 0 { request.limit } else { i64::MAX };
-    let (mut kvs, mut bytes, mut next) = (Vec::new(), 0, None);
+    let (mut kvs, mut bytes, mut cost, mut next) = (Vec::new(), 0, 0, None);
     mvcc.walk(keys, revision, order(request), |id| {
         if kvs.len() as i64 >= limit {
             return ControlFlow::Break(());
         }
         let encoded = mvcc.read(id);
         let version = encoded.decode();
-        if bytes >= bytes_max {
+        if bytes >= bytes_max || cost >= READ_COST_MAX {
             next = Some(Bytes::copy_from_slice(version.key));
             return ControlFlow::Break(());
         }
+        cost += mvcc.versions.read_cost(id);
         bytes += entry_bytes(&version, request.keys_only);
         kvs.push(key_value(mvcc, id, request.keys_only));
         ControlFlow::Continue(())
@@ -133,6 +137,7 @@ pub(crate) struct Measured {
 pub(crate) fn measure(mvcc: &Mvcc, request: &RangeRequest, keys_max: u64) -> Measured {
     let range = KeyRange::of(&request.key, &request.range_end);
     let limit = u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+    let mut cost = 0;
     let mut measured = Measured { bytes: 0, keys: 0, next: None };
     mvcc.walk(range, readable_revision(request), order(request), |id| {
         let encoded = mvcc.read(id);
@@ -140,12 +145,13 @@ pub(crate) fn measure(mvcc: &Mvcc, request: &RangeRequest, keys_max: u64) -> Mea
         if measured.keys >= limit {
             return ControlFlow::Break(());
         }
-        if measured.keys >= keys_max {
+        if measured.keys >= keys_max || cost >= READ_COST_MAX {
             measured.next = Some(Bytes::copy_from_slice(version.key));
             return ControlFlow::Break(());
         }
         measured.bytes += entry_bytes(&version, request.keys_only) as u64;
         measured.keys += 1;
+        cost += mvcc.versions.read_cost(id);
         ControlFlow::Continue(())
     });
     measured
@@ -226,23 +232,21 @@ fn sort(mvcc: &Mvcc, request: &RangeRequest, found: &mut [VersionId]) {
     if request.sort_target() == SortTarget::Key {
         return;
     }
-    let mut read: Vec<(VersionId, Encoded<'_>)> =
-        found.iter().map(|id| (*id, mvcc.read(*id))).collect();
-    read.sort_by(|(_, a), (_, b)| {
-        let order = compare_by(request.sort_target(), &a.decode(), &b.decode());
+    let key = |id: &VersionId| sort_key(request.sort_target(), &mvcc.read(*id).decode());
+    match request.sort_order() {
+        SortOrder::Descend => found.sort_by_cached_key(|id| Reverse(key(id))),
         // The default order is ascending.
-        if request.sort_order() == SortOrder::Descend { order.reverse() } else { order }
-    });
-    found.iter_mut().zip(read).for_each(|(place, (id, _))| *place = id);
+        _ => found.sort_by_cached_key(key),
+    }
 }
 
-fn compare_by(target: SortTarget, a: &Version<'_>, b: &Version<'_>) -> Ordering {
+fn sort_key(target: SortTarget, version: &Version<'_>) -> (i64, Box<[u8]>) {
     match target {
-        SortTarget::Key => a.key.cmp(b.key),
-        SortTarget::Version => a.version.cmp(&b.version),
-        SortTarget::Create => a.created.cmp(&b.created),
-        SortTarget::Mod => a.at.revision.cmp(&b.at.revision),
-        SortTarget::Value => a.value.cmp(b.value),
+        SortTarget::Key => (0, version.key.into()),
+        SortTarget::Version => (version.version as i64, Box::default()),
+        SortTarget::Create => (version.created.0, Box::default()),
+        SortTarget::Mod => (version.at.revision.0, Box::default()),
+        SortTarget::Value => (0, version.value.into()),
     }
 }
 
@@ -331,5 +335,38 @@ mod tests {
             }
         }
         assert_eq!(bytes, whole);
+    }
+
+    /// A range over archived versions yields often, even if its reply is small.
+    #[test]
+    fn a_step_reads_little_from_the_archive() {
+        let mut mvcc = Mvcc::default();
+        mvcc.versions.pages.archive = Some(std::sync::Arc::new(crate::store::EagerArchive));
+        for (revision, sub) in [2, 3]
+            .into_iter()
+            .flat_map(|revision| (0..100_u32).map(move |sub| (Revision(revision), sub)))
+        {
+            mvcc.put(
+                crate::store::Position { revision, sub },
+                format!("k{sub}").as_bytes(),
+                &[0; 100_000],
+                crate::LeaseId::NONE,
+            );
+            mvcc.current = revision;
+        }
+        for (revision, keys) in [(2, 20), (3, 100)] {
+            let request = RangeRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                revision,
+                keys_only: true,
+                ..Default::default()
+            };
+            assert_eq!(measure(&mvcc, &request, u64::MAX).keys, keys);
+            assert_eq!(
+                piece(&mvcc, &request, mvcc.current, usize::MAX, true).response.kvs.len() as u64,
+                keys
+            );
+        }
     }
 }

@@ -13,6 +13,7 @@
 mod archiving;
 
 use std::borrow::Cow;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_contracts::Progress;
@@ -78,7 +79,7 @@ struct Snapshotting {
 }
 
 /// A slot's encoded version and key length.
-type Content = (Box<[u8]>, u32);
+type Content = (Data, u32);
 
 impl VersionId {
     pub(crate) fn is_tombstone(self) -> bool {
@@ -124,7 +125,7 @@ impl Versions {
         let new = Slot { data: Data::Memory(data), key_bytes, chain: NO_CHAIN };
         let slot = match self.free.pop() {
             Some(slot) => {
-                self.set_aside(slot, |_| None);
+                self.set_aside(slot, None);
                 *self.slot_mut(slot) = new;
                 slot
             }
@@ -152,13 +153,8 @@ impl Versions {
         let slot = self.slot_mut(id.slot());
         assert_eq!(slot.chain, NO_CHAIN, "the older versions of a key outlive it");
         let key_bytes = slot.key_bytes;
-        match std::mem::replace(&mut slot.data, Data::Memory(Box::default())) {
-            Data::Memory(data) => self.set_aside(id.slot(), |_| Some((data, key_bytes))),
-            Data::Archived(at) => {
-                self.set_aside(id.slot(), |pages| Some((pages.read(at).into(), key_bytes)));
-                self.pages.free(at);
-            }
-        }
+        let data = std::mem::replace(&mut slot.data, Data::Memory(Box::default()));
+        self.set_aside(id.slot(), Some((data, key_bytes)));
         self.free.push(id.slot());
     }
 
@@ -177,11 +173,22 @@ impl Versions {
 
     fn read_slot(&self, slot: u32) -> Encoded<'_> {
         let slot = self.slot(slot);
-        let data = match &slot.data {
+        Encoded { data: self.load(&slot.data), key_bytes: slot.key_bytes }
+    }
+
+    fn load<'a>(&self, data: &'a Data) -> Cow<'a, [u8]> {
+        match data {
             Data::Memory(data) => Cow::Borrowed(&data[..]),
             Data::Archived(at) => Cow::Owned(self.pages.read(*at)),
-        };
-        Encoded { data, key_bytes: slot.key_bytes }
+        }
+    }
+
+    /// The disk work of [`read`](Self::read) in bytes, including a fixed amount for the access.
+    pub(crate) fn read_cost(&self, id: VersionId) -> usize {
+        match self.slot(id.slot()).data {
+            Data::Memory(_) => 0,
+            Data::Archived(at) => (8 << 10) + self.pages.record(at).bytes as usize,
+        }
     }
 
     #[inline]
@@ -328,15 +335,29 @@ impl Versions {
 impl Versions {
     pub(crate) fn begin_snapshot(&mut self) {
         let end = self.slots();
-        self.snapshotting = Some(Snapshotting { cursor: 0, end, aside: BTreeMap::new() });
+        let abandoned =
+            self.snapshotting.replace(Snapshotting { cursor: 0, end, aside: BTreeMap::new() });
+        abandoned
+            .into_iter()
+            .flat_map(|old| old.aside.into_values())
+            .for_each(|content| self.release(content));
     }
 
     /// Saves a slot's old content on its first change during a snapshot.
-    fn set_aside(&mut self, slot: u32, old: impl FnOnce(&Pages) -> Option<Content>) {
+    fn set_aside(&mut self, slot: u32, old: Option<Content>) {
         if let Some(snapshotting) = &mut self.snapshotting
             && (snapshotting.cursor..snapshotting.end).contains(&slot)
+            && let Entry::Vacant(entry) = snapshotting.aside.entry(slot)
         {
-            snapshotting.aside.entry(slot).or_insert_with(|| old(&self.pages));
+            entry.insert(old);
+        } else {
+            self.release(old);
+        }
+    }
+
+    fn release(&mut self, content: Option<Content>) {
+        if let Some((Data::Archived(at), _)) = content {
+            self.pages.free(at);
         }
     }
 
@@ -356,8 +377,10 @@ impl Versions {
             match snapshotting.aside.remove(&slot) {
                 Some(None) => {}
                 Some(Some((data, key_bytes))) => {
-                    written += data.len();
-                    write(&data, key_bytes);
+                    let bytes = self.load(&data);
+                    written += bytes.len();
+                    write(&bytes, key_bytes);
+                    self.release(Some((data, key_bytes)));
                 }
                 None => {
                     let Encoded { data, key_bytes } = self.read_slot(slot);

@@ -73,6 +73,14 @@ fn value_at_revision_15(store: &Store) -> Bytes {
     store.range(&request).unwrap().kvs.remove(0).value
 }
 
+fn compact(player: &mut Player) {
+    player.apply(Command::of_server(Body::Compact(pb::CompactionRequest {
+        revision: 1_001,
+        physical: false,
+    })));
+    player.apply(Command::of_server(Body::CollectGarbage));
+}
+
 fn snapshot(store: &mut Store) -> Vec<u8> {
     let mut bytes = Vec::new();
     store.begin_snapshot();
@@ -87,11 +95,7 @@ fn old_versions_are_archived_until_they_are_compacted() {
     let mut player = overwrite(Store::with_archive(Arc::new(archive.clone())));
     assert!(archive.bytes.load(Relaxed) > 100_000);
     assert_eq!(value_at_revision_15(&player.store), format!("{:100}", 15));
-    player.apply(Command::of_server(Body::Compact(pb::CompactionRequest {
-        revision: 1_001,
-        physical: false,
-    })));
-    player.apply(Command::of_server(Body::CollectGarbage));
+    compact(&mut player);
     assert_eq!((archive.bytes.load(Relaxed), archive.reads.load(Relaxed)), (0, 1));
 }
 
@@ -107,6 +111,23 @@ fn a_snapshot_is_archived_while_it_loads() {
     assert_eq!(store.restore_slice(&mut reader, usize::MAX).unwrap(), Progress::Done);
     assert_eq!((store.digest(), store.bytes()), (plain.digest(), plain.bytes()));
     assert_eq!(snapshot(&mut store), bytes);
+}
+
+/// RAFT-19: versions that are compacted during a snapshot stay archived until it has written them or is abandoned.
+#[test]
+fn compaction_during_a_snapshot_reads_nothing() {
+    for is_abandoned in [false, true] {
+        let archive = Counting::default();
+        let mut player = overwrite(Store::with_archive(Arc::new(archive.clone())));
+        player.store.begin_snapshot();
+        compact(&mut player);
+        assert_eq!(archive.reads.load(Relaxed), 0);
+        if is_abandoned {
+            player.store.begin_snapshot();
+        }
+        while player.store.snapshot_slice(1_000, &mut Vec::new()) == Progress::More {}
+        assert_eq!(archive.bytes.load(Relaxed), 0);
+    }
 }
 
 #[test]
