@@ -41,7 +41,7 @@ pub(crate) struct Status {
     #[arg(long)]
     json: bool,
 
-    /// Exit with 1 unless every node is up and all data is fully replicated, so that a node can be stopped safely
+    /// Exit with 1 unless every node is up, all data is fully replicated, and there are no warnings
     #[arg(long, conflicts_with = "watch")]
     strict: bool,
 
@@ -74,6 +74,7 @@ impl Status {
     fn rows(&self, patience: Duration) -> Result<Vec<Row>, Failure> {
         match &self.via {
             Some(via) => rows_via(via),
+            None if self.strict => self.nodes.ask(patience).map(listed::with_all_members),
             None => self.nodes.ask(patience),
         }
     }
@@ -96,7 +97,12 @@ fn is_well(rows: &[Row]) -> bool {
 /// Whether every member is up, nothing needs attention, and every running guest has a backup.
 fn is_redundant(rows: &[Row]) -> bool {
     let is_safe = |guest: &guests::Survey<'_>| matches!(guest.state(rows).0, "protected" | "ended");
-    rows.iter().all(|row| row.removed || row.status.is_some())
+    let nodes = || rows.iter().flat_map(|row| &row.status);
+    let mut members = nodes()
+        .flat_map(|node| &node.groups)
+        .flat_map(|group| group.voters.iter().chain(&group.learners));
+    members.all(|id| nodes().any(|node| node.id == *id))
+        && rows.iter().all(|row| row.removed || row.status.is_some())
         && tables::remarks(rows).is_empty()
         && chain::has_every_node(rows)
         && guests::survey(rows).values().all(is_safe)
@@ -219,6 +225,9 @@ mod tests {
         assert!(!with(node(RedisState::Joining)));
         assert!(!with(node(RedisState::Unused)), "it has not heard of the chain yet");
         assert!(!with(Row::default()));
+        let mut alone = row(true, Some(1));
+        alone.status.as_mut().unwrap().groups[0].voters = vec![0, 1, 2];
+        assert!(!is_redundant(&[alone]), "two members were not asked");
     }
 
     /// Two of three voters are a majority, however many observers are down.
