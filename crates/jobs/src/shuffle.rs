@@ -58,7 +58,7 @@ impl Shuffle {
         }
     }
 
-    /// Notes that the first `count` maps from `node` have arrived. Returns the maps to report as lost.
+    /// Marks the first `count` map outputs from `node` as fetched. Returns the maps to report as lost.
     pub(crate) fn fetched(
         &mut self,
         now: Time,

@@ -142,7 +142,7 @@ impl Read for Reader {
             if failing_since.is_some() {
                 std::thread::sleep(RETRY_PAUSE);
             }
-            if self.files.is_overdue(&mut failing_since) {
+            if self.files.record_failure_and_check_timeout(&mut failing_since) {
                 return Err(Error::Unreachable(error).into());
             }
         }

@@ -155,7 +155,7 @@ impl Files {
             let has_tried_all = failures % self.servers().len() == 0;
             // If no node has ever answered, the addresses are probably wrong, and waiting would not help.
             let is_hopeless = has_tried_all && !is_in_doubt && !self.pool().has_had_reply;
-            if is_hopeless || self.is_overdue(&mut failing_since) {
+            if is_hopeless || self.record_failure_and_check_timeout(&mut failing_since) {
                 return Err(if is_in_doubt { Error::Unknown } else { Error::Unreachable }(error));
             }
             if has_tried_all {
@@ -165,7 +165,10 @@ impl Files {
     }
 
     /// Starts the timer at the first failure, and returns whether it has run out.
-    pub(super) fn is_overdue(&self, failing_since: &mut Option<Instant>) -> bool {
+    pub(super) fn record_failure_and_check_timeout(
+        &self,
+        failing_since: &mut Option<Instant>,
+    ) -> bool {
         failing_since.get_or_insert_with(Instant::now).elapsed() >= self.options().timeout
     }
 

@@ -88,7 +88,7 @@ impl Accounts {
     }
 
     /// Records a transfer with an unknown outcome.
-    pub(crate) fn may_have_transferred(&mut self, who: Who, asked: Time, transfer: &Transfer) {
+    pub(crate) fn record_unknown_transfer(&mut self, who: Who, asked: Time, transfer: &Transfer) {
         let whenever = Span { who, asked, told: asked + Duration::MAX };
         self.unknown.push((version(transfer.number), transfer.interval(whenever)));
     }
@@ -183,7 +183,7 @@ mod tests {
         for (found, at, seen, fine) in looks {
             let mut accounts = Accounts::default();
             accounts.transferred(span(1, 0, 10), &transfer(5, 0));
-            accounts.may_have_transferred(
+            accounts.record_unknown_transfer(
                 2,
                 Time::ZERO + Duration::from_millis(20),
                 &transfer(6, found),

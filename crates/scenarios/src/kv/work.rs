@@ -187,7 +187,7 @@ impl Work {
                         self.appended.entry(who).or_default().unknown.insert(*number);
                     }
                     Doing::Transfer { asked, transfer } => {
-                        self.accounts.may_have_transferred(who, *asked, transfer);
+                        self.accounts.record_unknown_transfer(who, *asked, transfer);
                     }
                     _ => {}
                 }

@@ -40,7 +40,7 @@ impl Source {
     }
 
     /// Waits until bytes are ready, or the body has ended.
-    async fn has_more(&mut self) -> Handled<bool> {
+    async fn wait_for_bytes(&mut self) -> Handled<bool> {
         while self.ready.is_empty() {
             let Some(rest) = self.rest.as_mut().filter(|rest| !rest.is_end_stream()) else {
                 return Ok(false);
@@ -71,7 +71,7 @@ impl Source {
             return Err(explain(Error::Busy));
         };
         let (mut buffer, mut filled) = (api.hub.buffers.take(wanted), 0);
-        while filled < wanted && self.has_more().await? {
+        while filled < wanted && self.wait_for_bytes().await? {
             let count = self.ready.len().min(wanted - filled);
             self.ready.copy_to_slice(&mut buffer.as_mut()[filled..][..count]);
             filled += count;
@@ -86,7 +86,7 @@ impl Source {
     /// Reads and discards the rest of the body. Many clients send the whole body before they look
     /// at the reply.
     pub(super) async fn discard(mut self) {
-        while matches!(self.has_more().await, Ok(true)) {
+        while matches!(self.wait_for_bytes().await, Ok(true)) {
             self.ready = Bytes::new();
         }
     }
@@ -107,7 +107,7 @@ pub(super) async fn stream(api: &Api, edit: Edit, body: &mut Source) -> Handled<
     let mut transfer = api.hub.begin_transfer();
     loop {
         let (bytes, _memory) = body.take(api, step_bytes).await?;
-        if !body.has_more().await? {
+        if !body.wait_for_bytes().await? {
             return commit(transfer, replication, bytes, edit).await;
         }
         if let Output::Written(_, ended) =
@@ -129,7 +129,7 @@ pub(super) async fn record(api: &Api, edit: Edit, body: &mut Source) -> Handled<
         ControlFlow::Break(outcome) => return Ok(outcome),
     };
     let (bytes, _memory) = body.take(api, RECORD_BYTES_MAX).await?;
-    if bytes.is_empty() || body.has_more().await? {
+    if bytes.is_empty() || body.wait_for_bytes().await? {
         return Err(wrong_size());
     }
     commit(api.hub.begin_transfer(), replication, bytes, edit).await
