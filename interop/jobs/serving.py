@@ -103,6 +103,19 @@ def roles(nodes: JobNodes) -> None:
         assert nodes.request(method, path, host=OWN_ADDRESS, Authorization="Bearer admin")[0] == 400
 
 
+def token_user(binary: str) -> None:
+    """The job and its relative paths belong to the token's user, whatever the login name is."""
+    with JobNodes(binary, [1]) as nodes:
+        Path(nodes.dir, "tokens").write_text(f"admin ann {hashlib.sha256(b'secret').hexdigest()}\n")
+        config, source = Path(nodes.config(1)), Path(nodes.dir, "in")
+        config.write_text(config.read_text().replace("[files]", '[files]\ntokens = "tokens"\nsuperusers = ["ann"]'))
+        source.write_text("word word\n")
+        nodes.start_all()
+        variables = {"USER": "bob", "QUORATE_FILES_TOKEN": "secret", "QUORATE_FILES": nodes.webhdfs(1), "QUORATE_JOBS": nodes.admin(1)}
+        subprocess.run([binary, "mr", "run", "wordcount", "--input", f"file://{source}", "--output", "hdfs:/user/ann/out"], env=variables, check=True)
+        assert subprocess.check_output([binary, "fs", "cat", "out/part-00000"], env=variables) == b"word\t2\n"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
@@ -120,6 +133,7 @@ def main() -> int:
         nodes.client().put("/in", b"line\n")
         for case in (unused_service, confinement, limits, log_and_kill, bad_requests, access, roles):
             record.case(case.__name__.replace("_", " "), case, nodes)
+    record.case("the token decides the user", token_user, args.quorate)
     return int(record.close())
 
 

@@ -21,6 +21,12 @@ impl Delete {
 }
 
 impl Files {
+    /// Asks which user the cluster takes this client for. A token or certificate overrides the configured name.
+    pub fn authenticated_user(&self) -> Result<String> {
+        let home: String = self.query(Request::new("GET", "/", "GETHOMEDIRECTORY"), "/Path")?;
+        Ok(home.strip_prefix("/user/").unwrap_or(&home).to_owned())
+    }
+
     /// Returns the attributes of a path.
     pub fn status(&self, path: &str) -> Result<Status> {
         let status = self.query(Request::new("GET", path, "GETFILESTATUS"), "/FileStatus")?;

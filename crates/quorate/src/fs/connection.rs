@@ -28,7 +28,14 @@ pub(crate) fn client(
     let usual = Options::default();
     let timeout = timeout_s.map_or(usual.timeout, Duration::from_secs);
     let servers: Vec<String> = servers.iter().map(|server| host_and_port(server)).collect();
-    Ok(Files::new(&servers, Options { tls, timeout, token: variable(TOKEN), ..usual }))
+    let mut options = Options { tls, timeout, token: variable(TOKEN), ..usual };
+    // If this request fails, the command's own request reports the reason.
+    if (options.token.is_some() || options.tls.is_some())
+        && let Ok(user) = Files::new(&servers, options.clone()).authenticated_user()
+    {
+        options.user = user;
+    }
+    Ok(Files::new(&servers, options))
 }
 
 fn default_servers() -> Result<Vec<String>, Failure> {
