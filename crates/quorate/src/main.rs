@@ -74,8 +74,8 @@ const EXAMPLES: &str = "Examples:
   quorate sim raft --seed 7  simulate a cluster; the same seed gives the same run";
 
 const ADDRESSES: &str = "Addresses are HOST:PORT, with a host name or an IP address:
-  --servers   client ports of the nodes (zk, kv, fs, member, bench, verify)
-  --admin     admin ports of the nodes (status, top, view, mr, backup, export)
+  --servers   client ports of the nodes (zk, kv, fs, mr, member, bench, verify)
+  --admin     admin ports of the nodes (status, top, view, mr, guest), or of one node (backup, export)
   --via       admin port of one node, used to query the others (status)";
 
 #[derive(Subcommand)]

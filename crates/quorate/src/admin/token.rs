@@ -52,7 +52,7 @@ impl Token {
         } else {
             tell(&token);
             say(&format!(
-                "this token gives {} the role `{}` on nodes that name {} in `[admin_access]`",
+                "this token gives {} the role `{}` wherever `tokens` names {}: `[admin_access]` for the admin port, or `[files]` for files",
                 self.name,
                 self.role,
                 self.file.display()

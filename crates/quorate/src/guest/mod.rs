@@ -55,7 +55,7 @@ pub(crate) enum Guest {
         #[arg(long, value_name = "ID")]
         to: u64,
     },
-    /// Accept a guest's clients on this machine, so that their connections survive the loss of any node
+    /// Run a local proxy for a guest, so that client connections survive the loss of any node
     #[command(
         after_help = "Example:\n  quorate guest edge chat --listen 127.0.0.1:6000 --nodes 10.0.0.1:7600,10.0.0.2:7600,10.0.0.3:7600"
     )]

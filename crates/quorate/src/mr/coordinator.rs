@@ -199,7 +199,7 @@ fn refusal(what: &str, code: u16, body: &str) -> Failure {
 
 fn unreachable(what: &str, cause: &str) -> Failure {
     let help = format!(
-        "start a cluster with `quorate up`, or name its admin ports in --admin or {VARIABLE}"
+        "start a cluster with `quorate up`, or name its admin ports in --admin or {VARIABLE}. If QUORATE_ADMIN_CA is set, the nodes need `[admin_tls]`"
     );
     Failure::new(Kind::Unreachable, what, cause, help)
 }

@@ -58,7 +58,7 @@ pub(crate) struct Verify {
     keys: u64,
 
     /// Kill and pause nodes during the test, one at a time
-    #[arg(long, value_name = "WHOSE", default_value = "none")]
+    #[arg(long, value_name = "MODE", default_value = "none")]
     faults: WhoseFaults,
 
     /// Directory of the local cluster, for --faults local
