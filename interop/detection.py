@@ -47,6 +47,8 @@ def full_load(binary: str, minutes: int) -> str:
             def count(event: str) -> int:
                 return sum(log.read_text().count(event) for log in Path(cluster.data).glob("n*/node.log"))
 
+            # The groups of the other services start a little later, each with an election.
+            result(start_bench(cluster, "etcd", "kv --seconds 5"))
             before, operations, end = count("became leader"), 0, time.monotonic() + 60 * minutes
             while time.monotonic() < end:
                 flags = "--clients 100 --reads 50 --seconds 60 --warmup 0"

@@ -38,4 +38,6 @@ def fsspec(binary: str) -> str:
         return pytest(HERE / "clients/fsspec_suite.py", folder, {"WEBHDFS": addresses(cluster)[1]})
 
 
+if "HDFSCLI_GIT" not in os.environ:
+    print("left out: the test suite of hdfs, because HDFSCLI_GIT is not set")
 run_cases(__doc__, fsspec, *([hdfs] if "HDFSCLI_GIT" in os.environ else []))

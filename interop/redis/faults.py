@@ -134,7 +134,8 @@ def single_faults(hosts: Hosts, load: Load, rounds: int) -> str:
         errors += sum((load.errors - before)[node] for node in others if fault != "one link cut")
     for fault, all_pauses in sorted(pauses.items()):
         print(f"      {fault}: {len(all_pauses)} times, writes paused {statistics.median(all_pauses):.2f} s, at most {max(all_pauses):.2f} s")
-    return f"{errors} errors at surviving nodes"
+    assert errors == 0, f"{errors} errors at surviving nodes"
+    return "no errors at surviving nodes"
 
 
 def blackouts(hosts: Hosts, load: Load, rounds: int) -> None:
