@@ -4,13 +4,15 @@ use bytes::Bytes;
 use quorate_contracts::{Malformed, NodeId, WireReader, WireWriter};
 use quorate_namespace::{ChunkId, Extent};
 
-/// Like `contracts::Wire`, but local, so that it can cover numbers, lists and other crates' ids.
+/// A local equivalent of `contracts::Wire`. Defining the trait here lets us implement it for
+/// numbers, lists and id types from other crates.
 pub(crate) trait Field: Sized {
     fn put(&self, out: &mut WireWriter);
     fn get(input: &mut WireReader<'_>) -> Result<Self, Malformed>;
 }
 
-/// Encodes a struct as the listed fields, or an enum as a tag and the listed fields.
+/// Implements `Field`. A struct is encoded as the listed fields, and an enum as a tag followed by
+/// the listed fields.
 macro_rules! fields {
     (struct $type:ty { $($field:tt),* }) => {
         impl $crate::codec::Field for $type {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-/// The largest chunk (GFS-1).
+/// The maximum size of a chunk (GFS-1).
 pub const CHUNK_BYTES_MAX: u32 = 64 << 20;
-/// The unit that one checksum covers.
+/// The number of bytes covered by one checksum.
 pub const BLOCK_BYTES: u32 = 64 << 10;
-/// The largest payload of one message.
+/// The maximum payload size of a message.
 pub const PIECE_BYTES_MAX: u32 = 1 << 20;
-/// The largest record: a quarter of a chunk, as in GFS.
+/// The maximum size of a record. As in GFS, this is a quarter of the maximum chunk size.
 pub const RECORD_BYTES_MAX: u32 = CHUNK_BYTES_MAX / 4;
 
 /// The settings of a node's master and data path.
@@ -18,35 +18,37 @@ pub struct Config {
     pub rack: String,
     /// The size at which a chunk is closed, at most [`CHUNK_BYTES_MAX`].
     pub chunk_bytes: u32,
-    /// The unit of transfer, at most [`PIECE_BYTES_MAX`].
+    /// The size of the pieces in which data is transferred, at most [`PIECE_BYTES_MAX`].
     pub piece_bytes: u32,
-    /// Bodies up to this size share chunks.
+    /// Uploads up to this size are packed into shared chunks.
     pub small_bytes: u32,
     /// How many bytes one upload may have in flight.
     pub window_bytes: usize,
-    /// While more than this many bytes are buffered, each upload and each download is limited to
-    /// one piece in flight.
+    /// The buffer memory limit. While it is exceeded, each transfer may have only one piece in
+    /// flight.
     pub memory_bytes: usize,
-    /// The limit on concurrent uploads, and on concurrent downloads.
+    /// The maximum number of concurrent uploads. The same limit applies separately to downloads.
     pub transfers_max: usize,
     /// The minimum number of chunkservers that must be able to accept a write. The minimum is lower
     /// if the cluster has fewer servers or the file needs fewer replicas.
     pub min_replicas: u8,
-    /// The free space below which a disk takes no new chunks.
+    /// A disk stops accepting new chunks when its free space drops to this many bytes.
     pub reserve_bytes: u64,
     /// The interval between heartbeats.
     pub heartbeat: Duration,
     /// A replica that makes no progress for this long is replaced.
     pub slow_after: Duration,
-    /// A chunkserver that is silent for this long gets no new chunks.
+    /// If a chunkserver sends no heartbeat for this long, no new chunks are placed on it.
     pub stale_after: Duration,
-    /// A chunkserver that is silent for this long has its chunks copied elsewhere.
+    /// If a chunkserver sends no heartbeat for this long, its chunks are re-replicated on other
+    /// servers.
     pub dead_after: Duration,
     /// An open chunk is sealed if no primary has renewed its lease for this long.
     pub lease: Duration,
     /// How long a request is retried without progress before it fails.
     pub patience: Duration,
-    /// How long the replicas of an unreferenced chunk are kept for reads in progress.
+    /// How long to keep the replicas of an unreferenced chunk, so that reads in progress can
+    /// finish.
     pub collect_after: Duration,
     /// How many chunks one chunkserver copies at a time.
     pub copies_per_server: usize,
@@ -56,7 +58,7 @@ pub struct Config {
     pub repair_rate: u64,
     /// The rate at which one chunkserver verifies its chunks, in bytes per second.
     pub scrub_rate: u64,
-    /// The pause between two scrubs of all chunks.
+    /// The pause between full scrub passes.
     pub scrub_pause: Duration,
 }
 

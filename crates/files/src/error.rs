@@ -1,4 +1,5 @@
-//! Failures of the cluster. The namespace's own refusals, such as a missing file, are ordinary outcomes.
+//! Errors caused by cluster failures. Namespace errors, such as a missing file, are returned as
+//! ordinary outcomes instead.
 
 use quorate_namespace::ChunkId;
 use thiserror::Error;
@@ -9,10 +10,10 @@ pub enum Error {
     /// The change may or may not take effect.
     #[error("the masters did not confirm the change, so it may or may not have happened")]
     Unknown,
-    /// No majority of masters can be reached.
+    /// A majority of the masters cannot be reached.
     #[error("the masters have no leader; check that a majority of them is running")]
     NoLeader,
-    /// A queue is at its limit.
+    /// A queue is full.
     #[error("the server has too many requests in progress; try again later")]
     Busy,
     /// A record or a command exceeds its limit.
@@ -29,7 +30,8 @@ pub enum Error {
     /// Too few chunkservers have free space.
     #[error("no space left on the chunkservers' disks; delete files or add disks")]
     NoSpace,
-    /// The replicas kept failing, or the lease on a written chunk ended before the commit.
+    /// Writes to the replicas kept failing, or a chunk's lease expired before the write was
+    /// committed.
     #[error("the chunkservers did not complete the write; see `quorate fs health` and try again")]
     Interrupted,
     /// No replica could supply the bytes.

@@ -8,13 +8,14 @@ use quorate_contracts::NodeId;
 /// The state of the file system's storage.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
-    /// Whether some chunkserver has yet to report its chunks. Repair waits for it.
+    /// Whether any chunkserver has yet to report its chunks. Repair is postponed while this is
+    /// true.
     pub loading: bool,
     /// The result of the latest pass over all chunks.
     pub census: Census,
     /// The bytes copied since the current repair began.
     pub repaired_bytes: u64,
-    /// The estimated time until the repair ends, once it has made progress.
+    /// The estimated time until the repair finishes, or `None` if it has made no progress yet.
     pub repair_estimate: Option<Duration>,
     /// Every chunkserver, by id.
     pub servers: Vec<ServerHealth>,
@@ -27,7 +28,7 @@ pub struct Census {
     pub chunks: u64,
     /// The total size of all chunks, not counting replication.
     pub bytes: u64,
-    /// Chunks with fewer intact replicas on live servers than they should have, including the missing ones.
+    /// Chunks that have too few intact replicas on live servers. This count includes `missing`.
     pub under_replicated: u64,
     /// Chunks without an intact replica on a live server.
     pub missing: u64,
@@ -37,7 +38,7 @@ pub struct Census {
     pub damaged: u64,
     /// Replicas that are awaiting deletion.
     pub surplus: u64,
-    /// The bytes to copy until every chunk is fully replicated.
+    /// The number of bytes that must still be copied to replicate every chunk fully.
     pub repair_bytes: u64,
 }
 
@@ -66,9 +67,9 @@ pub struct ServerHealth {
 pub enum Liveness {
     /// The server accepts new chunks.
     Live,
-    /// The server may be restarting, so its chunks are not copied yet.
+    /// The server may only be restarting, so its chunks are not re-replicated yet.
     Stale,
-    /// The server's replicas no longer count.
+    /// The server is presumed dead, and its replicas are ignored.
     Dead,
 }
 
@@ -103,7 +104,7 @@ pub struct Replicas {
 /// A node's totals since it started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counters {
-    /// Bytes synced to local replicas for writers.
+    /// Bytes of uploaded data synced to local replicas.
     pub written_bytes: u64,
     /// Bytes served from local replicas.
     pub read_bytes: u64,

@@ -1,7 +1,8 @@
 //! The messages that chunkservers and masters exchange outside the log (GFS-2).
 //!
-//! Every node reports to every master, so each master knows the locations and a new leader can act at once. A change is
-//! repeated until the master acknowledges it. A new session starts with a report of all replicas.
+//! Every node reports to every master, so all masters know the chunk locations and a new leader can
+//! act immediately. A node resends each change until the master acknowledges it. A new session
+//! starts with a full report of the node's replicas.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::ChunkId;
@@ -14,7 +15,7 @@ use crate::health::DiskHealth;
 pub(crate) struct Holding {
     /// The length of the prefix that has no known damage.
     pub(crate) length: u32,
-    /// Whether the primary may still append, so that `length` may be out of date.
+    /// Whether the primary may still append to the replica. If so, `length` may be out of date.
     pub(crate) growing: bool,
 }
 
@@ -33,15 +34,16 @@ pub(crate) struct Heartbeat {
     pub(crate) sequence: u64,
     /// The id of the master's session with this node, or 0 to start a new session.
     pub(crate) session: u64,
-    /// The fence of the newest instructions that this heartbeat reflects.
+    /// The fencing token of the latest instructions that the node followed before sending this
+    /// heartbeat.
     pub(crate) obeyed: Fence,
     pub(crate) rack: String,
     pub(crate) disks: Vec<DiskHealth>,
-    /// Changed replicas; `None` for a deleted one.
+    /// The replicas that have changed. `None` means that the replica was deleted.
     pub(crate) changes: Vec<(ChunkId, Option<Holding>)>,
     /// Whether `changes` includes all pending changes.
     pub(crate) complete: bool,
-    /// The open chunks of which this node is the primary.
+    /// The open chunks for which this node is the primary.
     pub(crate) leases: Vec<ChunkId>,
     pub(crate) copying: Vec<ChunkId>,
 }

@@ -1,15 +1,20 @@
-//! A chunked file system after GFS (Ghemawat, Gobioff and Leung, 2003), without I/O.
+//! A sans-IO implementation of a chunked file system, modelled on GFS (Ghemawat, Gobioff and Leung,
+//! 2003).
 //!
-//! A [`Master`] runs on each member of a Raft group, over the replicated [`State`]. A [`DataNode`] runs on every node: it
-//! is the chunkserver, and it carries out the uploads and downloads of the node's clients.
+//! A [`Master`] runs on each member of a Raft group and operates on the replicated [`State`]. A
+//! [`DataNode`] runs on every node. It acts as the chunkserver, and handles uploads and downloads
+//! for the node's clients.
 //!
 //! Safety rests on four rules, none of which needs a clock:
 //!
-//! 1. A chunk has one primary for its whole lifetime and is append-only. Replicas can therefore
+//! 1. A chunk is append-only and has one primary for its whole lifetime. Replicas can therefore
 //!    differ in length, but never in content.
-//! 2. Bytes are synced on the whole chain before one log entry adds them to a file. Readers see only such bytes.
-//! 3. The log refuses that entry once the chunk is sealed, and only sealed chunks are copied or deleted.
-//! 4. A leader deletes a surplus replica only if the servers that keep the others have stopped obeying older leaders.
+//! 2. Data is synced on every replica in the chain before a single log entry adds it to a file.
+//!    Readers see only data that was committed in this way.
+//! 3. That log entry is rejected if the chunk has been sealed. Only sealed chunks are copied or
+//!    deleted.
+//! 4. A leader deletes a surplus replica only after the servers holding the remaining replicas have
+//!    stopped accepting instructions from older leaders.
 
 mod codec;
 mod config;

@@ -1,4 +1,4 @@
-//! Messages between the data path and the master of one node, which run on different threads.
+//! Messages between a node's data path and its master. The two run on different threads.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{ChunkId, Command, Extent, Outcome};
@@ -17,7 +17,8 @@ pub struct FromMaster(pub(crate) Notice);
 #[derive(Debug)]
 pub(crate) enum Call {
     Heartbeat(NodeId, Box<Heartbeat>),
-    /// Opens a chunk. `avoid` lists servers that have failed lately, the least suspect first.
+    /// Allocates a chunk. `avoid` lists recently failed servers, ordered from least to most
+    /// suspect.
     Allocate {
         stream: u64,
         replication: u16,
@@ -37,7 +38,7 @@ pub(crate) enum Notice {
     Orders(NodeId, Box<Orders>),
     Allocated(u64, Result<(ChunkId, Vec<NodeId>), Error>),
     Committed(Job, Result<Outcome, Error>),
-    /// The servers to ask for a chunk, the most promising first.
+    /// The servers from which to fetch a chunk, in order of preference.
     Located(ChunkId, Vec<NodeId>),
     /// Move these extents out of their sparse chunk.
     Compact {
@@ -46,7 +47,7 @@ pub(crate) enum Notice {
     },
 }
 
-/// The purpose of an upload, which also identifies it.
+/// Identifies an upload by its purpose.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Job {
     Client(u64),

@@ -52,14 +52,15 @@ pub(crate) enum Head {
     Fetched {
         id: u64,
     },
-    /// Asks a file's primary to append the payload with this encoded edit.
+    /// Asks a file's primary to append the payload as a record, and to commit it using the encoded
+    /// edit.
     Record {
         id: u64,
         replication: u32,
         edit: Bytes,
     },
     /// The record's offset, and whether it was a duplicate. If `appended` is `None`, `in_doubt`
-    /// says whether the record may still be appended.
+    /// says whether the append may still take effect.
     Recorded {
         id: u64,
         appended: Option<(u64, bool)>,
@@ -98,7 +99,8 @@ fields!(enum Head {
 });
 
 impl Message {
-    /// Returns the header and the payload. The header protects the payload; the transport must protect the header.
+    /// Returns the header and the payload. The header contains the payload's checksums, but the
+    /// transport must ensure the integrity of the header itself.
     pub fn encode(&self) -> (Bytes, Bytes) {
         let mut header = WireWriter::with_capacity(160);
         header.u8(FORMAT);
@@ -121,7 +123,8 @@ impl Message {
         is_intact.then_some(message).ok_or(Malformed("the payload fails its checksum"))
     }
 
-    /// An append needs no checksum here, because the receiver verifies its block checksums.
+    /// Returns the payload's checksum. An append does not need one, because the receiver verifies
+    /// its block checksums.
     fn payload_sum(&self) -> u32 {
         if matches!(self.head, Head::Append { .. }) { 0 } else { crc32c(&self.payload) }
     }

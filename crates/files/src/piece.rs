@@ -1,4 +1,5 @@
-//! A run of a chunk's bytes with the checksums that travel with it from the primary to the disks.
+//! A contiguous part of a chunk. Its checksums accompany it all the way from the primary to the
+//! disks.
 
 use bytes::Bytes;
 use crc32c::crc32c_append;
@@ -42,7 +43,7 @@ impl Piece {
         Self { offset, sums, tail, bytes }
     }
 
-    /// Whether the checksums are right for a chunk that ends in `tail`.
+    /// Whether the checksums are correct, assuming that this piece follows `tail`.
     pub(crate) fn is_intact(&self, tail: Tail) -> bool {
         let expected = Self::after(tail, self.bytes.clone());
         expected.sums == self.sums && expected.tail == self.tail

@@ -1,7 +1,9 @@
-//! The replicated state of the masters: the namespace, the list of chunkservers, and the position of each proposer.
+//! The replicated state of the masters: the namespace, the list of chunkservers, and each
+//! proposer's next batch number.
 //!
-//! A log entry is a numbered batch of one proposer's commands. Batches apply once and in order, so a proposer can repeat
-//! them across elections. A snapshot is `format: u32 | length: u32 | tables`, followed by the namespace's snapshot.
+//! A log entry is a numbered batch of one proposer's commands. Batches are applied at most once and
+//! in order, so a proposer can safely resend them after an election. A snapshot is
+//! `format: u32 | length: u32 | tables`, followed by the namespace's snapshot.
 
 use std::convert::Infallible;
 use std::io::Read;
@@ -17,7 +19,8 @@ use crate::codec::{Field, fields};
 
 pub(crate) const FORMAT: u32 = 1;
 const RECOVERY: &[u8] = b"recovered";
-/// A delayed batch is still recognized after up to this many restarts of its node.
+/// How many runs of each node are remembered, so that delayed batches from before a restart are
+/// recognized.
 const BOOTS_KEPT: usize = 16;
 
 /// The state machine of the masters' Raft group.
@@ -25,20 +28,20 @@ const BOOTS_KEPT: usize = 16;
 pub struct State {
     namespace: Namespace,
     tables: Tables,
-    /// The start of the snapshot in progress, kept until it is written.
+    /// The header of the snapshot in progress, buffered until it is written.
     preamble: Bytes,
     restoring: bool,
 }
 
 #[derive(Default)]
 struct Tables {
-    /// Each proposer's next batch, the oldest proposer first.
+    /// Each proposer's next batch number, ordered from the oldest proposer to the newest.
     proposers: Vec<(Proposer, u64)>,
     /// Each chunkserver, and whether it is draining.
     servers: Vec<(NodeId, bool)>,
 }
 
-/// Identifies a master process from one start until it stops.
+/// Identifies one run of a master process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Proposer {
     pub(crate) node: NodeId,
@@ -121,9 +124,9 @@ impl State {
     }
 }
 
-/// The log entry that follows recovery from one survivor, whose log may be behind. It skips the
-/// chunk ids that lost entries may have allocated, so that no old file can be mistaken for a
-/// replica of a new chunk.
+/// Returns the log entry to append after recovering the cluster from a single surviving node. That
+/// node may be missing entries that allocated chunk ids. Skipping those ids ensures that an old
+/// chunk file is never mistaken for a replica of a new chunk.
 pub fn recovery_entry(node: NodeId) -> Bytes {
     Proposal::encode(node, RequestId(0), |out| out.raw(RECOVERY)).into_data()
 }
@@ -212,7 +215,7 @@ mod tests {
 
     const FORMAT_1: &[u8] = &[0, 0, 0, 1];
 
-    /// A batch of n1 in boot 9, which registers and drains n2.
+    /// Encodes a batch that registers and drains n2. The proposer is n1 with boot id 9.
     fn entry(number: u64, oldest: bool) -> Vec<u8> {
         let [n1, n2, boot, number] = [1, 2, 9, number].map(u64::to_be_bytes);
         [FORMAT_1, &n1, &boot, &number, &[oldest.into(), 0, 0, 0, 2, 2], &n2, &[3], &n2, &[1]]

@@ -9,8 +9,8 @@
 //! | `GET /jobs/ID/logs/ATTEMPT` | the attempt's stderr, as text |
 //! | `POST /jobs/ID/kill` | [`JobStatus`] |
 //!
-//! An error is `{"error": "..."}`. Status 4xx means refused. After 503 the outcome is unknown, and the request can be
-//! repeated at any node.
+//! Errors have the body `{"error": "..."}`. A 4xx status means that the request was refused. A 503
+//! status means that the outcome is unknown, and the request can be retried on any node.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ pub type Counters = BTreeMap<String, BTreeMap<String, i64>>;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobSpec {
-    /// Chosen at random by the client. A second submission with the same token returns the first job.
+    /// A random idempotency token chosen by the client. Resubmitting with the same token returns
+    /// the original job.
     pub token: String,
     /// The name shown in job listings.
     pub name: String,
@@ -33,11 +34,11 @@ pub struct JobSpec {
     pub user: String,
     /// The output folder. Two unfinished jobs cannot share an output folder.
     pub output: String,
-    /// The definition of the tasks' work. Only task processes interpret it.
+    /// Describes the work that the tasks perform. Only task processes interpret this string.
     pub definition: String,
     /// The input of each map.
     pub splits: Vec<Split>,
-    /// The number of reduces. With 0, maps write the job's output.
+    /// The number of reduce tasks. If it is 0, the map tasks write the job's output directly.
     pub reduces: u32,
     /// How failures and slow tasks are handled.
     pub policy: Policy,
@@ -47,7 +48,8 @@ pub struct JobSpec {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Split {
-    /// Names the input for the task process and in error messages, as in `/logs/a.txt:0+1024`.
+    /// A description of the input, such as `/logs/a.txt:0+1024`. It is passed to the task process
+    /// and shown in error messages.
     pub input: String,
     /// The nodes that store the input.
     pub nodes: Vec<u64>,
@@ -61,7 +63,7 @@ pub struct Policy {
     pub map: TaskPolicy,
     /// The policy for reduce tasks.
     pub reduce: TaskPolicy,
-    /// An attempt fails if it reports nothing for this long. 0 means no limit.
+    /// An attempt fails if it reports nothing for this long. A value of 0 disables the timeout.
     pub timeout_ms: u64,
 }
 
@@ -145,7 +147,7 @@ pub struct JobStatus {
     /// The total number of slots on live workers, reported while the job runs. If it is 0, the job
     /// waits.
     pub slots: u32,
-    /// The counters, summed over one winning attempt of each task.
+    /// The job's counters. Each task contributes the counters of one winning attempt.
     pub counters: Counters,
     /// The first 20 failed attempts, in order.
     pub failed: Vec<AttemptStatus>,
@@ -161,7 +163,7 @@ pub struct TaskCounts {
     pub total: u32,
     /// Tasks with a winning attempt.
     pub done: u32,
-    /// Other tasks with a running attempt.
+    /// Tasks that have a running attempt but no winner yet.
     pub running: u32,
     /// The fraction of the work that is done, from 0 to 1, including the progress of running
     /// attempts.
@@ -210,7 +212,7 @@ pub struct AttemptStatus {
     pub started_ms: u64,
     /// When the attempt ended, in milliseconds after the submission.
     pub ended_ms: Option<u64>,
-    /// A map's split; empty for other tasks.
+    /// The input split of a map task. Empty for other tasks.
     pub input: String,
     /// Why the attempt failed.
     pub failure: Option<TaskFailure>,
@@ -222,10 +224,10 @@ pub struct AttemptStatus {
 pub struct TaskFailure {
     /// What happened, as in "the mapper `./map.py` exited with code 1".
     pub message: String,
-    /// The end of the attempt's stderr. The node adds it.
+    /// The tail of the attempt's stderr, filled in by the node.
     pub stderr: String,
     /// The record that was being processed, if known.
     pub record: Option<u64>,
-    /// Whether another attempt would fail too, so that the job fails at once.
+    /// Whether a retry would also fail. If so, the job fails immediately.
     pub is_permanent: bool,
 }

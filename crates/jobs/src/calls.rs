@@ -1,5 +1,5 @@
-//! Clients' calls at one node. Each is sent to the leader, as a proposal or a read barrier, until
-//! it is confirmed or times out.
+//! Tracks the pending client calls on one node. Each call is sent to the leader as a proposal or a
+//! read barrier, and is retried until it is confirmed or times out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const CALLS_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RESEND: Duration = Duration::from_secs(1);
-/// The pause after the log has refused a request.
+/// The delay before retrying a request that the log has refused.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(100);
 
 struct Pending {
@@ -106,7 +106,7 @@ impl Calls {
                 pending.call = Call::Status(job, Duration::ZERO);
                 Stage::Confirmed
             }
-            // Another copy of the proposal could still be accepted.
+            // The outcome is unknown, because another copy of the proposal could still be accepted.
             Err(_) if in_log > 1 => Stage::Rejected(Rejection::Unknown),
             Err(rejection) => Stage::Rejected(rejection),
         };
@@ -126,7 +126,7 @@ impl Calls {
         }
     }
 
-    /// The calls to send now. A read has no command.
+    /// Returns the calls that are due to be sent. The command is `None` for a read.
     pub(crate) fn take_sends(&mut self, now: Time) -> Vec<(RequestId, Option<Command>)> {
         let mut sends = Vec::new();
         for (id, pending) in &mut self.0 {

@@ -97,7 +97,7 @@ impl Command {
         encode(origin, id, 0, &to_json(self))
     }
 
-    /// Decodes the time of day and the command.
+    /// Decodes a log entry into its timestamp and command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(i64, Self)> {
         let mut input = WireReader::from_slice(bytes);
         input.u8().ok().filter(|version| *version == VERSION)?;
@@ -105,7 +105,8 @@ impl Command {
     }
 }
 
-/// Sets a proposal's time. The leader does this, so that a job's timeline follows one clock.
+/// Sets a proposal's timestamp. The leader does this, so that a job's timestamps come from a single
+/// clock.
 pub(crate) fn stamp(proposal: Proposal, unix_ms: i64) -> Proposal {
     match proposal.command().split_at_checked(HEADER_BYTES) {
         Some(([VERSION, ..], json)) => encode(proposal.origin(), proposal.id(), unix_ms, json),

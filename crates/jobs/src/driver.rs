@@ -10,7 +10,7 @@ use crate::task::Assignment;
 /// An input from the driver.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// A client's call, with a number that identifies its answer.
+    /// A client's call, with an id that is echoed in the answer.
     Call(u64, Call),
     /// An event from an attempt on this node.
     Event(AttemptId, Event),
@@ -43,25 +43,26 @@ pub enum Call {
 /// The result of a call.
 #[derive(Debug)]
 pub enum Answer {
-    /// For `Submit`, `Kill` and `Status`.
+    /// The answer to `Submit`, `Kill` and `Status`.
     Job(Box<JobStatus>),
-    /// For `List`.
+    /// The answer to `List`.
     Jobs(Vec<JobStatus>),
-    /// For `Attempts`.
+    /// The answer to `Attempts`.
     Attempts(Vec<AttemptStatus>),
 }
 
 /// Work for the driver.
 #[derive(Debug)]
 pub enum Action {
-    /// Copy a reduce's partition of these maps, in order. Answer with [`Event::Fetched`] in bounded time, or with
-    /// [`Event::Ended`] if the fault lies with this node.
+    /// Fetch the reduce task's partition from each of these map outputs, in order. The driver must
+    /// respond with [`Event::Fetched`] within a bounded time, or with [`Event::Ended`] after a
+    /// local failure.
     Fetch {
-        /// The reduce.
+        /// The reduce attempt that needs the data.
         reduce: AttemptId,
-        /// The node that ran the maps, which can be this one.
+        /// The node that ran the map attempts. It may be the local node.
         node: u64,
-        /// The maps.
+        /// The map attempts that produced the data.
         maps: Vec<AttemptId>,
     },
     /// Start a task process. Answer with [`Event::Ended`].
@@ -79,7 +80,7 @@ pub enum Event {
     Fetched {
         /// The node that was asked.
         node: u64,
-        /// How many of the maps were copied.
+        /// The number of map outputs that were copied.
         count: usize,
     },
     /// The process has done this fraction of its work.

@@ -1,5 +1,5 @@
-//! While jobs run, every worker sends heartbeats to all nodes. So any node can show progress, and a new leader can
-//! schedule at once.
+//! While jobs run, every worker sends heartbeats to all nodes. This lets any node report progress,
+//! and lets a new leader start scheduling immediately.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub struct Heartbeat {
     pub(crate) slots: u32,
     /// The last log index that the worker's replica has applied.
     pub(crate) applied: u64,
-    /// The attempts that have all their input.
+    /// The progress of each attempt that has finished fetching its input.
     pub(crate) attempts: BTreeMap<AttemptId, Pace>,
 }
 
@@ -53,7 +53,8 @@ impl Workers {
         Self { timeout, heard: BTreeMap::new() }
     }
 
-    /// A worker whose replica is stuck behind `applied` does not see its assignments, so it counts as silent.
+    /// Records a heartbeat. The heartbeat is ignored if the worker's replica is stuck before index
+    /// `applied`, because such a worker cannot see its assignments.
     pub(crate) fn hear(&mut self, now: Time, beat: Heartbeat, applied: u64) {
         let last = self.heard.get(&beat.worker.node).map(|(_, last)| (last.worker, last.applied));
         if beat.applied >= applied || last != Some((beat.worker, beat.applied)) {
@@ -65,14 +66,15 @@ impl Workers {
         self.heard.get(&node).map_or(Time::ZERO, |(at, _)| *at)
     }
 
-    /// The workers that can be given new attempts. A worker is excluded once it has been silent for
-    /// half its timeout.
+    /// The workers that can be given new attempts. A worker is excluded if it has sent no heartbeat
+    /// for half the worker timeout.
     pub(crate) fn live(&self, now: Time) -> impl Iterator<Item = &Heartbeat> {
         let recent = self.heard.values().filter(move |(at, _)| now.since(*at) < self.timeout / 2);
         recent.map(|(_, beat)| beat)
     }
 
-    /// `None` if the attempt is fetching or has not been reported yet.
+    /// Returns an attempt's progress, or `None` if the attempt is still fetching input or has not
+    /// been reported yet.
     pub(crate) fn pace(&self, (id, worker): (AttemptId, WorkerId)) -> Option<Pace> {
         self.heard.get(&worker.node)?.1.attempts.get(&id).copied()
     }

@@ -15,7 +15,7 @@ pub enum Kind {
     Map,
     /// Processes one partition of the output of all maps.
     Reduce,
-    /// Publishes the files of the winning attempts under the output's name.
+    /// Publishes the files of the winning attempts in the output folder.
     Commit,
     /// Removes the temporary files of a job that failed or was killed.
     Cleanup,
@@ -24,7 +24,8 @@ pub enum Kind {
 impl Kind {
     pub(crate) const ALL: [Self; 4] = [Self::Map, Self::Reduce, Self::Commit, Self::Cleanup];
 
-    /// Commits and cleanups are short and run no user code, so they do not wait for a slot.
+    /// Whether the task occupies a worker slot. Commits and cleanups are short and run no user
+    /// code, so they do not wait for a slot.
     pub fn takes_slot(self) -> bool {
         matches!(self, Self::Map | Self::Reduce)
     }
@@ -43,7 +44,7 @@ pub struct AttemptId {
     pub job: JobId,
     /// The task's kind.
     pub kind: Kind,
-    /// The task's split or partition, from 0.
+    /// The zero-based index of the task's split or partition.
     pub task: u32,
     /// The attempt's number within its task, starting at 0.
     pub number: u32,
@@ -94,7 +95,8 @@ impl TryFrom<String> for AttemptId {
     }
 }
 
-/// One run of a node's process. Attempts and map output do not outlive it.
+/// Identifies one run of a node's process. A node loses its attempts and map output when it
+/// restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct WorkerId {
     pub(crate) node: u64,

@@ -19,7 +19,7 @@ pub const HISTORY_TASKS_MAX: usize = 50_000;
 pub const COUNTERS_MAX: usize = 500;
 /// The maximum number of bad records that a task can skip.
 pub const SKIPS_MAX: u32 = 1_000;
-/// The maximum number of attempts per task, not counting those that found bad records.
+/// The maximum number of attempts per task, not counting those spent on finding bad records.
 pub const ATTEMPTS_MAX: usize = 100;
 /// The maximum number of bytes of stderr stored with a failure.
 pub const STDERR_BYTES_MAX: usize = 4 << 10;
@@ -61,7 +61,7 @@ impl TaskFailure {
         Self { message: message.into(), ..Self::default() }
     }
 
-    /// Keeps the start of the message and the end of stderr.
+    /// Truncates the failure, keeping the start of the message and the end of stderr.
     pub(crate) fn shorten(&mut self) {
         self.message = start_of(&self.message, TEXT_BYTES_MAX).into();
         let excess = self.stderr.len().saturating_sub(STDERR_BYTES_MAX);
@@ -69,7 +69,8 @@ impl TaskFailure {
     }
 }
 
-/// Adds `more` to `sum`, within the limits on names.
+/// Adds `more` to `sum`, enforcing the limits on the number of counters and the length of their
+/// names.
 pub(crate) fn add_counters(sum: &mut Counters, more: &Counters) {
     let mut count: usize = sum.values().map(|group| group.len()).sum();
     for (group, counters) in more {

@@ -24,13 +24,14 @@ pub struct Config {
     pub node: NodeId,
     /// A random number that differs after each restart.
     pub session: u64,
-    /// How many maps and reduces run here at once.
+    /// The maximum number of concurrent map and reduce tasks on this node.
     pub slots: u32,
-    /// A worker that is silent for this long is considered lost.
+    /// A worker that sends no heartbeat for this long is considered lost.
     pub worker_timeout: Duration,
 }
 
-/// One node's worker, its clients' calls, and the scheduler if the node is the leader.
+/// The job service of one node. It runs the worker and serves client calls. On the leader, it also
+/// runs the scheduler.
 pub struct Server {
     node: NodeId,
     members: Vec<NodeId>,
@@ -42,15 +43,15 @@ pub struct Server {
     worker: Worker,
     workers: Workers,
     scheduler: Option<Scheduler>,
-    /// The scheduler's unapplied proposal, and the deadline for waiting on it. Each decision must
-    /// see the effects of the previous one.
+    /// The scheduler's pending proposal and its timeout. Only one proposal is pending at a time,
+    /// because each decision depends on the result of the previous one.
     decision: Option<(RequestId, Time)>,
     heartbeat_at: Option<Time>,
     has_news: bool,
 }
 
 impl Server {
-    /// The service of a node that has just started.
+    /// Creates the service for a node that has just started.
     pub fn new(Config { node, session, slots, worker_timeout }: Config) -> Self {
         Self {
             node,
@@ -68,7 +69,7 @@ impl Server {
         }
     }
 
-    /// How many maps and reduces run on this node.
+    /// The number of map and reduce tasks running on this node.
     pub fn busy_slots(&self) -> u32 {
         self.worker.busy_slots()
     }
@@ -160,7 +161,8 @@ impl Service for Server {
     type Request = Request;
     type Reply = Reply;
 
-    /// Jobs must be able to end when disks are nearly full, because that frees their space.
+    /// Accepts everything except submissions when disks are nearly full, so that jobs can still end
+    /// and free their space.
     fn is_vital(command: &[u8]) -> bool {
         !is_submission(command)
     }

@@ -1,6 +1,5 @@
-//! Decides which map outputs a reduce fetches from which nodes. The reduce gets each map's output
-//! exactly once, from the attempt that is the winner at that time. At most one fetch per node runs
-//! at a time.
+//! Plans the fetches of a reduce task. Each map task's output is fetched exactly once, from its
+//! current winning attempt. At most one fetch per source node runs at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,11 +15,12 @@ use crate::machine::Job;
 const RETRY: Duration = Duration::from_millis(150);
 /// After this many consecutive failed fetches, the output is reported lost.
 const FAILURES_MAX: u32 = 3;
-/// If this many attempts of one map cannot be fetched, the fault probably lies with this node.
+/// If fetching fails for this many attempts of the same map task, the reduce attempt fails, because
+/// this node is probably at fault.
 const REPORTS_MAX: usize = 3;
 
 pub(crate) struct Shuffle {
-    /// The maps with output that has not been fetched and is not being fetched.
+    /// The map tasks that still need to be fetched, excluding fetches in progress.
     missing: BTreeSet<u32>,
     sources: BTreeMap<u64, Source>,
     reported: BTreeSet<AttemptId>,

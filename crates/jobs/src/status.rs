@@ -1,4 +1,4 @@
-//! Describes jobs to clients, from the replica and the heartbeats.
+//! Builds job status reports for clients from the replicated state and the heartbeats.
 
 use crate::api::{AttemptStatus, JobState, JobStatus, TaskCounts};
 use crate::command::Rejection;
@@ -49,7 +49,8 @@ impl View<'_> {
 
     fn counts(&self, job: &Job, kind: Kind) -> TaskCounts {
         let (total, done) = (job.phase(kind).total(), job.phase(kind).won);
-        // A job can finish without the map output that was lost after the shuffle.
+        // Report all tasks as done once the job is committing, even if some map output was lost
+        // after the shuffle.
         if total == 0 || matches!(job.state, JobState::Committing | JobState::Succeeded) {
             return TaskCounts { total, done: total, running: 0, progress: 1.0 };
         }
@@ -65,7 +66,7 @@ impl View<'_> {
 }
 
 impl Jobs {
-    /// All attempts of a job, in the order of their names.
+    /// Returns all attempts of a job, sorted by id.
     pub fn attempts(&self, id: JobId) -> Result<Vec<AttemptStatus>, Rejection> {
         let job = self.job(id)?;
         let tasks = Kind::ALL.into_iter().flat_map(|kind| {

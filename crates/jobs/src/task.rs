@@ -22,19 +22,21 @@ pub struct Assignment {
     pub definition: String,
     /// When the job was submitted, in milliseconds since 1970.
     pub submitted_ms: i64,
-    /// The job's number of maps.
+    /// The number of map tasks in the job.
     pub maps: u32,
-    /// The job's number of reduces.
+    /// The number of reduce tasks in the job.
     pub reduces: u32,
-    /// For a map, its split.
+    /// The input split, if this is a map task.
     pub input: String,
-    /// For a commit, the winning attempt of each reduce, or of each map if there are no reduces.
+    /// The attempts that a commit task must publish. These are the winning reduce attempts, or the
+    /// winning map attempts in a map-only job.
     pub winners: Vec<AttemptId>,
     /// The records to skip, in ascending order.
     pub skip: Vec<u64>,
-    /// Whether the process must find out which record it fails on, even if that is slow.
+    /// Whether the process must identify the record that causes a failure, even if doing so is
+    /// slow.
     pub tracks_records: bool,
-    /// The attempt fails if it reports nothing for this long. 0 means no limit.
+    /// The attempt fails if it reports nothing for this long. A value of 0 disables the timeout.
     pub timeout_ms: u64,
 }
 
@@ -45,16 +47,16 @@ pub struct TaskOrder {
     pub assignment: Assignment,
     /// The URL of the file system's WebHDFS port.
     pub file_system: String,
-    /// The delegation token for that port. It authenticates the process as the job's user until the
-    /// attempt ends.
+    /// The delegation token for the WebHDFS port. It authenticates the process as the job's user
+    /// until the attempt ends.
     pub token: String,
     /// The working folder, which is deleted when the attempt ends.
     pub folder: PathBuf,
-    /// A folder that the job's attempts on this node share, as a cache for side files.
+    /// A cache folder for side files, shared by all of the job's attempts on this node.
     pub shared: PathBuf,
     /// The file to which a map writes its partitions, one after the other.
     pub map_output: PathBuf,
-    /// For a reduce, its non-empty partitions of map output, in the order of the maps.
+    /// The input of a reduce task: its non-empty partitions of the map output, ordered by map task.
     pub segments: Vec<Segment>,
     /// The memory limit for the process and its children together.
     pub memory_bytes: u64,
@@ -77,18 +79,20 @@ pub struct Segment {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Report {
-    /// The fraction of the work that is done, from 0 to 1. Sent a few times a second, but only
-    /// while the task is active, because every report resets the timeout.
+    /// The fraction of the work that is done, from 0 to 1. An active task sends this a few times a
+    /// second. An idle task does not, because every report resets the timeout.
     Progress(f64),
-    /// The record that is processed next. It is blamed if the process dies without another report.
+    /// The record about to be processed. If the process dies before its next report, the failure is
+    /// attributed to this record.
     Record(u64),
     /// The attempt has finished.
     Done {
         /// The attempt's counters.
         counters: Counters,
-        /// For a map of a job with reduces, the size of each partition in `map_output`.
+        /// The size of each partition in `map_output`. Set only by map tasks, and only if the job
+        /// has reduce tasks.
         partitions: Vec<u64>,
-        /// For a cleanup, whether it found that a commit attempt had published the output after all.
+        /// Whether a cleanup task found that the output had already been published.
         is_published: bool,
     },
     /// The attempt has failed.

@@ -1,6 +1,6 @@
 //! Reconciles a node's task processes with the replicated state. The worker starts attempts
-//! assigned to this node, stops those that are no longer needed, and reports each result until it
-//! is in the log.
+//! assigned to this node, stops those that are no longer needed, and keeps reporting each result
+//! until the log has recorded it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::ids::{AttemptId, JobId, Kind, WorkerId};
 use crate::machine::{Job, Jobs};
 use crate::shuffle::Shuffle;
 
-/// How long a proposal may stay unapplied before it is repeated.
+/// How long to wait for a proposal to be applied before resending it.
 pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 
 enum Stage {
@@ -65,7 +65,7 @@ pub(crate) struct Worker {
     attempts: BTreeMap<AttemptId, Stage>,
     /// The jobs that have files on this node.
     held: BTreeSet<JobId>,
-    /// When to report this node's earlier sessions again.
+    /// The next time at which this node's earlier sessions may be reported as lost.
     disown_at: Time,
     pub(crate) actions: Vec<Action>,
     pub(crate) commands: Vec<Command>,
@@ -88,7 +88,7 @@ impl Worker {
         Heartbeat { worker, slots, applied: jobs.applied(), attempts: paces.collect() }
     }
 
-    /// Makes all unapplied reports due, because the leader has changed.
+    /// Schedules all unapplied reports to be resent after a leader change.
     pub(crate) fn report_again(&mut self) {
         self.disown_at = Time::ZERO;
         for stage in self.attempts.values_mut() {
@@ -131,7 +131,8 @@ impl Worker {
         self.release(jobs);
     }
 
-    /// A restart has ended this node's earlier attempts and deleted their output.
+    /// Reports this node's earlier sessions as lost, because their attempts and map output did not
+    /// survive the restart.
     fn disown_earlier_sessions(&mut self, now: Time, jobs: &Jobs) {
         let is_earlier = |it: &WorkerId| it.node == self.id.node && *it != self.id;
         if self.disown_at <= now

@@ -1,9 +1,9 @@
 //! Publishes a job's output with one rename.
 //!
-//! The staging folder is created once, before the job starts, and only the files of winning
-//! attempts enter it. So a commit can be repeated, or run twice at once, and it cannot succeed
-//! after a cleanup. The folder keeps its file id when it is renamed, which distinguishes this job's
-//! output from any other.
+//! The staging folder is created once, before the job starts, and receives files only from winning
+//! attempts. It is therefore safe to retry a commit or to run two concurrently, and a commit cannot
+//! succeed after a cleanup. The folder keeps its file id when it is renamed, so the id shows
+//! whether an output folder belongs to this job.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -73,7 +73,8 @@ fn stage(context: &Context<'_>, winner: AttemptId) -> Result<()> {
     let folder = format!("{}/{winner}", job.temporary);
     for file in if_found(storage.list(&folder)).doing("list", &folder)?.unwrap_or_default() {
         let moved = storage.rename(&file.path, &format!("{}/{}", job.staging(), name(&file.path)));
-        // If the file is gone, another commit attempt has moved it.
+        // Ignore the error if the file is gone, because another commit attempt has then already
+        // moved it.
         if moved.is_err() && storage.find(&file.path).doing("look up", &file.path)?.is_some() {
             return moved.doing("publish", &file.path);
         }

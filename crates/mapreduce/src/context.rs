@@ -16,9 +16,9 @@ const FRAMEWORK: &str = "Map-Reduce Framework";
 /// The environment in which a task runs.
 #[derive(Clone, Copy)]
 pub struct Host<'a> {
-    /// Holds the input and output.
+    /// The file system that holds the job's input and output.
     pub storage: &'a dyn Storage,
-    /// Receives each line of the attempt's log, without its line end.
+    /// Receives each line of the attempt's log, without the line terminator.
     pub log: &'a (dyn Fn(&[u8]) + Sync),
 }
 
@@ -85,7 +85,8 @@ impl Progress {
     /// The fraction of the work that is done, or `None` if there has been no activity since the
     /// last call.
     pub fn poll(&self) -> Option<f64> {
-        /// Reading counts as only part of the work, because sorting and writing follow it.
+        /// The fraction of the work attributed to reading. The remainder accounts for sorting and
+        /// writing.
         const READING: f64 = 0.9;
         let total = self.total.load(Relaxed);
         let share = self.done.load(Relaxed).min(total) as f64 / total.max(1) as f64;
@@ -102,7 +103,7 @@ impl Progress {
         self.touch();
     }
 
-    /// Notes activity, which postpones the attempt's timeout.
+    /// Records activity, which resets the attempt's timeout.
     #[inline]
     pub(crate) fn touch(&self) {
         self.is_active.store(true, Relaxed);

@@ -1,4 +1,4 @@
-//! Why a job cannot be prepared, or an attempt fails.
+//! Errors from preparing a job or running an attempt.
 
 use std::fmt::Display;
 use std::io;
@@ -7,7 +7,7 @@ use quorate_jobs::AttemptId;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a job cannot be prepared, or an attempt fails.
+/// An error from preparing a job or running an attempt.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The job's settings are wrong.
@@ -37,14 +37,14 @@ pub enum Error {
     /// Reading or writing failed.
     #[error("cannot {what}: {source}")]
     Io {
-        /// The action that failed, worded to follow "cannot".
+        /// The action that failed. It follows the word "cannot" in the error message.
         what: String,
         /// The cause.
         source: io::Error,
     },
 }
 
-/// Adds the action and its object to an I/O error.
+/// Adds context to an I/O error by naming the failed action and its target.
 pub(crate) trait Doing<T> {
     fn doing(self, verb: &str, object: impl Display) -> Result<T>;
 }
@@ -56,7 +56,7 @@ impl<T> Doing<T> for io::Result<T> {
     }
 }
 
-/// The start of some data, for an error message.
+/// Returns a short prefix of `bytes` for use in an error message.
 pub(crate) fn excerpt(bytes: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(&bytes[..bytes.len().min(80)]))
 }

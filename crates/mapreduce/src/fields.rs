@@ -1,7 +1,7 @@
-//! Selects fields of a key with the options of `sort -k`, for partitioning and sorting.
+//! Selects the key fields used for partitioning and sorting, with the same syntax as `sort -k`.
 //!
-//! A key is encoded once so that its bytes sort in the requested order. Sorting and merging then
-//! never parse fields.
+//! Each key is encoded once, into bytes that sort in the requested order. This avoids parsing
+//! fields during sorting and merging.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ pub struct KeyFields {
 struct Part {
     /// The start position as (field, byte), both counted from 1.
     first: (usize, usize),
-    /// The inclusive end position as (field, byte). 0 means the last field or byte.
+    /// The inclusive end position as (field, byte). A value of 0 means the last field or byte.
     last: (usize, usize),
     is_numeric: bool,
     is_reversed: bool,
@@ -43,7 +43,7 @@ impl KeyFields {
         Ok(Self { separator: separator.into(), parts: parse_parts(options).ok_or_else(wrong)? })
     }
 
-    /// The hash of Hadoop's `KeyFieldBasedPartitioner`.
+    /// Computes the same hash as Hadoop's `KeyFieldBasedPartitioner`.
     pub(crate) fn hash(&self, key: &[u8]) -> u32 {
         self.parts.iter().fold(0, |hash, part| java_hash(hash, self.select(part, key)))
     }
@@ -109,7 +109,7 @@ fn parse_part(text: &str, default_letters: &str) -> Option<Part> {
     })
 }
 
-/// The byte range of the field with this number, counted from 1.
+/// Returns the byte range of a field. Fields are numbered from 1.
 #[inline]
 fn field(line: &[u8], separator: &[u8], number: usize) -> Option<Range<usize>> {
     let find = |start: usize| match separator {
@@ -148,7 +148,8 @@ pub(crate) fn encode_text(text: &[u8], out: &mut Vec<u8>) {
     out.push(0);
 }
 
-/// Encodes a leading decimal number of any length exactly. Other text counts as 0, as in `sort -n`.
+/// Encodes the decimal number at the start of `text` without losing precision, however long it is.
+/// Non-numeric text counts as 0, as in `sort -n`.
 fn encode_number(text: &[u8], out: &mut Vec<u8>) {
     let digits = |text: &[u8]| text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let text = text.trim_ascii_start();
@@ -162,7 +163,8 @@ fn encode_number(text: &[u8], out: &mut Vec<u8>) {
         fraction = rest;
     }
     let start = out.len();
-    // The top bit puts positive numbers after negative ones, which are inverted.
+    // Set the top bit so that positive numbers sort after negative ones, which have all their bits
+    // inverted below.
     out.extend((whole.len() as u32 | 1 << 31).to_be_bytes());
     out.extend(whole.iter().chain(fraction).chain(&[0]));
     if text.starts_with(b"-") && whole.len() + fraction.len() > 0 {

@@ -26,14 +26,14 @@ pub struct Job {
     pub key_separator: Option<String>,
     /// Turns input records into keys and values.
     pub mapper: Step,
-    /// Shrinks map output. It may run any number of times.
+    /// An optional step that pre-aggregates map output. It may run any number of times.
     pub combiner: Option<Step>,
     /// Turns sorted keys and values into output.
     pub reducer: Step,
-    /// Assigns keys to reduces.
+    /// Assigns keys to reduce tasks.
     pub partitioner: Partitioner,
-    /// The custom sort order. Keys are compared bytewise if they are equal in this order, or if no
-    /// order is set.
+    /// The custom sort order, if any. Bytewise comparison is the default, and is also used to break
+    /// ties.
     pub order: Option<KeyFields>,
     /// The size of a map's sort buffer.
     pub sort_bytes: u64,
@@ -43,10 +43,10 @@ pub struct Job {
     pub environment: BTreeMap<String, String>,
     /// Where and how the result is written.
     pub output: OutputSettings,
-    /// The folder for uploads and the files of attempts. Set when the job is planned.
+    /// The folder for uploaded files and each attempt's output. Set when the job is planned.
     pub temporary: String,
-    /// The file id of the staging folder, which identifies the output as this job's. Set when the
-    /// job is planned.
+    /// The file id of the staging folder, used to recognise this job's output. Set when the job is
+    /// planned.
     pub staging_id: u64,
 }
 
@@ -104,7 +104,7 @@ impl Job {
 pub enum Format {
     /// Lines that end with LF, CRLF or CR.
     Text,
-    /// This many lines for each map, with their offsets as keys.
+    /// Each map task gets this many lines. A line's key is its offset in the file.
     NLines(u64),
     /// The framed records of a record-append file.
     Records,
@@ -118,7 +118,7 @@ pub enum Step {
     Builtin(Builtin),
     /// Reads and writes lines, as in Hadoop Streaming.
     Command(Command),
-    /// The name of a side file that calls [`crate::main`].
+    /// The name of a side file containing a Rust program that calls [`crate::main`].
     Program(String),
 }
 
@@ -126,23 +126,24 @@ pub enum Step {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Builtin {
-    /// Maps each record to a key.
+    /// Emits each record as a key.
     Lines,
-    /// Maps each record that matches this regular expression to a key.
+    /// Like `Lines`, but emits only the records that match this regular expression.
     Grep(String),
-    /// Counts words, or only the word at this position of each record (from 1).
+    /// Counts words. If a 1-based position is given, only the word at that position in each record
+    /// is counted.
     Words(Option<usize>),
-    /// Counts `word TAB document`.
+    /// Counts the occurrences of each word per document, using `word TAB document` as the key.
     Postings,
-    /// Passes keys and values on.
+    /// Passes keys and values through unchanged.
     Identity,
     /// Adds the integer values of each key.
     Sum,
-    /// Sums the values of each key, and keeps this many keys with the largest sums.
+    /// Sums the values of each key, and keeps the N keys with the largest sums.
     Top(usize),
     /// Joins the postings of each word.
     Index,
-    /// Hadoop's reducer `aggregate`.
+    /// Hadoop's `aggregate` reducer.
     Aggregate,
 }
 
@@ -165,7 +166,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// A command whose words are split by the shell's quoting rules. Nothing is expanded.
+    /// Splits a command into words using shell quoting rules, without performing any expansion.
     pub fn direct(text: &str) -> Result<Self> {
         let words = shlex::split(text).filter(|words| !words.is_empty());
         let wrong =
@@ -180,7 +181,8 @@ impl Command {
         })
     }
 
-    /// A command that may use the shell's syntax. A plain one runs directly, which gives better error messages.
+    /// Parses a command that may use shell syntax. A command without such syntax is run directly,
+    /// which gives better error messages.
     pub fn shell(text: &str) -> Result<Self> {
         let mut command = Self::direct(text)?;
         let is_builtin = ["exit", "exec", ".", ":"].contains(&command.words[0].as_str());
@@ -191,19 +193,20 @@ impl Command {
     }
 }
 
-/// Assigns keys to reduces.
+/// Assigns keys to reduce tasks.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Partitioner {
-    /// By Hadoop's hash of the key.
+    /// Partitions by Hadoop's hash of the key.
     Hash,
-    /// By Hadoop's hash of some fields of the key.
+    /// Partitions by Hadoop's hash of selected key fields.
     Fields(KeyFields),
-    /// By range, so that the output files together are sorted. Planning samples the boundaries.
+    /// Partitions by key range, so that the output is sorted across files. The planner chooses the
+    /// boundaries by sampling the input.
     Ranges(Vec<Vec<u8>>),
 }
 
-/// A file or folder that each task finds in its working folder.
+/// A file or folder that is made available in each task's working folder.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SideFile {
@@ -228,13 +231,14 @@ impl SideFile {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OutputSettings {
-    /// The folder. It must not exist.
+    /// The output folder, which must not exist yet.
     pub path: String,
-    /// The separator written after every key. By default a TAB precedes every value that is not empty.
+    /// The separator written after every key. The default is a TAB, which is omitted if the value
+    /// is empty.
     pub separator: Option<String>,
-    /// Compresses each file.
+    /// The compression to apply to each output file.
     pub compression: Option<Compression>,
-    /// The number of copies, if not the file system's default.
+    /// The replication factor, or `None` for the file system's default.
     pub replication: Option<u16>,
     /// Whether to skip creating a file for a task that has no output.
     pub is_lazy: bool,

@@ -15,7 +15,7 @@
 //! | `sort` | external merge sort |
 //! | [`storage`] | the file operations that all of them need |
 //!
-//! Scheduling and the transfer of map output belong to the crate `jobs`.
+//! The `jobs` crate handles scheduling and the transfer of map output.
 
 mod commit;
 mod compression;

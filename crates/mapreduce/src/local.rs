@@ -17,7 +17,8 @@ use crate::job::Job;
 pub use crate::scratch::Scratch;
 use crate::{commit, parallel, side_files, task};
 
-/// Runs a planned job, `threads` tasks at a time. If a task fails, the status names it.
+/// Runs a planned job, `threads` tasks at a time. If a task fails, the returned status identifies
+/// that task.
 pub fn run(spec: &JobSpec, host: Host<'_>, threads: usize) -> Result<JobStatus> {
     let (job, started) = (Job::decode(&spec.definition)?, Instant::now());
     let cause = OnceLock::new();
@@ -56,14 +57,15 @@ struct Runner<'a> {
 struct Winner {
     id: AttemptId,
     counters: Counters,
-    /// A map's output for each reduce.
+    /// The output of a map task, with one segment per reduce task.
     segments: Vec<Segment>,
 }
 
 impl Runner<'_> {
     fn run(&self, job: &Job, threads: usize) -> Result<Counters> {
-        // A file cannot be executed while it is open for writing, and a process forked by another
-        // thread could inherit such a descriptor.
+        // Fetch the side files before starting any threads. Otherwise a process forked by another
+        // thread could inherit a descriptor that is open for writing, which would prevent the file
+        // from being executed.
         let first = self.scratch.order(Kind::Map, 0, 0)?;
         side_files::fetch_all(&Context::new(job, &first, self.host, Arc::default()))?;
 

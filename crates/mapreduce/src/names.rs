@@ -11,12 +11,12 @@ use crate::storage::LOCAL;
 pub struct JobName {
     /// When the job was submitted.
     pub submitted_ms: i64,
-    /// The job's number. Only four digits are shown, because mrjob accepts no more.
+    /// The job's number. Only four digits are shown, because mrjob does not accept longer numbers.
     pub id: JobId,
 }
 
 impl JobName {
-    /// As in `attempt_1700000000000_0001_m_000012_0`.
+    /// Formats an attempt's name, for example `attempt_1700000000000_0001_m_000012_0`.
     pub fn attempt(self, id: AttemptId) -> String {
         format!("{}_{}", self.task(id).replacen("task", "attempt", 1), id.number)
     }
@@ -32,7 +32,7 @@ impl fmt::Display for JobName {
     }
 }
 
-/// A path with its scheme.
+/// Converts a path to an `hdfs://` or `file://` URI.
 pub fn uri(path: &str) -> String {
     path.strip_prefix(LOCAL)
         .map_or_else(|| format!("hdfs://{path}"), |local| format!("file://{local}"))

@@ -1,4 +1,4 @@
-//! Writes a task's part of the job's output as lines, into the attempt's own folder.
+//! Writes a task's output lines to a file in the attempt's own folder.
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};
@@ -18,9 +18,10 @@ pub(crate) fn part_name(job: &Job, task: u32) -> String {
 pub(crate) struct Part<'a> {
     context: &'a Context<'a>,
     path: String,
-    /// Created by the first write.
+    /// The output file, which is created on the first write.
     file: Option<Box<dyn NewFile>>,
-    /// Collects the output of user code, which may pause for longer than the file system keeps an upload open.
+    /// A local file that buffers the output of user code. A direct upload could time out if that
+    /// code paused for too long.
     spool: Option<File>,
     batch: Vec<u8>,
     records: u64,
@@ -37,7 +38,7 @@ impl<'a> Part<'a> {
         Ok(Self { context, path, file: None, spool, batch: Vec::new(), records: 0 })
     }
 
-    /// Makes the file durable, and returns the number of its records.
+    /// Makes the file durable, and returns the number of records written.
     pub(crate) fn finish(mut self) -> Result<u64> {
         if self.records > 0 || !self.context.job.output.is_lazy {
             self.flush()?;

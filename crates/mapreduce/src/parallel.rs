@@ -9,7 +9,8 @@ use crate::error::Result;
 /// The number of concurrent requests to the file system. Concurrent requests can share a disk sync.
 pub(crate) const REQUESTS: usize = 8;
 
-/// The results of `work(0)` to `work(count - 1)`. After an error, nothing more is started.
+/// Runs `work(0)` to `work(count - 1)` in parallel, and returns the results. No new work is started
+/// after an error.
 pub(crate) fn map<T: Send + Sync>(
     threads: usize,
     count: usize,

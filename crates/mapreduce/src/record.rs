@@ -1,4 +1,5 @@
-//! Streams of records, and their encoding: the lengths of key and value as LEB128, then their bytes.
+//! Record streams and their encoding. A record is encoded as the key length and value length in
+//! LEB128, followed by the key and the value.
 //!
 //! The sort buffer, sorted runs and the pipes to Rust programs all use this encoding.
 
@@ -6,7 +7,7 @@ use std::ops::Range;
 
 use crate::error::Result;
 
-/// The longest line or record.
+/// The maximum size of a line or record.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// The number of bytes to buffer before writing to a pipe or file.
@@ -57,7 +58,7 @@ pub(crate) fn encode(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(value);
 }
 
-/// Where a key and its value lie in a buffer.
+/// The positions of a key and its value in a buffer.
 #[derive(Clone, Default)]
 pub(crate) struct Span {
     pub(crate) key: Range<usize>,

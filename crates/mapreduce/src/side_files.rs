@@ -1,6 +1,7 @@
 //! Puts a job's files and archives into a task's working folder.
 //!
-//! They are downloaded once per node, into a folder that the job's attempts share, and linked from there.
+//! The files are downloaded once per node into a folder that the job's attempts share. Each working
+//! folder links to them.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -23,8 +24,9 @@ pub(crate) fn link(context: &Context<'_>) -> Result<()> {
     })
 }
 
-/// Attempts that start together each download a copy, and the first rename wins. A paused attempt
-/// therefore cannot block the others.
+/// Downloads the side files unless they are cached. Concurrent attempts each download their own
+/// copy, and the first one to finish renames its copy into place. A paused attempt therefore cannot
+/// block the others.
 pub(crate) fn fetch_all(context: &Context<'_>) -> Result<PathBuf> {
     let cache = context.order.shared.join("files");
     if cache.exists() {
@@ -58,7 +60,8 @@ fn fetch(context: &Context<'_>, file: &SideFile, target: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Files become executable, and read-only because attempts share them.
+/// Downloads a file or folder. Files are made executable. They are also made read-only, because
+/// attempts share them.
 fn download(context: &Context<'_>, entry: &Entry, target: &Path) -> io::Result<()> {
     let storage = context.host.storage;
     if entry.is_folder {

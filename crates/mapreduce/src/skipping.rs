@@ -1,7 +1,9 @@
-//! Numbers a task's input records, and finds and skips bad ones (MapReduce, §4.6).
+//! Finds and skips bad input records, which are identified by their position in the task's input
+//! (MapReduce, §4.6).
 //!
-//! A command buffers its input, so the record that crashed it cannot be seen from outside. Bisection finds it without
-//! any help from the command. For a reduce, all values of a key count as one record.
+//! A command buffers its input, so the task cannot tell which record caused a crash. Bisecting the
+//! input finds that record without any help from the command. In a reduce task, all values of a key
+//! count as one record.
 
 use std::ops::Range;
 
@@ -11,12 +13,12 @@ use quorate_jobs::task::Assignment;
 use crate::error::Result;
 use crate::record::Source;
 
-/// The records whose numbers are in a range and are not skipped.
+/// A source that yields a range of records, except for those on the skip list.
 pub(crate) struct Selection<'a> {
     source: Box<dyn Source + 'a>,
     range: Range<u64>,
     skip: &'a [u64],
-    /// For a reduce, the current key.
+    /// The current key, if this is a reduce task.
     key: Option<Vec<u8>>,
     /// How many records have been numbered so far.
     pub(crate) numbered: u64,
@@ -64,7 +66,8 @@ impl Source for Selection<'_> {
     }
 }
 
-/// Finds the first of `count` records on which the code fails even when it gets no other record.
+/// Searches `count` records for the first one that is enough on its own to make the user's code
+/// fail.
 pub(crate) fn bisect(
     count: u64,
     fails: impl Fn(Range<u64>) -> Result<bool>,

@@ -4,17 +4,19 @@ use crate::fields::KeyFields;
 use crate::job::{Builtin, Job, Partitioner, Step};
 use crate::plan::Request;
 
-/// Counts whitespace-separated words, or only the word at position `field` (from 1) of each record.
+/// Counts whitespace-separated words. If `field` is set, only the word at that 1-based position in
+/// each record is counted.
 pub fn wordcount(field: Option<usize>) -> Request {
     counting("wordcount", Builtin::Words(field), Builtin::Sum)
 }
 
-/// The `limit` most frequent words of [`wordcount`], most frequent first.
+/// Like [`wordcount`], but outputs only the `limit` most frequent words, in descending order of
+/// frequency.
 pub fn top(field: Option<usize>, limit: usize) -> Request {
     Request { reduces: Some(1), ..counting("top", Builtin::Words(field), Builtin::Top(limit)) }
 }
 
-/// The records that match a regular expression, in input order.
+/// Outputs the records that match a regular expression, in input order.
 pub fn grep(pattern: &str) -> Request {
     Request {
         reduces: Some(0),
@@ -22,14 +24,14 @@ pub fn grep(pattern: &str) -> Request {
     }
 }
 
-/// All records, sorted across the output files.
+/// Sorts all records, so that the output is ordered across files.
 pub fn sort() -> Request {
     let mut request = request("sort", Builtin::Lines, Builtin::Identity);
     request.job.partitioner = Partitioner::Ranges(Vec::new());
     request
 }
 
-/// For each word, the documents that contain it and how often.
+/// Builds an inverted index, which lists how often each word occurs in each document.
 pub fn index() -> Request {
     let mut request = counting("index", Builtin::Postings, Builtin::Index);
     let word = KeyFields::parse("-k1,1", "\t").expect("the options are valid");
@@ -37,8 +39,8 @@ pub fn index() -> Request {
     request
 }
 
-/// These mappers sum their counts in a hash table. If the table overflows, the combiner merges the
-/// partial sums.
+/// Builds a counting job. The mapper sums its counts in a hash table. If the table overflows, the
+/// combiner merges the partial sums.
 fn counting(name: &str, mapper: Builtin, reducer: Builtin) -> Request {
     let mut request = request(name, mapper, reducer);
     request.job.combiner = Some(Step::Builtin(Builtin::Sum));

@@ -59,7 +59,8 @@ pub trait Storage: Sync {
     /// Deletes a folder with its contents, if it exists.
     fn delete(&self, folder: &str) -> io::Result<()>;
 
-    /// The entries that match a pattern. By default there are no wildcards.
+    /// Returns the entries that match a pattern. The default implementation does not support
+    /// wildcards.
     fn glob(&self, pattern: &str) -> io::Result<Vec<Entry>> {
         Ok(self.find(pattern)?.into_iter().collect())
     }
@@ -86,7 +87,7 @@ pub fn sibling(path: &str, name: &str) -> String {
     format!("{}/{name}", path.rsplit_once('/').map_or("", |(parent, _)| parent))
 }
 
-/// Copies a file, or a folder with the files in it.
+/// Copies a file, or a folder and its contents.
 pub fn copy(storage: &dyn Storage, from: &Entry, to: &str) -> Result<()> {
     if from.is_folder {
         let children = storage.list(&from.path).doing("list", &from.path)?;

@@ -1,4 +1,4 @@
-//! A hash table in which a mapper combines the values of equal keys before they are sorted.
+//! A hash table that a mapper uses to combine values with the same key before sorting.
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;

@@ -77,7 +77,8 @@ fn reduce(context: &Context<'_>) -> Result<()> {
         Ok(sort::restored(context.job, Box::new(Merge::open(&runs, &context.progress)?)))
     };
     let mut part = Part::new(context, &context.job.reducer)?;
-    // Hadoop discards the output of a reducer that has no input, and many scripts rely on that.
+    // Skip the reducer if it has no input. Hadoop discards the output in that case, and many
+    // scripts rely on this behaviour.
     if !runs.is_empty() {
         Work { context, step: &context.job.reducer, role: Role::Reducer, open: &open }
             .run(&mut part)?;
@@ -137,7 +138,8 @@ impl Work<'_, '_> {
                 result => result.map(|()| false),
             }
         };
-        // Code that fails without any input is broken, and skipping would drop every record.
+        // Do not blame a record if the code fails even on empty input. Otherwise every record would
+        // be skipped.
         let record = if fails(0..0)? { None } else { bisect(records, fails)? };
         if let Some(number) = record
             && let mut bad = select(number..number + 1)?

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Component, Path};
 
-/// The fixed sizes of the end record, an entry of the central directory, and the header before an entry's data.
+/// The fixed sizes of the end record, a central directory entry and a local file header.
 const END_BYTES: u64 = 22;
 const ENTRY_BYTES: u64 = 46;
 const HEADER_BYTES: u64 = 30;
@@ -30,10 +30,10 @@ pub(crate) fn unpack(archive: &File, folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The number of entries and the offset of the first.
+/// Returns the number of entries in the central directory, and the directory's offset.
 fn central_directory(archive: &File) -> io::Result<(u64, u64)> {
     let length = archive.metadata()?.len();
-    // A comment may follow the end record.
+    // Search backwards for the end record, because an archive comment may follow it.
     let tail_bytes = length.min(END_BYTES + 0xffff);
     let tail = read(archive, length - tail_bytes, tail_bytes)?;
     let end = tail.windows(END_BYTES as usize).rfind(|end| end.starts_with(b"PK\x05\x06"));

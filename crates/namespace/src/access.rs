@@ -63,7 +63,8 @@ impl Caller {
         self.superuser || self.user == user
     }
 
-    /// The first class that matches decides: the owner, a named user, the groups, others.
+    /// Checks the permissions of the first class that matches the caller. Classes are tried in this
+    /// order: owner, named users, groups, others.
     fn is_granted(&self, inode: &Inode, wanted: u8) -> bool {
         let [owner, mask, other] = classes(inode.permission);
         let grants = |bits: u8| bits & wanted == wanted;
@@ -91,7 +92,7 @@ impl Caller {
     }
 }
 
-/// For example `"/tmp":hdfs:supergroup:drwxrwxrwt`.
+/// Formats an inode for an error message, for example `"/tmp":hdfs:supergroup:drwxrwxrwt`.
 fn describe(inode: &Inode, path: &str) -> String {
     let mut mode = classes(inode.permission).map(rwx).concat();
     if inode.permission & STICKY != 0 {

@@ -1,5 +1,5 @@
-//! POSIX access control lists, stored as HDFS stores them. The permission bits hold the entries of the owner, the mask
-//! and others. A list holds all remaining entries.
+//! POSIX access control lists, in the same representation as in HDFS. The owner, mask and "other"
+//! entries are stored in the permission bits. All remaining entries are stored in a list.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,7 +23,7 @@ pub(crate) fn rwx(bits: u8) -> &'static str {
     RWX[usize::from(bits & 7)]
 }
 
-/// The bits of the owner, the group and others.
+/// Splits a mode into its owner, group and "other" bits.
 pub(crate) fn classes(permission: u16) -> [u8; 3] {
     [6, 3, 0].map(|shift| (permission >> shift & 7) as u8)
 }
@@ -35,7 +35,7 @@ pub enum AclTag {
     User,
     /// The owning group or a named group.
     Group,
-    /// The upper limit for named users and all groups.
+    /// The maximum permissions that any named user or any group can be granted.
     Mask,
     /// Everyone else.
     Other,
@@ -59,7 +59,7 @@ pub struct AclEntry {
     pub default: bool,
     /// The kind.
     pub tag: AclTag,
-    /// The user or group, or empty.
+    /// The name of the user or group. Empty for an unnamed entry.
     pub name: String,
     /// The `rwx` bits.
     pub bits: u8,
@@ -92,15 +92,16 @@ impl fmt::Display for AclEntry {
 /// the entries that it limits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AclChange {
-    /// Replaces the access entries if any are given, and likewise the default entries.
+    /// Replaces the access entries, the default entries, or both, depending on which kinds are
+    /// given.
     Set(Vec<AclEntry>),
-    /// Adds or replaces single entries.
+    /// Adds or replaces individual entries.
     Modify(Vec<AclEntry>),
-    /// Removes single entries.
+    /// Removes individual entries.
     Remove(Vec<AclEntry>),
     /// Removes all default entries.
     RemoveDefault,
-    /// Keeps only the entries of the owner, the group and others.
+    /// Removes everything except the owner, group and "other" entries.
     RemoveAll,
 }
 variants!(AclChange: 1 Set(entries), 2 Modify(entries), 3 Remove(entries), 4 RemoveDefault, 5 RemoveAll,);
@@ -113,7 +114,7 @@ impl AclChange {
         }
     }
 
-    /// Returns the new permission bits and list.
+    /// Applies the change, and returns the new permission bits and ACL entries.
     pub(crate) fn apply(&self, permission: u16, list: &[AclEntry]) -> Result<(u16, Vec<AclEntry>)> {
         let (mut access, mut default) = (Scope::access(permission, list), Scope::of(list, true));
         match self {
@@ -131,7 +132,8 @@ impl AclChange {
     }
 }
 
-/// The permission bits and list of a new child, if its parent has default entries.
+/// Returns the permission bits and ACL that a new child inherits, or `None` if the parent has no
+/// default entries.
 pub(crate) fn inherit(
     parent: &[AclEntry],
     mode: u16,
@@ -163,7 +165,8 @@ impl<'a> Scope<'a> {
         scope
     }
 
-    /// The default scope is given the `access` scope, from which it copies the required entries that it lacks.
+    /// Applies a change to this scope. `access` is passed only for the default scope, which copies
+    /// any missing required entries from it.
     fn change(&mut self, change: &'a AclChange, access: Option<&Self>) -> Result<()> {
         let given = Self::of(change.entries(), access.is_some()).0;
         match change {

@@ -6,26 +6,28 @@ use crate::extent::{Chunk, ChunkId, Extent};
 use crate::schema;
 use crate::state::Namespace;
 
-/// The key of an extent: its content, and the position in the file at which it ends.
+/// The key of an extent: the content id and the file offset at which the extent ends.
 pub(crate) type Place = (u64, u64);
 
 impl Namespace {
-    /// A chunk that is open or has live bytes.
+    /// Looks up a chunk. A chunk exists as long as it is open or has live bytes.
     pub fn chunk(&self, id: ChunkId) -> Option<Chunk> {
         self.store.get(&schema::chunks().number(id.0))
     }
 
-    /// The chunks with this id or a greater one, in order.
+    /// Iterates over the chunks in id order, starting at `id`.
     pub fn chunks_from(&self, id: ChunkId) -> impl Iterator<Item = (ChunkId, Chunk)> {
         self.store.scan(schema::chunks(), &id.encoded()).map(|row| (row.key(), row.value()))
     }
 
-    /// The id of the next allocation. An unknown chunk with a smaller id has been freed for good.
+    /// Returns the next chunk id to be allocated. If a smaller id is not in the table, that chunk
+    /// has been permanently freed.
     pub fn next_chunk_id(&self) -> ChunkId {
         ChunkId(self.counters.chunk + 1)
     }
 
-    /// The used ranges of a chunk that start at `offset` or later, in order. Overlapping extents form one range.
+    /// Iterates over the ranges of a chunk that are in use and start at or after `offset`. Ranges
+    /// are returned in order, and overlapping extents are merged.
     pub fn live_extents(&self, chunk: ChunkId, offset: u32) -> impl Iterator<Item = Extent> {
         let mut extents = self.uses(chunk, offset).map(|(_, extent)| extent).peekable();
         std::iter::from_fn(move || {

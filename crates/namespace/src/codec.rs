@@ -1,7 +1,8 @@
 //! The compact encoding of rows, commands and queries.
 //!
-//! A number below 248 is one byte. Any other number is the byte `247 + n`, followed by `n` big-endian bytes. Encoded
-//! numbers sort like their values, so they also serve as keys. Strings and lists start with their length.
+//! A number below 248 is encoded as one byte. Any other number is encoded as the byte `247 + n`,
+//! followed by `n` big-endian bytes. Encoded numbers sort like their values, so they also serve as
+//! keys. Strings and lists start with their length.
 
 use quorate_contracts::Malformed;
 

@@ -1,4 +1,4 @@
-//! The changes that go through the log. The numbers of the variants are part of the log's format.
+//! The commands that are replicated through the log. The variant tags are part of the log format.
 
 use crate::acl::AclChange;
 use crate::codec::{fields, variants};
@@ -8,7 +8,7 @@ use crate::extent::{ChunkId, Extent};
 /// An authenticated user.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Caller {
-    /// The name, which becomes the owner of new files.
+    /// The user name. New files are owned by this user.
     pub user: String,
     /// The user's groups.
     pub groups: Vec<String>,
@@ -24,7 +24,7 @@ impl Caller {
     }
 }
 
-/// Identifies a request or a record across retries. A client has one in flight at a time.
+/// Identifies a request or a record across retries. A client has at most one call in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CallId {
     /// A random number chosen by the client.
@@ -44,12 +44,14 @@ pub enum Command {
     Allocate { replication: u16 },
     /// Seals chunks. Sealed and unknown chunks are skipped.
     Seal { chunks: Vec<ChunkId> },
-    /// Compaction: `to`, in an open chunk, holds a copy of `from`. Every extent within `from` moves there.
+    /// Moves every extent within `from` to `to` during compaction. `to` must be in an open chunk
+    /// and hold a copy of the data.
     Relocate { from: Extent, to: Extent },
-    /// Does a bounded amount of garbage collection, including trash that expired at `unix_ms` or earlier.
+    /// Performs a bounded amount of garbage collection. This includes freeing trash that expired at
+    /// or before `unix_ms`.
     Collect { unix_ms: i64 },
-    /// Skips 2^32 chunk ids and file ids. After a recovery from an older state, the next ids may
-    /// already be in use.
+    /// Skips 2^32 chunk ids and file ids. This is needed after recovering from an older state,
+    /// because the next ids may already be in use.
     SkipIds,
 }
 variants!(Command:
@@ -68,7 +70,7 @@ impl From<Edit> for Command {
 pub struct Edit {
     /// If an id is set, a retry has no effect and returns the original outcome.
     pub id: Option<CallId>,
-    /// The time of day at the proposer.
+    /// The proposer's wall-clock time.
     pub unix_ms: i64,
     /// The user.
     pub caller: Caller,
@@ -80,7 +82,7 @@ pub struct Edit {
 fields!(Edit: id, unix_ms, caller, path, change);
 
 impl Edit {
-    /// Sets the uploaded bytes of a `Create` or an `Append`. Other changes have none.
+    /// Sets the extents of a `Create` or an `Append`. Does nothing for other changes.
     pub fn set_extents(&mut self, uploaded: Vec<Extent>) {
         if let Change::Create { extents, .. } | Change::Append { extents, .. } = &mut self.change {
             *extents = uploaded;
@@ -88,14 +90,16 @@ impl Edit {
     }
 }
 
-/// An operation on a path. The result is `Done::Bool(true)` unless the variant names another.
+/// An operation on a path. The result is `Done::Bool(true)` unless documented otherwise.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Change {
-    /// Creates a file with a new file id and its whole content. The chunks must be open.
+    /// Creates a file from `extents` and assigns it a new file id. The extents must be in open
+    /// chunks.
     Create { options: CreateOptions, extents: Vec<Extent> },
-    /// Adds bytes from open chunks to a file. The result is [`Done::Appended`]. If the file has seen the same or a
-    /// later `record` of that writer, nothing is added.
+    /// Appends `extents`, which must be in open chunks, to a file. The result is
+    /// [`Done::Appended`]. Nothing is added if the writer has already appended this `record` or a
+    /// later one to the file.
     Append { record: Option<CallId>, extents: Vec<Extent> },
     /// Creates a directory and its missing parents.
     MakeDirectory { mode: Mode },
@@ -104,16 +108,16 @@ pub enum Change {
     /// Moves a file or directory to the trash for `keep_ms`, or frees it if `keep_ms` is 0. Returns
     /// false if the path does not exist.
     Delete { recursive: bool, keep_ms: u64 },
-    /// Restores the trash entry `id`, or the newest one deleted at the path. By default the entry
-    /// is restored to its original path.
+    /// Restores a trash entry. If `id` is not set, the entry most recently deleted from the path is
+    /// used. By default the entry is restored to its original path.
     Undelete { id: Option<u64>, destination: Option<String> },
-    /// Frees the caller's trash entries that were at or below the path.
+    /// Permanently deletes the caller's trash entries that were originally at or below the path.
     Expunge,
     /// Appends the content of other files, and deletes them.
     Concat { sources: Vec<String> },
     /// Shortens a file.
     Truncate { length: u64 },
-    /// Creates a copy of a file that shares its chunks. The file may lie in a snapshot.
+    /// Copies a file by sharing its chunks. The source may be in a snapshot.
     Clone { destination: String },
     /// Sets a file's number of replicas. Returns false for a directory.
     SetReplication { replication: u16 },
@@ -121,7 +125,7 @@ pub enum Change {
     SetOwner { owner: Option<String>, group: Option<String> },
     /// Sets the permission bits and the sticky bit.
     SetPermission { permission: u16 },
-    /// Sets the times that are given.
+    /// Sets the modification time, the access time or both.
     SetTimes { modified_ms: Option<i64>, accessed_ms: Option<i64> },
     /// Changes the access control list.
     SetAcl(AclChange),
@@ -130,7 +134,8 @@ pub enum Change {
     SetQuota { names: Option<Option<u64>>, space: Option<Option<u64>> },
     /// Allows or forbids snapshots of a directory.
     AllowSnapshots { allowed: bool },
-    /// Freezes a directory as `.snapshot/name`, in constant time. The result is [`Done::Snapshot`].
+    /// Creates a read-only snapshot of a directory at `.snapshot/name`, in constant time. The
+    /// result is [`Done::Snapshot`].
     CreateSnapshot { name: String },
     /// Renames a snapshot.
     RenameSnapshot { old: String, new: String },
@@ -150,9 +155,10 @@ variants!(Change:
 /// The permission bits of a new file or directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mode {
-    /// The bits after the client's umask.
+    /// The permission bits with the client's umask applied.
     pub masked: u16,
-    /// The bits before the umask. They apply if the parent has a default ACL.
+    /// The permission bits without the umask applied. These are used if the parent has a default
+    /// ACL.
     pub unmasked: u16,
 }
 fields!(Mode: masked, unmasked);
@@ -190,14 +196,14 @@ impl Default for CreateOptions {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RenameMode {
     /// Moves the source into the destination if that is a directory. Returns false if the new name
-    /// is taken or lies below the source.
+    /// is taken or is inside the source.
     Into,
     /// The destination is the new name, and must not exist.
     Exact,
     /// Like `Exact`, but replaces a file or an empty directory.
     Overwrite,
-    /// Like `Exact` for the source with this file id. It also succeeds if the destination already has that id, so it
-    /// can be repeated at any later time.
+    /// Like `Exact`, but the source must have this file id. The rename also succeeds if the
+    /// destination already has that id, so it is always safe to retry.
     Repeatable(u64),
 }
 variants!(RenameMode: 1 Into, 2 Exact, 3 Overwrite, 4 Repeatable(id),);
@@ -209,7 +215,7 @@ pub enum Done {
     Bool(bool),
     /// A chunk was allocated.
     Chunk(ChunkId),
-    /// A snapshot was taken at this time of day.
+    /// A snapshot was taken at this wall-clock time.
     Snapshot(i64),
     /// The bytes are in the file.
     Appended {
@@ -222,8 +228,8 @@ pub enum Done {
 }
 variants!(Done: 1 Bool(value), 2 Chunk(id), 3 Appended { offset, duplicate }, 4 Snapshot(unix_ms),);
 
-/// The result of a command. After an error, no file has changed.
+/// The result of a command. A command that fails does not change any file.
 pub type Outcome = Result<Done, Error>;
 
-/// The usual outcome.
+/// The default outcome of a successful command.
 pub(crate) const DONE: Outcome = Ok(Done::Bool(true));

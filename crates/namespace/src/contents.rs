@@ -1,5 +1,5 @@
-//! The content of a file is a list of extents that only grows. Old versions of the file share the list, and each
-//! reads it up to its own length. Truncation therefore starts a new list.
+//! A file's content is an append-only list of extents. Old versions of the file share this list,
+//! and each version reads only up to its own length. Truncation must therefore create a new list.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,11 +13,12 @@ use crate::inode::File;
 use crate::schema::{self, Garbage};
 use crate::state::Namespace;
 
-/// One command copies at most this many extents, which bounds how long it blocks the state machine.
+/// The maximum number of extents that one command may copy. This limits how long a command can
+/// block the state machine.
 const COPIED_EXTENTS_MAX: usize = 32_768;
 
 impl Namespace {
-    /// The extents of a range within the file, trimmed to that range.
+    /// Returns the extents that overlap a byte range of the file, trimmed to that range.
     pub(crate) fn extents(&self, file: File, range: Range<u64>) -> impl Iterator<Item = Extent> {
         let rows = self.store.scan(schema::extents(file.content), &(range.start + 1).encoded());
         rows.map_while(move |row| {
@@ -41,7 +42,7 @@ impl Namespace {
         Ok(extents)
     }
 
-    /// Returns a copy of `like` with a new content made of `extents`.
+    /// Returns a file that has the attributes of `like` and consists of `extents`.
     pub(crate) fn new_content(&mut self, like: File, extents: &[Extent]) -> File {
         let empty = File { content: self.new_id(), length: 0, ..like };
         self.extend_content(empty, extents)
@@ -55,14 +56,15 @@ impl Namespace {
         file
     }
 
-    /// Merges the extent with the last one if they are adjacent.
+    /// Appends an extent, merging it with the previous one if they are adjacent.
     fn push_extent(&mut self, file: File, extent: Extent) {
         let last = self.store.get(&schema::extents(file.content).number(file.length));
         let last = last.filter(|last| last.chunk == extent.chunk && last.end() == extent.offset);
         let merged =
             last.map_or(extent, |last| Extent { length: last.length + extent.length, ..last });
         let end = file.length + u64::from(extent.length);
-        // Add before removing, or a sealed chunk could be freed in between.
+        // Add the new extent before removing the old one. Otherwise a sealed chunk could be freed
+        // in between.
         self.put_extent((file.content, end), merged, file.replication);
         if let Some(last) = last {
             self.remove_extent((file.content, file.length), last);
@@ -110,7 +112,7 @@ impl Namespace {
         }
     }
 
-    /// Returns whether any extent has moved.
+    /// Moves the extents within `from` to `to`, and returns whether there were any.
     pub(crate) fn relocate(&mut self, from: Extent, to: Extent) -> Outcome {
         self.check_open(&[to])?;
         let is_copy = from.length == to.length && from.chunk != to.chunk;

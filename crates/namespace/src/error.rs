@@ -42,12 +42,12 @@ pub enum ErrorKind {
     Acl,
     /// A snapshot is missing, or an existing snapshot prevents the operation.
     Snapshot,
-    /// The path lies in a snapshot.
+    /// The path is inside a read-only snapshot.
     ReadOnly,
-    /// An extent lies in a sealed or unknown chunk. The bytes must be written to another chunk. This refusal does not
-    /// use up the request's id.
+    /// An extent refers to a sealed or unknown chunk, so the data must be rewritten to another
+    /// chunk. The request can be retried with the same id.
     Fenced,
-    /// Any other cause, such as a limit.
+    /// Any other cause, such as an exceeded limit.
     Other,
 }
 variants!(ErrorKind:

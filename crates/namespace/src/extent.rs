@@ -1,4 +1,4 @@
-//! Chunks, and the byte ranges in them that make up files.
+//! Chunks and extents. An extent is a byte range of a chunk, and a file is a list of extents.
 
 use std::fmt;
 
@@ -15,18 +15,20 @@ impl fmt::Display for ChunkId {
     }
 }
 
-/// The master's metadata for a chunk. A chunk is forgotten once it is sealed and has no live bytes.
+/// The master's metadata for a chunk. The metadata is removed once the chunk is sealed and has no
+/// live bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Chunk {
     /// The end of the last committed extent. A shorter replica is stale.
     pub length: u32,
-    /// The total length of the extents that files, snapshots and the trash have in this chunk. Bytes shared by clones
-    /// count once for each clone.
+    /// The total length of this chunk's extents that are referenced by files, snapshots or the
+    /// trash. Bytes shared by clones count once for each clone.
     pub live_bytes: u64,
     /// The target number of replicas, which is at least the replication factor of every file that
     /// uses the chunk.
     pub replication: u16,
-    /// A sealed chunk accepts no new extents, which fences its writer.
+    /// Whether the chunk is sealed. Sealing fences off the writer, because a sealed chunk accepts
+    /// no new extents.
     pub sealed: bool,
 }
 fields!(Chunk: length, live_bytes, replication, sealed);

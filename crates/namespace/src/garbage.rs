@@ -1,19 +1,20 @@
-//! Incremental garbage collection (GFS paper, 4.4). Deleting a tree or a snapshot only pushes a task onto a stack. Each
-//! step frees one row, so no command pauses for long. The stack makes the work depth first, which keeps it small.
+//! Incremental garbage collection (GFS paper, 4.4). Deleting a tree or a snapshot only pushes a
+//! task onto a stack. Each step frees one row, so no command blocks for long. Trees are traversed
+//! depth first, so the stack stays small.
 
 use crate::inode::{Inode, Kind};
 use crate::schema::{self, Expunge, Garbage};
 use crate::state::Namespace;
 
 impl Namespace {
-    /// The time of day at which a `Collect` next has work to do, or 0 if garbage is already
-    /// waiting.
+    /// Returns the wall-clock time at which the next `Collect` is due, or 0 if there is already
+    /// garbage to collect.
     pub fn collect_due_ms(&self) -> Option<i64> {
         let waiting = self.store.count(&schema::garbage()) > 0;
         if waiting { Some(0) } else { Some(self.next_expiry()?.0) }
     }
 
-    /// Frees everything below an inode that has left the tree and the trash.
+    /// Frees the contents of an inode that is no longer in the tree or the trash.
     pub(crate) fn destroy(&mut self, inode: &Inode) {
         let Kind::File(file) = inode.kind else { return self.discard(&Garbage::Entries(inode.id)) };
         if self.store.first(schema::writers(inode.id)).is_some() {
@@ -22,7 +23,8 @@ impl Namespace {
         self.release_content(file);
     }
 
-    /// If `unix_ms` is given, this also frees expired trash.
+    /// Runs up to `steps` steps of garbage collection. If `unix_ms` is given, this also frees
+    /// expired trash.
     pub(crate) fn collect(&mut self, steps: usize, unix_ms: Option<i64>) {
         for _ in 0..steps {
             match self.pop_garbage() {
@@ -38,7 +40,8 @@ impl Namespace {
         self.store.take(&schema::garbage().number(top))
     }
 
-    /// Handles the task's next row and pushes the rest back. Returns `None` if no row was left.
+    /// Processes the task's next row, and pushes the remaining work back onto the stack. Returns
+    /// `None` if the task had no rows left.
     fn step(&mut self, garbage: Garbage) -> Option<()> {
         match garbage {
             Garbage::Entries(directory) => self.free_entry(directory),

@@ -14,11 +14,12 @@ pub struct Inode {
     pub owner: String,
     /// The owning group.
     pub group: String,
-    /// POSIX permission bits and the sticky bit. With an access ACL, the group's bits are the mask.
+    /// POSIX permission bits and the sticky bit. If the inode has an access ACL, the group bits
+    /// hold the ACL mask.
     pub permission: u16,
     /// The ACL entries that the permission bits cannot express, in canonical order.
     pub acl: Vec<AclEntry>,
-    /// The time of the last change of content or entries.
+    /// When the file's content or the directory's entries last changed.
     pub modified_ms: i64,
     /// The access time. Reads do not update it.
     pub accessed_ms: i64,
@@ -40,7 +41,8 @@ variants!(Kind: 1 File(file), 2 Directory(directory),);
 /// The attributes of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct File {
-    /// The file consists of the first `length` bytes of this list of extents (see `contents.rs`).
+    /// The id of an extent list (see `contents.rs`). The file consists of the first `length` bytes
+    /// of that list.
     pub(crate) content: u64,
     /// The number of bytes.
     pub length: u64,
@@ -76,7 +78,7 @@ pub struct Usage {
     pub directories: u64,
     /// The sum of the files' lengths.
     pub length: u64,
-    /// The sum of each file's length times its replication.
+    /// The sum of each file's length times its replication factor.
     pub space: u64,
     /// The number of snapshots.
     pub snapshots: u64,

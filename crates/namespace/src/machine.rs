@@ -1,7 +1,8 @@
 //! The entry point for commands, and the formats of commands and snapshots.
 //!
-//! A snapshot is a header frame (version, counters, checksum), a frame for each page, and an empty frame. Restoring
-//! reads nothing beyond that, so the snapshot can be part of a larger one.
+//! A snapshot consists of a header frame (version, counters, checksum), one frame per page, and a
+//! final empty frame. A restore stops reading at the empty frame, so the snapshot can be embedded
+//! in a larger one.
 
 use std::convert::Infallible;
 use std::io::Read;
@@ -21,7 +22,8 @@ use crate::store::{Store, hash, read_frame, write_frame};
 
 const FORMAT: u8 = 1;
 
-/// Every command takes this many steps of garbage collection, so small deletions finish at once.
+/// Every command also runs this many garbage collection steps, so small deletions finish
+/// immediately.
 const STEPS_PER_COMMAND: usize = 32;
 
 /// The number of garbage collection steps in one `Collect`. Together they take a few milliseconds.
@@ -131,7 +133,8 @@ impl StateMachine for Namespace {
     }
 }
 
-/// In the log and in messages, a value is the format version and a byte string with its compact encoding.
+/// Implements the encoding used in the log and in messages: the format version, followed by the
+/// compactly encoded value as a byte string.
 macro_rules! wire {
     ($($type:ty),+) => {$(
         impl Wire for $type {

@@ -1,4 +1,4 @@
-//! Reads of the namespace and their answers. Long answers come in pages.
+//! Namespace queries and their answers. Long answers are paginated.
 
 use crate::codec::{fields, variants};
 use crate::command::{CallId, Caller, Change, Done, Edit};
@@ -10,7 +10,7 @@ use crate::inode::Inode;
 pub struct Query {
     /// The user.
     pub caller: Caller,
-    /// An absolute path, which may lead through `.snapshot`.
+    /// An absolute path, which may contain a `.snapshot` component.
     pub path: String,
     /// What to read.
     pub ask: Ask,
@@ -42,23 +42,25 @@ impl Query {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Ask {
-    /// [`Answer::Status`].
+    /// Returns [`Answer::Status`].
     Status,
-    /// [`Answer::Status`] with the totals of the subtree. The caller must be able to list a
-    /// directory.
+    /// Returns [`Answer::Status`] with the subtree's usage totals. For a directory, the caller must
+    /// have permission to list it.
     Summary,
-    /// [`Answer::Status`], if the caller has these `rwx` bits.
+    /// Returns [`Answer::Status`] if the caller has these `rwx` permissions.
     Access { bits: u8 },
-    /// [`Answer::Listing`] of the names greater than `after`. A file lists itself with an empty name.
+    /// Returns an [`Answer::Listing`] of the names that sort after `after`. Listing a file returns
+    /// a single entry with an empty name.
     List { after: String },
-    /// [`Answer::Slice`] of a byte range, truncated at the end of the file. If `file_id` is set and
-    /// does not match, the file is reported as not found.
+    /// Returns an [`Answer::Slice`] of a byte range, truncated at the end of the file. If `file_id`
+    /// is set and does not match, the file is reported as not found.
     Read { offset: u64, length: u64, file_id: Option<u64> },
-    /// [`Answer::Trash`]: the caller's entries that were at or below the path.
+    /// Returns [`Answer::Trash`] with the entries that the caller deleted at or below the path.
     Trash,
-    /// [`Answer::Walked`]: the files at or below the path, depth first. `after` is empty for the first page.
+    /// Returns [`Answer::Walked`] with the files at or below the path, in depth-first order.
+    /// `after` is empty for the first page.
     Walk { after: String },
-    /// [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
+    /// Returns [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
     Admit { id: Option<CallId>, change: Change },
 }
 variants!(Ask:
@@ -70,9 +72,10 @@ variants!(Ask:
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Answer {
-    /// The attributes at the path.
+    /// The attributes of the file or directory.
     Status(Inode),
-    /// Up to 1,000 entries in the order of their names. `remaining` counts only as far as the end of the next page.
+    /// Up to 1,000 entries, sorted by name. `remaining` is the number of further entries, capped at
+    /// one page.
     Listing { entries: Vec<(String, Inode)>, remaining: u64 },
     /// A part of a file.
     Slice(Slice),
@@ -103,7 +106,8 @@ pub struct Slice {
     pub offset: u64,
     /// The length of the range.
     pub length: u64,
-    /// The bytes from `offset` on. If the range has more than 16,384 extents, [`Query::next_page`] gives the rest.
+    /// The extents that hold the data, starting at `offset`. If the range has more than 16,384
+    /// extents, [`Query::next_page`] gives the rest.
     pub extents: Vec<Extent>,
 }
 fields!(Slice: file_id, file_length, block_size, offset, length, extents);
@@ -143,7 +147,7 @@ pub struct WalkedFile {
     pub length: u64,
     /// The target number of replicas.
     pub replication: u16,
-    /// The distinct chunks, in the order of their ids.
+    /// The ids of the file's chunks, sorted and without duplicates.
     pub chunks: Vec<ChunkId>,
 }
 fields!(WalkedFile: path, length, replication, chunks);

@@ -1,4 +1,4 @@
-//! Answers queries, in the current tree and in snapshots.
+//! Answers queries about the current tree and its snapshots.
 
 use std::collections::BTreeSet;
 
@@ -117,7 +117,8 @@ impl Namespace {
         Ok(Answer::Slice(Slice { file_id, file_length, block_size, offset, length, extents }))
     }
 
-    /// `after` is the last visited path, relative to the top.
+    /// Returns one page of a recursive walk. `after` is the last path visited, relative to the
+    /// starting directory.
     fn walk(&self, query: &Query, after: &str) -> Result<Answer> {
         let (top, top_path) = (self.find(query)?, query.path.trim_end_matches('/'));
         if let Some(file) = top.0.file() {
@@ -148,7 +149,8 @@ impl Namespace {
         Ok(Answer::Walked { files, next: None })
     }
 
-    /// The path and the unvisited entries of each directory on the way to `after`.
+    /// Rebuilds the stack of a walk. For each directory leading to `after`, the stack holds its
+    /// path and its unvisited entries.
     fn resume_walk(
         &self,
         caller: &Caller,

@@ -5,7 +5,7 @@ use crate::error::{ErrorKind, error};
 use crate::schema;
 use crate::state::Namespace;
 
-/// Beyond this number, the least recently active client is forgotten.
+/// The maximum number of clients to remember. The least recently active client is evicted first.
 const CLIENTS_MAX: u64 = 65_536;
 
 /// Stored error messages are truncated to this length.

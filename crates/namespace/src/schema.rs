@@ -1,6 +1,6 @@
 //! The tables of the namespace. Each function returns a key prefix, and its comment describes the
-//! rest of the key. Snapshots contain the rows as they are, so numbers and encodings must not
-//! change within a format version.
+//! rest of the key. Snapshots contain the raw rows, so table numbers and encodings must not change
+//! within a format version.
 
 use crate::codec::{fields, variants};
 use crate::command::Outcome;
@@ -9,7 +9,7 @@ use crate::inode::Inode;
 use crate::query::Trashed;
 use crate::store::Key;
 
-/// The parent of the root directory, whose name is empty.
+/// The id of the root directory's virtual parent. The root is stored there under an empty name.
 pub(crate) const ABOVE_ROOT: u64 = 0;
 
 /// The digest omits this table, because the wording of errors may differ between releases.
@@ -20,12 +20,14 @@ pub(crate) fn entries(directory: u64) -> Key<Inode> {
     Key::table(0).number(directory)
 }
 
-/// Old entries that a snapshot can see, keyed by name and by the epoch in which they were replaced.
+/// Old entries that are still visible in a snapshot, keyed by name and by the epoch in which they
+/// were replaced.
 pub(crate) fn old_entries(directory: u64) -> Key<Inode> {
     Key::table(1).number(directory)
 }
 
-/// A directory's pins, keyed by epoch. The directory must stay readable as of each of these epochs.
+/// A directory's pins, keyed by epoch. The directory's state at each pinned epoch must remain
+/// readable.
 pub(crate) fn pins(directory: u64) -> Key<()> {
     Key::table(2).number(directory)
 }
@@ -41,7 +43,8 @@ pub(crate) fn extents(content: u64) -> Key<Extent> {
     Key::table(4).number(content)
 }
 
-/// The number of entries that refer to a content, minus one. The row is absent if that is zero.
+/// The reference count of an extent list, minus one. The row is absent if there is only one
+/// reference.
 pub(crate) fn shares(content: u64) -> Key<u64> {
     Key::table(5).number(content)
 }
@@ -56,8 +59,8 @@ pub(crate) fn chunks() -> Key<Chunk> {
     Key::table(7)
 }
 
-/// The length of each extent in a chunk, keyed by its offset in the chunk and then by its key in
-/// [`extents`]. Compaction uses this index.
+/// An index of the extents in a chunk, used by compaction. The key is the extent's offset in the
+/// chunk, followed by its key in [`extents`]. The value is the extent's length.
 pub(crate) fn uses(chunk: ChunkId) -> Key<u32> {
     Key::table(8).number(chunk.0)
 }
@@ -67,7 +70,8 @@ pub(crate) fn trash() -> Key<Trashed> {
     Key::table(9)
 }
 
-/// Trash entries at or below `path`. Key suffix: the rest of the path and the inverted id. Value: the deleting user.
+/// Trash entries at or below `path`, keyed by the rest of the path and the inverted id. The value
+/// is the user who deleted the entry.
 pub(crate) fn trash_below(path: &str) -> Key<String> {
     Key::table(10).bytes(path.trim_end_matches('/')).bytes("/")
 }
@@ -102,11 +106,12 @@ pub(crate) fn outcome(client: u64) -> Key<Outcome> {
 pub(crate) enum Garbage {
     /// The entries of a deleted directory.
     Entries(u64),
-    /// The extents of an unused content.
+    /// An extent list that is no longer referenced.
     Extents(u64),
     /// The writers of a deleted file.
     Writers(u64),
-    /// The old entries that no pin of the directory can see, starting at the key suffix `start`.
+    /// A directory's old entries that are no longer visible at any pinned epoch. The scan resumes
+    /// at the key suffix `start`.
     OldEntries { directory: u64, start: Vec<u8> },
     /// Expunged trash entries.
     Trash(Expunge),
@@ -132,13 +137,13 @@ fields!(Expunge: path, user, id_max, start);
 /// The state outside the tables.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Counters {
-    /// The latest id of an inode, a content or a trash entry.
+    /// The last id assigned to an inode, an extent list or a trash entry.
     pub(crate) id: u64,
     /// The latest chunk id.
     pub(crate) chunk: u64,
-    /// The current epoch. It is greater than that of any pin.
+    /// The current epoch. It is greater than every pinned epoch.
     pub(crate) epoch: u64,
-    /// The latest serial number of a request with an id.
+    /// The last serial number assigned to a request. Only requests with an id get one.
     pub(crate) request: u64,
 }
 fields!(Counters: id, chunk, epoch, request);

@@ -1,4 +1,4 @@
-//! The state, which the other modules extend with methods.
+//! Defines the `Namespace` struct. Most of its methods are in the other modules.
 
 use crate::inode::{Inode, Kind, Usage};
 use crate::schema::{self, ABOVE_ROOT, Counters, Garbage};

@@ -16,7 +16,7 @@ pub(crate) const NAME_BYTES_MAX: usize = 255;
 const PATH_BYTES_MAX: usize = 8_000;
 const DEPTH_MAX: usize = 1_000;
 
-/// One level of a path.
+/// One component of a path.
 #[derive(Clone, Copy)]
 pub(crate) struct Step<'a> {
     pub(crate) name: &'a str,
@@ -24,7 +24,7 @@ pub(crate) struct Step<'a> {
     pub(crate) path: &'a str,
 }
 
-/// The levels of an absolute path, starting with the root. Trailing slashes are ignored.
+/// Splits an absolute path into components, starting with the root. Trailing slashes are ignored.
 pub(crate) fn steps(path: &str) -> Result<Vec<Step<'_>>> {
     let short = path.len() <= PATH_BYTES_MAX && path.matches('/').count() <= DEPTH_MAX;
     ensure!(short, Other, "Pathname too long. Limit {PATH_BYTES_MAX} bytes, {DEPTH_MAX} levels.");
@@ -54,10 +54,11 @@ pub(crate) fn check_name(name: &str, parent: &str, path: &str) -> Result<()> {
     Ok(())
 }
 
-/// A path and the inodes on it, as far as they exist. Any write invalidates all other trails.
+/// A path together with the inodes of its existing components. Writing through one trail
+/// invalidates all others.
 pub(crate) struct Trail<'a> {
     pub(crate) steps: Vec<Step<'a>>,
-    /// Starts with the root.
+    /// The existing inodes along the path, starting with the root.
     pub(crate) inodes: Vec<Inode>,
 }
 
@@ -84,7 +85,8 @@ impl<'a> Trail<'a> {
         open_file(self.existing()?, caller, wanted, self.path())
     }
 
-    /// The level that a write changes: that of the target, or of the first missing name.
+    /// Returns the depth of the entry that a write would change. This entry is the target, or else
+    /// the first missing component.
     pub(crate) fn level(&self) -> usize {
         self.inodes.len().min(self.steps.len() - 1)
     }
@@ -121,8 +123,8 @@ impl<'a> Trail<'a> {
         Ok(())
     }
 
-    /// Checks that the ancestors' quotas still hold if the target's usage becomes `new` and the
-    /// targets of `leaving` are removed.
+    /// Checks that an edit would not exceed any ancestor's quota. The edit changes the target's
+    /// usage to `new`, and removes the targets of `leaving`.
     pub(crate) fn check_quota(&self, mut new: Usage, leaving: &[Trail<'_>]) -> Result<()> {
         new.directories += self.missing_parents();
         for (inode, Step { path, .. }) in self.inodes[..self.level()].iter().zip(&self.steps) {
@@ -156,7 +158,8 @@ pub(crate) fn open_file(inode: &Inode, caller: &Caller, wanted: u8, path: &str) 
 }
 
 impl Namespace {
-    /// Resolves a path in the current tree. The caller must be able to enter every directory on the way.
+    /// Resolves a path in the current tree. The caller must have permission to traverse every
+    /// directory in the path.
     pub(crate) fn trail<'a>(&self, caller: &Caller, path: &'a str) -> Result<Trail<'a>> {
         let steps = steps(path)?;
         let frozen = steps.iter().rev().skip(1).any(|step| step.name == SNAPSHOTS);
@@ -168,7 +171,7 @@ impl Namespace {
         Ok(trail)
     }
 
-    /// Resolves a path without checks, which also brings a trail up to date.
+    /// Resolves a path without any checks. This is also used to refresh a trail after a write.
     pub(crate) fn follow<'a>(&self, steps: Vec<Step<'a>>) -> Trail<'a> {
         let inodes = steps.iter().scan(ABOVE_ROOT, |parent, step| {
             let (inode, _) = self.child(*parent, CURRENT, step.name)?;

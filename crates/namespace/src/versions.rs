@@ -1,12 +1,14 @@
-//! Directory entries with copy-on-write history, for snapshots that take constant time.
+//! Directory entries with a copy-on-write history, which allows snapshots to be taken in constant
+//! time.
 //!
-//! A snapshot *pins* its directory at the current epoch and starts a new epoch. Before an entry that a pin can see is
-//! changed, it is copied to the old entries. If the entry is a subdirectory, the copy pins that subdirectory in turn.
+//! A snapshot *pins* its directory at the current epoch and starts a new epoch. If an entry is
+//! visible at a pinned epoch, it is copied to the table of old entries before it is changed. If the
+//! entry is a subdirectory, the copy pins that subdirectory in turn.
 //!
-//! **Every change rewrites the entries on its path from the root downwards.** So pins reach a
-//! directory before it changes, and an unchanged entry has an unchanged subtree. The cost of a
-//! change depends on the depth of its path, not on the size of the directories. Files outside a
-//! snapshot are never retained.
+//! **Every change rewrites the entries on its path from the root downwards.** Pins therefore
+//! propagate to a directory before it is modified. It also follows that if an entry is unchanged,
+//! so is its whole subtree. The cost of a change depends on the depth of its path, not on the size
+//! of the directories. Files outside a snapshot are never retained.
 
 use std::ops::Range;
 
@@ -64,7 +66,7 @@ impl Namespace {
         }
     }
 
-    /// Copies an entry that is about to change, if a snapshot can see it.
+    /// Saves a copy of an entry that is about to change, if the entry is visible in a snapshot.
     pub(crate) fn preserve(&mut self, directory: u64, name: &str, inode: &Inode) {
         let epoch = self.counters.epoch;
         if self.is_pinned(directory, inode.born..epoch) {

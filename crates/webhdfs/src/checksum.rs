@@ -1,6 +1,6 @@
-//! HDFS's file checksum: the MD5 of the MD5s of all blocks. A block's MD5 covers one CRC-32C for
-//! every 512 bytes. The file is divided by its nominal block size, not by its chunks, so the result
-//! matches that of the same file in HDFS.
+//! HDFS's file checksum, which is an MD5 over the MD5 digests of all blocks. A block's digest is
+//! computed from the CRC-32C of each 512 bytes. Block boundaries depend on the file's nominal block
+//! size and not on its chunks, so HDFS gives the same checksum for the same file.
 
 use md5::{Digest, Md5};
 use quorate_contracts::hex;
@@ -22,7 +22,7 @@ pub struct Checksum {
 }
 
 impl Checksum {
-    /// Starts a file with this block size, which is a multiple of 512.
+    /// Starts a checksum for a file. `block_size` must be a multiple of 512.
     pub fn new(block_size: u64) -> Self {
         Self { block_size, length: 0, crc: 0, block: Md5::new(), file: Md5::new() }
     }
@@ -51,7 +51,8 @@ impl Checksum {
     /// Returns the response. Call this after adding the last byte.
     pub fn finish(mut self) -> Response {
         self.close_units(false);
-        // HDFS hashes its whole buffer of digests, which starts at 32 bytes and doubles.
+        // Pad with zeros, because HDFS also hashes the unused part of its digest buffer. That
+        // buffer starts at 32 bytes and doubles as it grows.
         let blocks = self.length.div_ceil(self.block_size);
         for _ in blocks..blocks.max(2).next_power_of_two() {
             self.file.update([0; MD5_BYTES as usize]);

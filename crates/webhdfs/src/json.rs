@@ -76,7 +76,7 @@ impl<T: Json> Json for Option<T> {
     }
 }
 
-/// Items with commas between them, and without brackets.
+/// Writes comma-separated items without enclosing brackets.
 pub(crate) struct Each<I>(pub(crate) I);
 
 impl<I: Iterator<Item: Json> + Clone> Json for Each<I> {

@@ -1,4 +1,5 @@
-//! Where the parts of a file are stored. A run of extents in one chunk appears as one HDFS block.
+//! Reports where a file's data is stored. Consecutive extents in the same chunk are presented as
+//! one HDFS block.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{ChunkId, Extent, Slice};
@@ -105,8 +106,8 @@ impl LocationsReply {
             blocks.push(Block { form: self, chunk, offset, length, replicas: locate(chunk) });
             offset += length;
         }
-        // Hadoop fails unless the blocks cover the range, so the last block is extended over any
-        // further pages of extents.
+        // Hadoop fails unless the blocks cover the whole range. If the extents did not fit in one
+        // page, extend the last block to the end of the range.
         if let Some(last) = blocks.last_mut() {
             last.length = slice.offset + slice.length - last.offset;
         }

@@ -1,4 +1,5 @@
-//! The context that the server supplies for a request, and the operation that it must then perform.
+//! The interface to the server, which supplies a request's context and performs the resulting
+//! operation.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{Caller, CreateOptions, Edit, Query};
@@ -10,7 +11,7 @@ use crate::response::Response;
 pub struct Settings {
     /// The default replication factor for new files.
     pub replication: u16,
-    /// How long deleted files can be restored. 0 disables the trash.
+    /// How long deleted files stay in the trash. A value of 0 disables the trash.
     pub trash_ms: u64,
 }
 
@@ -25,12 +26,12 @@ impl Default for Settings {
 pub struct Context<'a> {
     /// The authenticated user.
     pub caller: Caller,
-    /// The time of day.
+    /// The current wall-clock time.
     pub unix_ms: i64,
     /// Whether the client uses HTTPS.
     pub tls: bool,
     /// The `Host` header, or else the socket's local address. Redirects use this address, because
-    /// the client is known to reach it.
+    /// the client has already reached the server through it.
     pub host: &'a str,
     /// The node's settings.
     pub settings: &'a Settings,
@@ -48,9 +49,10 @@ pub enum Operation {
     List(Query),
     /// Apply the edit, and pass its outcome to [`EditReply::reply`].
     Edit(Edit, EditReply),
-    /// Store the body, set the edit's extents, and continue as for `Edit`. [`Query::admit`] finds errors early.
+    /// Store the body, set the edit's extents, and continue as for `Edit`. Use [`Query::admit`] to
+    /// detect errors before the upload.
     Upload(Edit, EditReply),
-    /// Like `Upload`, for one record, whose size is limited.
+    /// Like `Upload`, but the body is a single record of limited size.
     Record(Edit, EditReply),
     /// Run the query, pass its result to [`opened`](crate::opened), and send the bytes of the slice.
     Open(Query),
@@ -58,11 +60,11 @@ pub enum Operation {
     Checksum(Query),
     /// Run the query, and pass the slice and the locations of its chunks to [`LocationsReply::reply`].
     Locations(Query, LocationsReply),
-    /// Send the state of the chunkservers and of repair.
+    /// Send the chunkserver status and the repair progress.
     Health,
     /// Send [`Response::capacity`].
     Capacity,
-    /// Run the query over all its pages, and report the chunks that lack replicas.
+    /// Fetch all pages of the query, and report the under-replicated chunks.
     Fsck(Query),
     /// Start or stop draining a node. The caller is a superuser.
     Drain {
@@ -76,7 +78,7 @@ pub enum Operation {
 /// The form of the reply to a query.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum QueryReply {
-    /// This redirect, if the query finds the file and the offset.
+    /// The given redirect, which is sent only if the file exists and the offset is valid.
     Redirect(Box<(Query, Response)>),
     /// No body.
     Empty,
@@ -101,16 +103,16 @@ pub enum EditReply {
     Empty,
     /// `boolean`.
     Boolean,
-    /// 201 with this `Location`.
+    /// Status 201 with this `Location` header.
     Created(String),
-    /// The `Path` of a snapshot of this directory. A missing name is derived from the outcome, so a
-    /// retry gets the same name.
+    /// The `Path` of a snapshot of this directory. If the client gave no name, one is derived from
+    /// the outcome, so a retry gets the same name.
     Snapshot(String, Option<String>),
     /// `Record`.
     Record,
 }
 
-/// The form of a reply with the locations of chunks.
+/// The form of a reply that lists chunk locations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LocationsReply {
     /// `BlockLocations`.

@@ -1,4 +1,4 @@
-//! Answers and outcomes as JSON, with HDFS's fields in HDFS's order.
+//! Formats answers and outcomes as JSON, with the same fields and field order as HDFS.
 
 use quorate_namespace::{Answer, Ask, Done, Error, Inode, Outcome, Query, Slice, Trashed};
 
@@ -53,8 +53,8 @@ fn mismatch() -> Response {
     Response::exception(500, "java.lang.IllegalStateException", "The answer does not fit the query")
 }
 
-/// The bytes to read for an `Open` or a `Checksum`, or else the response. As in HDFS, only an empty file can be opened
-/// at its end.
+/// Returns the slice to read for an `Open` or a `Checksum`, or the error response to send. As in
+/// HDFS, an offset at the end of the file is an error unless the file is empty.
 pub fn opened(query: &Query, result: Result<Answer, Error>) -> Result<Slice, Response> {
     let (Answer::Slice(slice), Ask::Read { offset, .. }) = (result?, &query.ask) else {
         return Err(mismatch());
@@ -67,7 +67,8 @@ pub fn opened(query: &Query, result: Result<Answer, Error>) -> Result<Slice, Res
     Ok(slice)
 }
 
-/// HDFS words the error for a missing file differently in the first step of a request.
+/// Checks a query result before the redirect. At this step, HDFS uses a different error message for
+/// a missing file.
 fn first_step(query: &Query, result: Result<Answer, Error>) -> Result<(), Response> {
     match result {
         Err(error) if error.message.starts_with("File does not exist") => {
@@ -78,14 +79,14 @@ fn first_step(query: &Query, result: Result<Answer, Error>) -> Result<(), Respon
     }
 }
 
-/// Writes the reply to `LISTSTATUS` page by page, so a directory of any size needs little memory.
+/// Writes the reply to `LISTSTATUS` page by page, so even a very large listing needs little memory.
 #[derive(Default, Debug)]
 pub struct Listing {
     started: bool,
 }
 
 impl Listing {
-    /// The next piece of the body. The last page completes it.
+    /// Encodes one page of the listing. The last page also closes the JSON document.
     pub fn page(&mut self, answer: &Answer) -> Vec<u8> {
         let Answer::Listing { entries, remaining } = answer else { return mismatch().body };
         let mut body = Vec::with_capacity(64 + 256 * entries.len());
@@ -160,7 +161,7 @@ fn type_name(inode: &Inode) -> &'static str {
     if inode.is_directory() { "DIRECTORY" } else { "FILE" }
 }
 
-/// The limits on names and space, with -1 for none.
+/// Returns the name quota and the space quota. A value of -1 means unlimited.
 fn quotas(inode: &Inode) -> [i64; 2] {
     let directory = inode.directory().unwrap_or_default();
     [directory.name_quota, directory.space_quota].map(|quota| quota.map_or(-1, u64::cast_signed))

@@ -1,5 +1,5 @@
-//! The request line and its parameters. Names and keywords ignore case. Unknown parameters are ignored, an empty one
-//! counts as absent, and the first of a repeated one wins.
+//! Parses the request line and its parameters. Names and keywords are case-insensitive. Unknown and
+//! empty parameters are ignored. If a parameter is repeated, its first value is used.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use crate::url::{decode_path, decode_value, encode};
 
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
 
-/// The error is the reply to send.
+/// A result that carries the HTTP response to send on failure.
 pub(crate) type Result<T> = std::result::Result<T, Response>;
 
 /// A request whose user has not been authenticated yet.
@@ -21,7 +21,8 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Splits a target, which is the path and query as sent. Errors are left to [`Request::operation`].
+    /// Parses a request target, which is the raw path and query string. Any errors are reported
+    /// later by [`Request::operation`].
     pub fn parse(method: &'a str, target: &'a str) -> Self {
         let (encoded_path, query) = target.split_once('?').unwrap_or((target, ""));
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
@@ -53,8 +54,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Appends the query string for the data step. The URL is stateless, so it can be used on any
-    /// node and any number of times.
+    /// Appends the query string of the redirect URL used to transfer the data. The URL is
+    /// stateless, so it can be used on any node and any number of times.
     pub(crate) fn push_data_query(&self, url: &mut String) {
         url.push('?');
         for (name, value) in &self.parameters {
@@ -96,12 +97,12 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// A Java `long` that is -1 or greater.
+    /// Parses a Java `long` that is -1 or greater.
     pub(crate) fn signed(&self, name: &str) -> Result<Option<i64>> {
         self.integer(name, 10, -1..=i64::MAX.into())
     }
 
-    /// A Java `long` that is `min` or greater.
+    /// Parses a Java `long` that is `min` or greater.
     pub(crate) fn size(&self, name: &str, min: u8) -> Result<Option<u64>> {
         self.integer(name, 10, min.into()..=i64::MAX.into())
     }
@@ -137,8 +138,8 @@ impl<'a> Request<'a> {
         Err(invalid(name, &why))
     }
 
-    /// Parses a list of keywords and converts them to upper case. Each must be in `known`, the
-    /// constants of the Java enum `class`.
+    /// Parses a list of keywords and converts them to upper case. Each must be in `known`, which
+    /// lists the constants of the Java enum `class`.
     pub(crate) fn keywords(
         &self,
         name: &str,

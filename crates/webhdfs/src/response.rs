@@ -1,5 +1,5 @@
-//! HTTP responses, and errors as Java exceptions. A 4xx status means that nothing happened. There is no 401, because
-//! clients drop its message.
+//! HTTP responses. Errors are formatted as Java exceptions. A 4xx status means that the request had
+//! no effect. Status 401 is never used, because clients discard the message that comes with it.
 
 use quorate_namespace::{Error, ErrorKind};
 
@@ -12,28 +12,28 @@ pub struct Response {
     pub status: u16,
     /// The `Location` header, in printable ASCII.
     pub location: Option<String>,
-    /// JSON, or empty.
+    /// The JSON body, which may be empty.
     pub body: Vec<u8>,
 }
 
 impl Response {
-    /// 200 without a body.
+    /// A 200 response without a body.
     pub fn empty() -> Self {
         Self::json(Vec::new())
     }
 
-    /// 200 with this body.
+    /// A 200 response with this JSON body.
     pub fn json(body: Vec<u8>) -> Self {
         Self { status: 200, location: None, body }
     }
 
-    /// The reply to `GETSTATUS`, from the bytes on all chunkservers.
+    /// Builds the reply to `GETSTATUS` from the total used and free space of all chunkservers.
     pub fn capacity(used: u64, remaining: u64) -> Self {
         reply!(r#"{"FsStatus":{"used":"# (used) r#","remaining":"# (remaining)
             r#","capacity":"# (used.saturating_add(remaining)) "}}")
     }
 
-    /// The request had no effect, for a reason such as a full disk.
+    /// The request was refused and had no effect, for example because a disk is full.
     pub fn refused(message: &str) -> Self {
         Self::exception(403, "java.io.IOException", message)
     }

@@ -1,6 +1,6 @@
 //! The default name for a snapshot.
 
-/// The time in UTC, as in `s20240229-235959.999`.
+/// Builds a snapshot name from a UTC time, for example `s20240229-235959.999`.
 pub(crate) fn snapshot_name(unix_ms: i64) -> String {
     let (mut days, ms) = (unix_ms.max(0) / 86_400_000, unix_ms.max(0) % 86_400_000);
     let (mut year, mut month) = (1970, 1);

@@ -1,4 +1,5 @@
-//! Percent-encoding. Java sends `+ ; = & ,` and UTF-8 unescaped in paths, so a plus is a space only in the query.
+//! Percent-encoding. Java sends `+ ; = & ,` and UTF-8 unescaped in paths, so `+` is decoded as a
+//! space only in the query string.
 
 use std::borrow::Cow;
 use std::fmt::Write;

@@ -1,4 +1,5 @@
-//! Units of disk work. The order of writes and syncs is decided here, so the simulator can interrupt it anywhere.
+//! Units of disk work. This module determines the order of writes and syncs, so the simulator can
+//! interrupt a job at any step.
 
 use std::io;
 
@@ -22,24 +23,26 @@ pub struct DiskJob {
 pub(crate) enum Work {
     /// Lists the chunks and unfinished copies.
     Scan,
-    /// Measures the free space, after a test write if the disk has failed.
+    /// Measures the free space. If the disk has failed, a test write is attempted first.
     Probe {
         test: bool,
     },
-    /// Extends a replica durably.
+    /// Appends to a replica and syncs it.
     Append {
         chunk: ChunkId,
         slot: usize,
         pieces: Vec<Piece>,
     },
-    /// Extends a copy. The last piece makes it durable under the chunk's name.
+    /// Appends to a temporary copy of a chunk. After the last piece, the file is synced and given
+    /// its final name.
     Stage {
         chunk: ChunkId,
         name: String,
         piece: Piece,
         last: bool,
     },
-    /// Reads from the replica with this `serial`, which a repair may replace meanwhile.
+    /// Reads from a replica. `serial` identifies the replica, because a repair may replace it
+    /// during the read.
     Read {
         range: Extent,
         serial: u64,
@@ -84,7 +87,7 @@ impl DiskJob {
         self.disk
     }
 
-    /// Whether the job only reads. Such a job should not wait behind syncs.
+    /// Whether the job is read-only. Read-only jobs should not be queued behind syncs.
     pub fn is_read(&self) -> bool {
         matches!(self.work, Work::Read { .. })
     }

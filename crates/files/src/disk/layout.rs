@@ -8,8 +8,9 @@
 //! 8192  the chunk's bytes
 //! ```
 //!
-//! Appends use the slots in turn, and each is synced before the next begins. A torn append therefore leaves the other
-//! slot intact, and that slot covers every acknowledged byte. No other byte is ever changed, so a file needs no recovery.
+//! Appends alternate between the two tail slots, and each append is synced before the next one
+//! begins. A torn append therefore leaves the other slot intact, and that slot covers every
+//! acknowledged byte. Nothing else is ever overwritten, so a file needs no crash recovery.
 
 use std::io;
 
@@ -21,7 +22,7 @@ use super::volume::Volume;
 use crate::config::BLOCK_BYTES;
 use crate::piece::{Piece, Tail};
 
-/// Where a chunk's bytes begin in its file.
+/// The file offset at which the chunk's data begins.
 pub const HEADER_BYTES: u64 = 8192;
 const FORMAT: u32 = 1;
 const SLOTS: [usize; 2] = [512, 1024];
@@ -54,7 +55,7 @@ fn slot_bytes(tail: Tail) -> Vec<u8> {
     bytes
 }
 
-/// Where the checksum of the block that contains `offset` is stored.
+/// Returns the file position of the checksum for the block containing `offset`.
 fn sum_position(offset: u32) -> usize {
     SUMS + (offset / BLOCK_BYTES) as usize * 4
 }
@@ -99,7 +100,7 @@ pub(crate) struct Verified {
     pub(crate) bytes: Bytes,
     /// The offset in the chunk at which verification stopped.
     pub(crate) end: u32,
-    /// Whether verification stopped where the last complete append ended, so that any further bytes
+    /// Whether verification stopped at the end of the last complete append. If so, any later bytes
     /// were never acknowledged.
     pub(crate) at_tail: bool,
 }
@@ -126,14 +127,15 @@ impl Header {
         SLOTS.into_iter().filter(is_valid).map(|at| self.slot(at))
     }
 
-    /// Checks the bytes that reads do not depend on, for a chunk of `size` bytes.
+    /// Checks the parts of the header that ordinary reads do not verify. `size` is the length of
+    /// the chunk.
     pub(super) fn is_flawless(&self, chunk: ChunkId, size: u32) -> bool {
         let expected = bare_header(chunk, SLOTS.map(|at| self.slot(at)));
         let unused = sum_position(size);
         self.0[..SUMS] == expected[..SUMS] && self.0[unused..] == expected[unused..]
     }
 
-    /// How many leading bytes of the block at `start` match a checksum.
+    /// Verifies the block at `start`, and returns the length of the prefix that matches a checksum.
     fn verify(&self, start: u32, block: &[u8]) -> u32 {
         let matches = |length: u32, sum| block.get(..length as usize).map(crc32c) == Some(sum);
         if matches(BLOCK_BYTES, self.word(sum_position(start))) {

@@ -1,4 +1,5 @@
-//! The directory of chunk files on one disk, which the server and the simulator implement.
+//! The interface to a directory of chunk files on one disk. Both the server and the simulator
+//! implement it.
 
 use std::io;
 
@@ -11,7 +12,7 @@ use bytes::Bytes;
 pub trait Volume {
     /// The name and size of every file.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
-    /// The total and the available bytes of the file system.
+    /// Returns the file system's total and available space in bytes.
     fn space(&mut self) -> io::Result<(u64, u64)>;
     /// Creates an empty file, replacing any existing file with that name.
     fn create(&mut self, name: &str) -> io::Result<()>;

@@ -1,4 +1,4 @@
-//! The replicas of one chunkserver, in about 8 bytes each.
+//! A compact table of one chunkserver's replicas, using about 8 bytes per replica.
 
 use std::collections::BTreeMap;
 

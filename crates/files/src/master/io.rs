@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::health::{Health, Replicas};
 use crate::link::{FromMaster, ToMaster};
 
-/// Matches a reply to its request. The driver chooses it.
+/// An id that the driver chooses to match a reply to its request.
 pub type Ticket = u64;
 
 /// A request to a [`Master`](crate::Master). Each ticket gets exactly one reply.
@@ -21,20 +21,20 @@ pub enum Request {
     Locate(Ticket, Vec<ChunkId>),
     /// Describes the chunkservers and the progress of repair.
     Health(Ticket),
-    /// Starts (`true`) or cancels moving all chunks off a server.
+    /// Starts (`true`) or stops (`false`) moving all chunks off a server.
     Drain(Ticket, NodeId, bool),
     /// A message from this node's data path.
     Data(ToMaster),
 }
 
-/// A reply of a [`Master`](crate::Master).
+/// A reply from a [`Master`](crate::Master).
 #[derive(Debug)]
 pub enum Reply {
     /// The result of [`Request::Change`].
     Changed(Ticket, Outcome),
     /// The result of [`Request::Query`].
     Answered(Ticket, Result<Answer, quorate_namespace::Error>),
-    /// The result of [`Request::Locate`], in the same order.
+    /// The result of [`Request::Locate`], with the chunks in the order requested.
     Located(Ticket, Vec<Replicas>),
     /// The result of [`Request::Health`].
     Health(Ticket, Health),

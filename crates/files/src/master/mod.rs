@@ -1,5 +1,5 @@
-//! The master: the service on each member of the Raft group. Any master accepts any request
-//! (GFS-2).
+//! The master service, which runs on each member of the Raft group. Every master accepts all kinds
+//! of requests (GFS-2).
 
 mod holdings;
 mod io;
@@ -39,7 +39,8 @@ pub struct Master {
 }
 
 impl Master {
-    /// `first` must be random, because it distinguishes this run of the node from earlier ones.
+    /// Creates a master. `first` must be random, because it distinguishes this run of the node from
+    /// earlier ones.
     pub fn new(node: NodeId, config: Config, first: RequestId) -> Self {
         Self {
             proposals: Proposals::new(Proposer { node, boot: first.0 }, &config),
@@ -52,7 +53,7 @@ impl Master {
         }
     }
 
-    /// The chunkservers and the progress of repair, as this master sees them.
+    /// Returns this master's view of the chunkservers and the repair progress.
     pub fn health(&self, now: Time, state: &State) -> Health {
         self.overseer.health(now, state)
     }
@@ -61,12 +62,12 @@ impl Master {
         self.proposals.submit(now, Item::Namespace { command: command.to_bytes() }, waiter);
     }
 
-    /// Returns the reply if it is immediate.
+    /// Handles a request, and returns the reply if one is available immediately.
     fn request(&mut self, now: Time, request: Request, state: &State) -> Option<Reply> {
         match request {
             Request::Change(ticket, command) => self.propose(now, &command, Waiter::Client(ticket)),
             Request::Drain(ticket, node, draining) => {
-                // The leader may not have registered a new server yet.
+                // Register the server first, in case the leader has not done so yet.
                 if self.overseer.servers.all().any(|it| it.node == node && it.is_chunkserver()) {
                     self.proposals.submit(now, Item::Register { node }, Waiter::Nobody);
                 }

@@ -1,4 +1,5 @@
-//! The master's work for the data path: heartbeats, placement, and the leader's background tasks.
+//! The part of the master that manages the data path. It handles heartbeats, chunk placement and
+//! the leader's background tasks.
 
 use quorate_contracts::{NodeId, Random, Time, Wire};
 use quorate_namespace::{ChunkId, Command};
@@ -22,7 +23,7 @@ pub(super) struct Overseer {
     pub(super) servers: Servers,
     sweep: Sweep,
     progress: Progress,
-    /// The fence of the latest orders, while this master leads.
+    /// The fencing token of the latest orders, or `None` if this master is not the leader.
     leading: Option<Fence>,
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
@@ -167,7 +168,8 @@ impl Overseer {
     }
 }
 
-/// The command that adds this server to the replicated list or removes it, if either is needed.
+/// Returns the command that registers or unregisters this server, if the replicated server list is
+/// out of date.
 fn listing(server: &Server) -> Option<Item> {
     match (server.registered, server.is_chunkserver()) {
         (true, false) => Some(Item::Forget { node: server.node }),

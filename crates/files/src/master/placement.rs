@@ -1,4 +1,5 @@
-//! Chooses the chain of a new chunk, and the order in which a reader tries servers (GFS-3, GFS-7).
+//! Chooses the servers that store a new chunk, and the order in which a reader tries servers
+//! (GFS-3, GFS-7).
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::ChunkId;
@@ -7,8 +8,8 @@ use super::servers::{Server, Servers};
 use crate::config::Config;
 use crate::error::Error;
 
-/// If the number of servers exceeds the replication factor by at least this much, writes are
-/// acknowledged only with full replication (GFS-11).
+/// If the cluster has at least this many more servers than the replication factor, a write must be
+/// fully replicated before it is acknowledged (GFS-11).
 const SPARE_SERVERS: usize = 2;
 
 /// The cluster as seen from one node.
@@ -20,7 +21,8 @@ pub(super) struct Placement<'a> {
 }
 
 impl Placement<'_> {
-    /// The servers in `avoid` are used only if the chain would otherwise be too short.
+    /// Chooses the replication chain for a new chunk. The servers in `avoid` are used only if the
+    /// chain would otherwise be too short.
     pub(super) fn chain(
         &self,
         replication: usize,
@@ -44,7 +46,7 @@ impl Placement<'_> {
     }
 
     /// The minimum number of replicas needed to acknowledge a write. A master that has not sent a
-    /// heartbeat yet is counted, because it may have disks.
+    /// heartbeat yet counts as a chunkserver, because it may have disks.
     fn needed(&self, replication: usize) -> usize {
         let counts =
             |server: &&Server| server.is_chunkserver() || !(server.is_heard() || server.has_left);
@@ -53,7 +55,7 @@ impl Placement<'_> {
         floor.min(servers).min(replication).max(1)
     }
 
-    /// Just after startup, first heartbeats may still be on their way.
+    /// Whether a server's first heartbeat may still be on its way, as happens just after startup.
     fn expects_more_servers(&self) -> bool {
         let is_new = |server: &Server| self.now.since(server.since) < self.config.slow_after;
         self.servers.all().any(|server| is_new(server) && !server.is_heard())
@@ -66,8 +68,8 @@ impl Placement<'_> {
         Error::TooFewServers { needed: needed as u8, found: found as u8 }
     }
 
-    /// Ranks this node first. The others are biased towards empty disks, but ordered randomly so
-    /// that a new server is not flooded.
+    /// Orders the servers by preference, starting with this node. Servers with emptier disks tend
+    /// to rank higher, but the order is randomized so that a new server is not flooded.
     fn ranked<'s>(
         &self,
         servers: impl Iterator<Item = &'s Server>,
@@ -83,7 +85,8 @@ impl Placement<'_> {
         servers
     }
 
-    /// All chunkservers, the nearest known replica first. The others follow because a report may be late.
+    /// Returns all chunkservers, starting with the nearest one known to hold the chunk. Servers
+    /// without a known replica are included because their reports may be delayed.
     pub(super) fn sources(&self, chunk: ChunkId, random: &mut Random) -> Vec<NodeId> {
         let mut servers: Vec<&Server> =
             self.servers.all().filter(|server| server.is_chunkserver()).collect();
@@ -95,7 +98,8 @@ impl Placement<'_> {
     }
 }
 
-/// Takes the first servers, with the second from another rack if there is one. The chain enters each rack once.
+/// Builds a chain from the highest-ranked servers, including one from a second rack if possible.
+/// Servers in the same rack are adjacent in the chain.
 fn spread(mut ranked: Vec<&Server>, count: usize) -> Vec<NodeId> {
     let Some(home) = ranked.first().copied().map(|first| &first.last.rack) else {
         return Vec::new();

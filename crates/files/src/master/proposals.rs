@@ -24,7 +24,7 @@ pub(super) enum Waiter {
     Drain(Ticket),
     Upload(Job),
     Stream(u64, Vec<NodeId>),
-    /// The master's own work, which a later sweep repeats if necessary.
+    /// The master issued the command itself. A later sweep reissues it if necessary.
     Nobody,
 }
 
@@ -62,7 +62,8 @@ struct Flight {
 }
 
 impl Flight {
-    /// Proposals have odd ids, and read barriers even ones.
+    /// Returns the request id. Proposals use odd offsets from `boot`, and read barriers use even
+    /// offsets.
     fn id(&self) -> RequestId {
         RequestId(self.batch.proposer.boot.wrapping_add(2 * self.batch.number + 1))
     }
@@ -82,7 +83,7 @@ pub(super) struct Proposals {
     patience: Duration,
     retry_after: Duration,
     has_leader: bool,
-    /// Commands that were never proposed, with the time at which they fail.
+    /// Commands that have not been proposed yet, each with its deadline.
     queue: VecDeque<(Item, Waiter, Time)>,
     queued_bytes: usize,
     flights: VecDeque<Flight>,
@@ -126,7 +127,8 @@ impl Proposals {
         self.replies.extend(waiter.reply(Err(error)));
     }
 
-    /// Under load, commands gather until there are as many as in flight, so that batches stay large.
+    /// Whether a new batch can be proposed. To keep batches large under load, this waits until as
+    /// many commands are queued as are in flight.
     fn can_launch(&self) -> bool {
         let in_flight: usize = self.flights.iter().map(|flight| flight.waiters.len()).sum();
         let is_large = self.queue.len() >= in_flight.max(1) || self.queued_bytes >= BATCH_BYTES;
@@ -179,7 +181,7 @@ impl Proposals {
         });
     }
 
-    /// Fails the leading batches that meet a condition.
+    /// Fails batches from the front of the queue for as long as `condition` holds.
     fn abandon(&mut self, error: Error, condition: impl Fn(&mut Flight) -> bool) {
         while let Some(flight) = self.flights.pop_front_if(&condition) {
             flight.waiters.into_iter().for_each(|waiter| self.fail(waiter, error));
@@ -198,7 +200,8 @@ impl Proposals {
         }
     }
 
-    /// A snapshot does not contain the outcomes of the batches that it covers.
+    /// Fails the batches covered by a restored snapshot, because the snapshot does not record their
+    /// outcomes.
     pub(super) fn restored(&mut self, state: &State) {
         let next = state.next_batch(self.proposer);
         self.abandon(Error::Unknown, |flight| flight.batch.number < next);

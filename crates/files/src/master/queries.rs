@@ -30,7 +30,7 @@ impl Queries {
         Self { first, next_barrier: 0, waiting: VecDeque::new(), ask_at: Time::ZERO }
     }
 
-    /// Returns a reply only if the query is refused.
+    /// Queues a query. Returns a reply only if the query is refused.
     pub(super) fn submit(&mut self, ticket: Ticket, query: Query, expires: Time) -> Option<Reply> {
         if self.waiting.len() >= WAITING_MAX {
             return Some(Reply::Failed(ticket, Error::Busy));

@@ -1,7 +1,8 @@
-//! The leader's instructions to a chunkserver, and the repair progress (GFS-7).
+//! Builds the leader's instructions for a chunkserver, and tracks repair progress (GFS-7).
 //!
-//! Servers pull work: each heartbeat is answered with the most urgent copies that the sender can take. A lost server's
-//! chunks thus spread over all the others, and faster servers take more.
+//! Repair is pull-based: the leader answers each heartbeat with the most urgent chunks that the
+//! sender can copy. A lost server's chunks are therefore spread over all other servers, and faster
+//! servers copy more of them.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::config::RECORD_BYTES_MAX;
 use crate::heartbeat::CopyOrder;
 use crate::link::Notice;
 
-/// How many entries of a list one heartbeat may examine.
+/// The maximum number of work list entries examined per heartbeat.
 const EXAMINED_MAX: usize = 512;
 
 /// The replicas that a server can delete safely.
@@ -26,8 +27,8 @@ pub(super) fn deletions(
     term: u64,
 ) -> Vec<ChunkId> {
     let is_fenced = |other: &Server| other.last.obeyed.term == term && other.last.complete;
-    // A restart resets a server's fence, so wait until a deposed leader has had time to notice that
-    // it lost leadership.
+    // A server forgets its fencing token when it restarts. Delay deletions until a deposed leader
+    // has had time to notice that it lost leadership.
     let is_steady = scene.now.since(server.since) >= scene.config.stale_after;
     let is_surplus = |standing: Standing<'_>| {
         is_steady && standing.can_spare(server.node, |other| other.is_live() && is_fenced(other))
@@ -39,7 +40,8 @@ pub(super) fn deletions(
         .collect()
 }
 
-/// The copies that a server should start, within its own limit and the cluster's.
+/// Chooses the chunks that a server should start copying, subject to the per-server and
+/// cluster-wide limits.
 pub(super) fn copies(
     scene: &Scene<'_>,
     found: &mut Findings,
@@ -72,8 +74,8 @@ fn copy_order(chunk: ChunkId, standing: &Standing<'_>, random: &mut Random) -> C
     CopyOrder { chunk, length: standing.chunk.length, sources }
 }
 
-/// The next extents to move out of a sparse chunk. They pass through memory, so large extents are
-/// not moved.
+/// Chooses the next extents to move out of a sparse chunk. Extents are buffered in memory while
+/// they are moved, so large ones are left in place.
 pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<Notice> {
     let replication = names.chunk(chunk)?.replication;
     let mut bytes = 0;
@@ -85,10 +87,10 @@ pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<Notice> {
     (!extents.is_empty()).then_some(Notice::Compact { extents, replication })
 }
 
-/// Estimates the end of a repair from how fast its backlog has shrunk.
+/// Estimates when a repair will finish, based on how fast its backlog has shrunk.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The start of the repair: the latest time at which it had made no progress yet.
+    /// When the repair began. This timestamp keeps advancing until the repair first makes progress.
     began: Time,
     left: u64,
     pub(super) done: u64,

@@ -16,7 +16,7 @@ pub(super) struct Server {
     pub(super) node: NodeId,
     /// The latest heartbeat, without its changes.
     pub(super) last: Heartbeat,
-    /// 0 until the first heartbeat.
+    /// The session id, or 0 until the first heartbeat arrives.
     pub(super) session: u64,
     /// When the session began, or when the master learnt of the server.
     pub(super) since: Time,
@@ -26,11 +26,12 @@ pub(super) struct Server {
     pub(super) loaded: bool,
     pub(super) registered: bool,
     pub(super) draining: bool,
-    /// Whether the server is silent and is not a cluster member, so it is not expected to return.
+    /// Whether the server is unresponsive and not a cluster member. Such a server is not expected
+    /// to return.
     pub(super) has_left: bool,
     pub(super) holdings: Holdings,
-    /// The deletions and copies that have been ordered. Each is tracked until a heartbeat shows its
-    /// effect.
+    /// The deletions and copies that the server has been told to perform. Each is tracked until a
+    /// heartbeat reflects it.
     pub(super) doomed: BTreeMap<ChunkId, Fence>,
     pub(super) expected: BTreeMap<ChunkId, Fence>,
 }
@@ -149,7 +150,7 @@ impl Servers {
         self.by_id.values()
     }
 
-    /// Updates the servers from the current time and the replicated server list.
+    /// Updates each server's status based on the current time and the replicated server list.
     pub(super) fn refresh(&mut self, now: Time, state: &State, config: &Config) {
         for node in state.servers().iter().map(|(node, _)| node).chain(&self.masters) {
             self.by_id.entry(*node).or_insert_with(|| Server::new(*node, now));
@@ -185,7 +186,7 @@ impl Servers {
         true
     }
 
-    /// Whether a chunkserver that may be restarting has yet to report its chunks.
+    /// Whether the master is still waiting for a chunk report from a server that may be restarting.
     pub(super) fn are_loading(&self, now: Time, config: &Config) -> bool {
         let is_recent = |server: &Server| now.since(server.since) < config.dead_after;
         self.all().any(|server| server.is_chunkserver() && !server.loaded && is_recent(server))

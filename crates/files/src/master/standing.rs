@@ -7,10 +7,10 @@ use quorate_namespace::{Chunk, ChunkId};
 use super::servers::{Server, Servers};
 use crate::health::{Liveness, Replicas};
 
-/// Chunks move only from a server whose disks are this many times as full as the receiver's.
+/// A chunk is rebalanced only if the source's disk usage exceeds the destination's by this factor.
 const IMBALANCE: f64 = 1.1;
 
-/// Why a chunk should be copied, the most urgent reason first.
+/// The reasons to copy a chunk, from most to least urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Need {
     LastReplica,
@@ -22,7 +22,7 @@ pub(super) enum Need {
     Balance,
 }
 
-/// The replicas of a chunk, without those on dead servers and those being deleted.
+/// The replicas of a chunk, excluding any that are on dead servers or are being deleted.
 pub(super) struct Standing<'a> {
     id: ChunkId,
     pub(super) chunk: Chunk,
@@ -44,8 +44,7 @@ fn includes(servers: &[&Server], node: NodeId) -> bool {
     servers.iter().any(|server| server.node == node)
 }
 
-/// Chooses the replica to delete: the one on the fullest server, among those not needed for rack
-/// diversity.
+/// Chooses the replica to delete. Prefers the fullest server that is not needed for rack diversity.
 fn victim<'a>(holders: &[&'a Server]) -> Option<&'a Server> {
     let others = |node| holders.iter().copied().filter(move |other| other.node != node);
     let rank = |server: &&Server| (spans_racks(others(server.node)), server.usage(0.0).to_bits());
@@ -98,7 +97,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Whether a copy on this server would meet the chunk's need.
+    /// Whether the chunk would benefit from a new replica on this server.
     pub(super) fn gains_from(&self, server: &Server, chunk_bytes: u32) -> bool {
         let is_free = !includes(&self.good, server.node) && !server.doomed.contains_key(&self.id);
         if !is_free || !server.takes_chunks() || !self.holders().any(Server::is_live) {
@@ -110,7 +109,8 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// The margin keeps chunks from moving back and forth.
+    /// Whether moving the chunk to `receiver` would even out disk usage. The margin keeps chunks
+    /// from moving back and forth.
     fn evens_out(&self, receiver: &Server, margin: f64) -> bool {
         let is_fuller = |giver: &Server| giver.usage(-margin) > receiver.usage(margin) * IMBALANCE;
         self.good.len() == self.wanted
@@ -118,8 +118,8 @@ impl<'a> Standing<'a> {
             && victim(&[&self.good[..], &[receiver]].concat()).is_some_and(is_fuller)
     }
 
-    /// Whether a server's replica can be deleted. Only replicas on `trusted` servers count as
-    /// remaining.
+    /// Whether a server's replica can be deleted. Only replicas on `trusted` servers count towards
+    /// the replication target.
     pub(super) fn can_spare(&self, node: NodeId, trusted: impl Fn(&Server) -> bool) -> bool {
         let sure: Vec<&Server> =
             self.good.iter().copied().filter(|server| trusted(server)).collect();

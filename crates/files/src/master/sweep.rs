@@ -1,7 +1,8 @@
 //! An incremental pass that counts all chunks and replicas and lists the work to do.
 //!
-//! Every master sweeps, so any of them can report health. The lists are bounded hints: the leader checks each entry again
-//! before it acts, and the next pass finds what was left out.
+//! Every master runs the sweep, so any master can report health. The work lists are limited in size
+//! and are only hints. The leader rechecks each entry before acting on it, and the next pass picks
+//! up any work that did not fit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use crate::health::Census;
 const SLICE_CHUNKS: usize = 256;
 const LIST_MAX: usize = 4096;
 const TRACKED_MAX: usize = 65_536;
-/// Usage figures lag behind moves, so each pass plans only a few.
+/// The maximum number of rebalancing moves per pass. It is small because reported disk usage takes
+/// time to reflect a move.
 const MOVES_MAX: usize = 8;
 
 /// The result of a pass.
@@ -47,7 +49,8 @@ impl<'a> Scene<'a> {
         self.names.chunk(id).map(|chunk| Standing::of(id, chunk, self.servers))
     }
 
-    /// Ids are never reused, so even a master that lags behind identifies orphans correctly.
+    /// Whether the chunk has been freed. Chunk ids are never reused, so this check is safe even on
+    /// a lagging master.
     pub(super) fn is_orphan(&self, id: ChunkId) -> bool {
         id < self.names.next_chunk_id() && self.names.chunk(id).is_none()
     }
@@ -67,7 +70,8 @@ pub(super) struct Sweep {
     cursor: Option<ChunkId>,
     /// When the lease of each open chunk was last renewed (GFS-4).
     leases: BTreeMap<ChunkId, Time>,
-    /// The next chunk id when the last pass ended. The replicas of newer chunks may not be reported yet.
+    /// The first chunk id that was unallocated when the last pass ended. Replicas of newer chunks
+    /// may not have been reported yet.
     horizon: Option<ChunkId>,
 }
 
@@ -92,7 +96,7 @@ impl Sweep {
         }
     }
 
-    /// A new leader may have missed renewals, so it waits out a full lease.
+    /// Restarts all lease timers, because a new leader may have missed renewals.
     pub(super) fn restart_leases(&mut self) {
         self.leases.clear();
         self.finding.to_seal.clear();
@@ -141,7 +145,8 @@ impl Sweep {
         }
     }
 
-    /// Deletion is lazy, unless the server needs the space (GFS-6).
+    /// Schedules a freed chunk's replicas for deletion after a grace period, or immediately if the
+    /// server needs the space (GFS-6).
     fn inspect_orphan(&mut self, scene: &Scene<'_>, id: ChunkId) {
         let since = self.found.orphans.get(&id).copied().unwrap_or(scene.now);
         let is_due = scene.now.since(since) >= scene.config.collect_after;
@@ -171,7 +176,8 @@ impl Findings {
         self.census.damaged += standing.short.len() as u64;
     }
 
-    /// An open chunk is sealed first, so that its copy cannot miss a later append.
+    /// Plans an additional replica of a chunk. An open chunk is sealed first, so that its copy
+    /// cannot miss a later append.
     fn plan_copy(&mut self, scene: &Scene<'_>, id: ChunkId, standing: &Standing<'_>) {
         if !scene.servers.all().any(|server| standing.gains_from(server, scene.config.chunk_bytes))
         {

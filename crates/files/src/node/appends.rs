@@ -1,7 +1,8 @@
-//! A chunkserver's part in a chain: it verifies each piece, passes it on, and reports to the primary what is durable.
+//! The chunkserver's side of chain replication. The server verifies each piece, forwards it, and
+//! tells the primary how many bytes are durable.
 //!
-//! Pieces that arrive during a sync are batched into the next sync. A replica that misses a piece,
-//! or restarts, never grows again.
+//! Pieces that arrive during a sync are batched into the next sync. If a server misses a piece or
+//! restarts, its replica accepts no further appends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ const OPEN_MAX: usize = 16_384;
 
 struct Open {
     route: Route,
-    /// The end of the received pieces.
+    /// The end of the data received so far.
     tail: Tail,
     queue: Vec<Piece>,
     slot: usize,
@@ -75,7 +76,8 @@ impl Appends {
         let is_new =
             !store.replicas.contains_key(&route.chunk) && !store.locked.contains(&route.chunk);
         let Some(disk) = store.choose_disk().filter(|_| is_new) else { return };
-        // At the limit, give up on the oldest open chunk, because its primary has probably died.
+        // If too many chunks are open, abandon the oldest one, because its primary has probably
+        // died.
         if let Some(&oldest) = self.open.keys().next().filter(|_| self.open.len() >= OPEN_MAX) {
             self.fail(cx, store, oldest);
         }
@@ -150,8 +152,8 @@ impl Appends {
         store.stop_growth(chunk);
     }
 
-    /// Closes each chunk for which the next node in the chain is unreachable, and notifies the
-    /// chunk's primary.
+    /// Handles a lost connection to the node `at`. Closes every chunk that was being forwarded to
+    /// that node, and notifies the chunk's primary.
     pub(super) fn lost(&mut self, cx: &mut Context, store: &mut Store, at: NodeId) {
         let cut = self.open.values().filter(|open| open.route.rest.first() == Some(&at));
         for Route { chunk, primary, .. } in cut.map(|open| open.route.clone()).collect::<Vec<_>>() {

@@ -1,7 +1,8 @@
 //! Moves the live extents out of a sparse chunk.
 //!
-//! Each extent is read, written like a small file, and switched over by one log entry. A crash at any point leaves only
-//! garbage. The old chunk disappears with its last extent.
+//! Each extent is read and then rewritten like a small file. A single log entry then points its
+//! files at the new location, so a crash at any point leaves at most unreferenced data behind. The
+//! old chunk is freed once its last extent has moved.
 
 use std::collections::VecDeque;
 

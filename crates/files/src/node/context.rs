@@ -19,14 +19,15 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Time,
     pub(super) out: Vec<Output>,
-    /// Messages to this node itself, which are handled before the step ends.
+    /// Messages that this node has sent to itself. They are handled before the step ends.
     pub(super) loopback: VecDeque<Message>,
     pub(super) counters: Counters,
     /// Nodes that have sent nothing since their connection broke.
     pub(super) lost: BTreeSet<NodeId>,
     /// When each node last failed a write or was too slow.
     pub(super) blamed: BTreeMap<NodeId, Time>,
-    /// Starts at a random number, so that answers from before a restart match nothing.
+    /// The last serial number issued. It starts at a random value, so that replies from before a
+    /// restart do not match new requests.
     pub(super) last_serial: u64,
 }
 
@@ -36,7 +37,7 @@ impl Context {
         self.last_serial
     }
 
-    /// The resolution of timeouts, and the pause before a retry.
+    /// The timer resolution, which is also used as the retry delay.
     pub(super) fn tick(&self) -> Duration {
         self.config.heartbeat / 20
     }
@@ -74,13 +75,14 @@ impl Context {
         self.blamed.insert(node, self.now);
     }
 
-    /// A node stays suspect for as long as the masters need to detect a dead server themselves.
+    /// Whether a node is disconnected or has failed recently. A failure is remembered until the
+    /// masters have had time to detect it themselves.
     pub(super) fn suspects(&self, node: NodeId) -> bool {
         let is_recent = |at: &Time| self.now.since(*at) < self.config.stale_after;
         self.lost.contains(&node) || self.blamed.get(&node).is_some_and(is_recent)
     }
 
-    /// The nodes to avoid, the least suspect first.
+    /// The nodes to avoid, ordered from least to most suspect.
     pub(super) fn avoided(&self) -> Vec<NodeId> {
         let blamed = self.blamed.keys().filter(|node| !self.lost.contains(node));
         let mut nodes: Vec<NodeId> = blamed.chain(&self.lost).copied().collect();
@@ -95,7 +97,7 @@ pub(super) fn pace(bytes: usize, rate: u64) -> Duration {
     Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate.max(1))
 }
 
-/// Joins buffers, without a copy if there is only one.
+/// Concatenates buffers. A single buffer is returned without copying.
 pub(super) fn join(parts: &[Bytes]) -> Bytes {
     if let [only] = parts { only.clone() } else { parts.concat().into() }
 }

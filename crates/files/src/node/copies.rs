@@ -1,6 +1,7 @@
 //! Copies sealed chunks to this server at a limited rate (GFS-7).
 //!
-//! A copy gets the chunk's name only when it is complete and durable, so it can replace a damaged replica safely.
+//! A copy is renamed to the chunk's file name only when it is complete and durable, so it can
+//! safely replace a damaged replica.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ struct Incoming {
     name: String,
     length: u32,
     tail: Tail,
-    /// When to take the next piece, unless one is being fetched or written.
+    /// When to request the next piece, or `None` while a piece is being fetched or written.
     due: Option<Time>,
 }
 
@@ -85,7 +86,8 @@ impl Copies {
         self.all.entry(chunk).and_modify(|copy| copy.due = Some(self.paid_until));
     }
 
-    /// The chunk stays locked until an older replica on another disk is deleted.
+    /// Registers a finished copy. If another disk has an older replica, the chunk stays locked
+    /// until that replica is deleted.
     pub(super) fn published(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId) {
         let Some(copy) = self.all.remove(&chunk) else { return };
         match store.replicas.get(&chunk).map(|old| old.disk).filter(|disk| *disk != copy.disk) {

@@ -15,7 +15,7 @@ use crate::error::Error;
 
 const PIECES_AHEAD: usize = 4;
 
-/// The consumer of a download, which also identifies it.
+/// Identifies a download by its consumer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sink {
     Client(Transfer),
@@ -25,7 +25,7 @@ pub(super) enum Sink {
 
 struct Part {
     key: u64,
-    /// The memory that this read may use. Even a short read holds a whole block.
+    /// The memory that this read may use. Even a short read keeps a whole block in memory.
     cost: usize,
     result: Option<Result<Bytes, Error>>,
 }
@@ -43,7 +43,8 @@ impl Download {
         self.parts.iter().map(|part| part.cost).sum()
     }
 
-    /// Pieces are aligned in the chunk, so that no block is verified twice.
+    /// Returns the next range to fetch. Ranges are split at piece boundaries, so that no block is
+    /// verified twice.
     fn next_range(&mut self, piece_bytes: u32) -> Option<Extent> {
         let extent = self.rest.front_mut()?;
         let length = extent.length.min(piece_bytes - extent.offset % piece_bytes);
@@ -64,7 +65,7 @@ pub(super) struct Downloads {
 }
 
 impl Downloads {
-    /// Registers a download. It starts with the first [`next`](Self::next).
+    /// Registers a download. Fetching starts with the first call to [`next`](Self::next).
     pub(super) fn add(
         &mut self,
         cx: &Context,

@@ -1,8 +1,8 @@
 //! Fetches byte ranges from the nearest replica, and falls back to the next one after a failure
 //! (GFS-3).
 //!
-//! Locations are only hints. A server that lacks the bytes reports that, and any bytes that a
-//! server does have are correct.
+//! Outdated locations are harmless: a server either returns correct data or reports that it does
+//! not have the range.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,8 @@ enum Step {
 struct Fetch {
     /// The caller's identifier for the whole range.
     key: u64,
-    /// The part that is still missing. Damaged replicas can each supply a prefix.
+    /// The part of the range that is still missing. A damaged replica may return only a prefix of
+    /// it.
     range: Extent,
     parts: Vec<Bytes>,
     /// The sources that the leader chose for a copy.
@@ -40,7 +41,8 @@ struct Fetch {
 #[derive(Default)]
 pub(super) struct Fetches {
     running: BTreeMap<u64, Fetch>,
-    /// `None` while the master is being asked.
+    /// The cached locations of each chunk. An entry is `None` while a lookup at the master is
+    /// pending.
     locations: BTreeMap<ChunkId, Option<Vec<NodeId>>>,
     pub(super) ended: Vec<(u64, Result<Bytes, Error>)>,
 }
@@ -50,7 +52,7 @@ impl Fetches {
         self.running.is_empty()
     }
 
-    /// Returns the key under which the result will appear.
+    /// Starts a fetch, and returns the key that identifies its result.
     pub(super) fn start(
         &mut self,
         cx: &mut Context,
@@ -70,7 +72,8 @@ impl Fetches {
         key
     }
 
-    /// Asks the next server. When all have failed, it pauses and starts again with fresh locations.
+    /// Sends the request to the next server. If all servers have failed, the fetch pauses and then
+    /// restarts with fresh locations.
     fn advance(&mut self, cx: &mut Context, id: u64) {
         let Some(fetch) = self.running.get_mut(&id) else { return };
         let chunk = fetch.range.chunk;
@@ -133,8 +136,8 @@ impl Fetches {
         if fetch.range.length == 0 {
             return self.ended.push((fetch.key, Ok(join(&fetch.parts))));
         }
-        // A late answer for the old range must not be mistaken for an answer for the remaining
-        // range.
+        // Use a new id for the remaining range, so that late replies to the old request are
+        // ignored.
         let id = cx.serial();
         self.running.insert(id, Fetch { tried: Vec::new(), ..fetch });
         self.advance(cx, id);

@@ -1,7 +1,8 @@
-//! The writes of this node's clients, and the forwarding of records (GFS-5).
+//! Handles writes from this node's clients, and forwards record appends to a primary (GFS-5).
 //!
-//! Small records of one file go to one primary, so that they share a chunk. This is only an optimization: if nodes
-//! disagree about the primary, each writes its own chunk, and the log orders the records and drops duplicates.
+//! All small records for a file are sent to the same primary, so that they share a chunk. This is
+//! only an optimization. If nodes disagree about the primary, each primary writes its own chunk.
+//! The log still orders the records and drops duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use crate::error::Error;
 use crate::link::Job;
 use crate::message::Head;
 
-/// The next bytes from a client. An edit marks the end of the upload.
+/// The next bytes of a client's upload. `edit` is set only on the last write.
 pub(super) struct Write {
     pub(super) id: Transfer,
     pub(super) replication: u16,
@@ -47,9 +48,9 @@ pub(super) struct Gateway {
     /// Records that another node may still append. If the local attempt fails, their outcome is
     /// unknown.
     in_doubt: BTreeSet<Transfer>,
-    /// Uploads that have begun and await their commit.
+    /// Uploads that have started but have not been committed yet.
     unfinished: BTreeSet<Transfer>,
-    /// The latest record that each node has forwarded to this one.
+    /// The id of the latest record received from each node.
     received: BTreeMap<NodeId, u64>,
 }
 
@@ -89,7 +90,8 @@ impl Gateway {
         }
     }
 
-    /// Rendezvous hashing: the loss of a node moves only that node's files.
+    /// Chooses a file's primary by rendezvous hashing. If a node fails, only its own files are
+    /// reassigned.
     fn primary(&self, cx: &Context, path: &str) -> Option<NodeId> {
         let file = u64::from(crc32c(path.as_bytes())) << 32;
         let trusted = self.primaries.iter().copied().filter(|node| !cx.suspects(*node));
@@ -106,8 +108,9 @@ impl Gateway {
         cx.out.push(Output::Written(id, if is_unknown { Err(Error::Unknown) } else { result }));
     }
 
-    /// The command for a forwarded record. A repeated message is dropped: its record could succeed after the first
-    /// attempt was reported as refused. Ids far from the last one come from a restarted sender.
+    /// Returns the command that appends a forwarded record. Duplicate messages are dropped, because
+    /// a duplicate could succeed after the first attempt was reported as refused. An id that is far
+    /// from the previous one means that the sender has restarted.
     pub(super) fn admit(&mut self, from: NodeId, id: u64, edit: &Bytes) -> Option<Command> {
         if self.received.get(&from).is_some_and(|last| last.wrapping_sub(id) < 1 << 32) {
             return None;
@@ -116,8 +119,8 @@ impl Gateway {
         Edit::from_bytes(edit).ok().filter(is_record).map(Command::from)
     }
 
-    /// Handles the primary's answer. After a failure the record is appended here, which also yields
-    /// the exact error.
+    /// Handles the primary's reply. If the append failed, this node retries it locally. The retry
+    /// also provides the exact error if it fails too.
     pub(super) fn answered(
         &mut self,
         cx: &mut Context,
@@ -133,7 +136,7 @@ impl Gateway {
         write.upload(cx, uploads);
     }
 
-    /// Takes back the records whose primary is lost or slow.
+    /// Retries forwarded records locally if their primary is disconnected or slow.
     pub(super) fn reclaim(&mut self, cx: &mut Context, uploads: &mut Uploads) {
         let is_overdue =
             |it: &Forwarded| cx.lost.contains(&it.to) || it.at + cx.config.slow_after <= cx.now;

@@ -16,9 +16,10 @@ pub struct Transfer(pub u64);
 /// An input to a [`DataNode`](crate::DataNode).
 #[derive(Debug)]
 pub enum Input {
-    /// The deadline is due. Deliver all other pending inputs first, so that they share messages and syncs.
+    /// The deadline has passed. Deliver all other pending inputs first, so that the resulting
+    /// messages and syncs can be batched.
     Wake,
-    /// The nodes that run a master, at startup and after each change.
+    /// The nodes that run a master. Send this at startup and whenever the list changes.
     Masters(Vec<NodeId>),
     /// A message from another node.
     Received(NodeId, Message),
@@ -45,14 +46,16 @@ pub enum Input {
         id: Transfer,
         /// The number of replicas that the file should have.
         replication: u16,
-        /// The last bytes, if any. A record must be passed whole here.
+        /// The last bytes of the upload, if any. For a record append, this must be the entire
+        /// record.
         bytes: Bytes,
-        /// The create or append that makes the bytes visible, still without extents.
+        /// The create or append operation that makes the data visible. The node fills in its
+        /// extents.
         edit: Box<Edit>,
     },
-    /// Starts a download of at least one byte, and asks for its first [`Output::Data`].
+    /// Starts a download and requests its first [`Output::Data`]. The download must not be empty.
     Read(Transfer, Vec<Extent>),
-    /// Asks for one more [`Output::Data`]. A download ends with its last byte.
+    /// Requests the next [`Output::Data`]. The download ends once its last byte has been delivered.
     Next(Transfer),
     /// Abandons a transfer. An upload has no effect unless it was committed.
     Abort(Transfer),
@@ -61,7 +64,8 @@ pub enum Input {
 /// An action for the driver.
 #[derive(Debug)]
 pub enum Output {
-    /// Send a message to another node, in order. If it is dropped, report [`Input::Lost`] to avoid a timeout.
+    /// Send a message to another node, preserving message order. If the message is dropped, report
+    /// [`Input::Lost`] so that the sender need not wait for a timeout.
     Send(NodeId, Message),
     /// Pass this to the node's master as [`Request::Data`](crate::Request::Data), reliably and in order.
     Master(ToMaster),
@@ -69,9 +73,10 @@ pub enum Output {
     Disk(DiskJob),
     /// The upload has room for another [`Input::Write`].
     More(Transfer),
-    /// The upload has ended. An error can arrive before [`Input::Commit`]; answer it with [`Input::Abort`].
+    /// The upload has ended. If an error arrives before [`Input::Commit`] was sent, respond with
+    /// [`Input::Abort`].
     Written(Transfer, Result<Outcome, Error>),
-    /// The next verified bytes of a download. An error ends it.
+    /// The next verified bytes of a download. An error ends the download.
     Data(Transfer, Result<Bytes, Error>),
     /// A warning to log for the operator.
     Warning(String),

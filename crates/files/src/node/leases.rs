@@ -1,4 +1,4 @@
-//! The open chunks of which this node is the primary. Heartbeats renew their leases.
+//! The open chunks for which this node is the primary. Heartbeats renew their leases.
 
 use std::collections::BTreeMap;
 

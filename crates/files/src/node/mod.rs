@@ -1,4 +1,4 @@
-//! A node's data path. This file routes inputs to its parts.
+//! A node's data path. This module routes each input to one of the components below.
 //!
 //! | role | parts |
 //! | --- | --- |
@@ -46,7 +46,7 @@ use scrub::Scrub;
 use store::Store;
 use uploads::Uploads;
 
-/// A chunkserver, together with the uploads and downloads of the node's clients.
+/// A chunkserver that also handles uploads and downloads for the node's clients.
 pub struct DataNode {
     cx: Context,
     store: Store,
@@ -90,7 +90,7 @@ impl DataNode {
         self.cx.counters
     }
 
-    /// When to deliver [`Input::Wake`]. It may lie in the past.
+    /// Returns the time at which to deliver [`Input::Wake`]. The time may be in the past.
     pub fn deadline(&self) -> Option<Time> {
         let is_idle = self.uploads.is_empty() && self.downloads.fetches.is_empty();
         let timers = [
@@ -138,7 +138,8 @@ impl DataNode {
         }
     }
 
-    /// Passes one result from one part to another. Returns false if there was none.
+    /// Passes one pending result to the component that needs it. Returns false if no result was
+    /// pending.
     fn follow_up(&mut self) -> bool {
         self.uploads.collect_failures(&mut self.cx);
         self.downloads.collect(&mut self.cx, &self.store);
@@ -178,7 +179,8 @@ impl DataNode {
 
     fn receive(&mut self, from: NodeId, Message { head, payload }: Message) {
         let Self { cx, store, gateway, uploads, .. } = self;
-        // A master that has restarted needs a report before it can place chunks.
+        // Send a heartbeat early when a node reconnects, because a restarted master cannot place
+        // chunks until it has a report.
         store.has_news |= cx.lost.remove(&from);
         match head {
             Head::Append { route, offset, sums, tail } => {

@@ -17,7 +17,8 @@ const CHANGES_MAX: usize = 4096;
 struct Session {
     id: u64,
     acknowledged: u64,
-    /// For each changed replica, the first and the last of the consecutive heartbeats that carried its state.
+    /// For each changed replica, the range of consecutive heartbeats that reported its current
+    /// state.
     pending: BTreeMap<ChunkId, Option<(u64, u64)>>,
 }
 
@@ -30,8 +31,8 @@ impl Session {
 
     fn heartbeat(&mut self, common: &Heartbeat, store: &Store) -> Heartbeat {
         let sequence = common.sequence;
-        // For a master that has been unreachable for a long time, a full report is shorter than the
-        // list of deletions.
+        // If a master has been unreachable for a long time, start a new session. A full report is
+        // then shorter than the backlog of deletions.
         if self.pending.len() > store.replicas.len() + 4 * CHANGES_MAX {
             *self = Self { acknowledged: sequence, ..Self::default() };
         }

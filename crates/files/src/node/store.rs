@@ -26,7 +26,8 @@ struct Disk {
     jobs: usize,
     scanned: bool,
     probing: bool,
-    /// Files to delete once the disk works: duplicates, unfinished copies, and those whose deletion failed.
+    /// Files to delete when the disk is healthy: duplicates, unfinished copies, and files that
+    /// could not be deleted earlier.
     strays: Vec<(ChunkId, String)>,
 }
 
@@ -50,9 +51,10 @@ impl Replica {
 pub(super) struct Store {
     disks: Vec<Disk>,
     pub(super) replicas: BTreeMap<ChunkId, Replica>,
-    /// The chunks that are being written, copied, scrubbed or deleted. These activities exclude each other.
+    /// The chunks that are being written, copied, scrubbed or deleted. Only one of these operations
+    /// can run on a chunk at a time.
     pub(super) locked: BTreeSet<ChunkId>,
-    /// The replicas to report.
+    /// The changed replicas that must be reported to the masters.
     pub(super) changed: Vec<ChunkId>,
     /// Whether the next heartbeat should be sent early.
     pub(super) has_news: bool,
@@ -75,7 +77,8 @@ impl Store {
         self.disks[disk].jobs == 0
     }
 
-    /// A replica on a failed disk counts as damaged from its first byte.
+    /// Returns the replica state to report. A replica on a failed disk is reported as having no
+    /// intact bytes.
     pub(super) fn holding(&self, chunk: ChunkId) -> Option<Holding> {
         let replica = self.replicas.get(&chunk)?;
         let works = !self.disks[replica.disk].health.failed;
@@ -102,7 +105,7 @@ impl Store {
         cx.out.push(Output::Disk(DiskJob { disk, work }));
     }
 
-    /// Adds, changes or removes a row of the table.
+    /// Adds, updates or removes an entry in the replica table.
     pub(super) fn set(&mut self, chunk: ChunkId, new: Option<Replica>) {
         if let Some(old) = self.replicas.remove(&chunk) {
             self.disks[old.disk].health.used -= u64::from(old.size);
@@ -121,7 +124,8 @@ impl Store {
         }
     }
 
-    /// A busy replica is not deleted. The leader will repeat the order.
+    /// Deletes a replica unless it is busy. If it is busy, the leader will request the deletion
+    /// again.
     pub(super) fn delete(&mut self, cx: &mut Context, chunk: ChunkId) {
         let Some(replica) = self.replicas.get(&chunk).copied() else { return };
         if self.locked.insert(chunk) {
@@ -229,7 +233,8 @@ impl Store {
         });
     }
 
-    /// If two disks have the same chunk, the longer file is kept.
+    /// Registers the chunks found on a disk. If two disks have the same chunk, the longer file is
+    /// kept.
     fn adopt(&mut self, cx: &mut Context, disk: usize, chunks: &[(ChunkId, u32)]) {
         for &(chunk, size) in chunks {
             let known = self.replicas.get(&chunk).copied();
@@ -252,7 +257,8 @@ impl Disk {
         if let (Work::Remove { chunk, name }, Err(_)) = (&job.work, result) {
             self.strays.push((*chunk, name.clone()));
         }
-        // The copy may have been renamed before the error.
+        // Also clean up the final file name, because the copy may have been renamed before the
+        // error.
         if let (Work::Stage { chunk, last: true, .. }, Err(_)) = (&job.work, result) {
             self.strays.push((*chunk, file_name(*chunk)));
         }

@@ -1,7 +1,9 @@
-//! The primary's side of a chain (GFS-4): a queue of bytes goes in, and durable extents come out in the same order.
+//! The primary's side of chain replication (GFS-4). A stream writes queued bytes to the replicas,
+//! and returns the durable extents in the same order.
 //!
-//! Bytes stay in memory until every replica has synced them. If a replica fails or is slow, the chunk ends at its
-//! acknowledged length, and the rest goes to a new chunk on other servers.
+//! Bytes stay in memory until every replica has synced them. If a replica fails or is slow, the
+//! chunk is closed at its acknowledged length. The remaining bytes are written to a new chunk on
+//! other servers.
 
 use std::collections::VecDeque;
 
@@ -30,20 +32,22 @@ struct Chain {
 }
 
 impl Chain {
-    /// The first replica that is furthest behind. Later ones may only be waiting for it.
+    /// Returns the replica that is furthest behind. Ties go to the earliest one in the chain,
+    /// because the later ones may only be waiting for it.
     fn laggard(&self) -> Option<NodeId> {
         let replicas = self.route.rest.iter().zip(&self.synced);
         replicas.min_by_key(|(_, synced)| **synced).map(|(node, _)| *node)
     }
 
-    /// The time since which the chain has made no progress, or one replica has lagged behind
-    /// another.
+    /// Returns when the chain last made progress, or when a replica began to lag if that was
+    /// earlier.
     fn stuck_since(&self) -> Option<Time> {
         let (_, first_synced) = self.sent.front()?;
         Some(first_synced.map_or(self.progressed, |at| at.min(self.progressed)))
     }
 
-    /// Returns the bytes that have just become durable on all replicas.
+    /// Records a replica's synced length, and returns the extent that has just become durable on
+    /// all replicas.
     fn hear(&mut self, now: Time, from: NodeId, length: u32) -> Option<Extent> {
         let position = self.route.rest.iter().position(|node| *node == from)?;
         self.synced[position] = self.synced[position].max(length);
@@ -71,8 +75,8 @@ impl Chain {
         self.sent.push_back((piece.bytes, None));
     }
 
-    /// Whether small writes should wait for the small piece in flight, as in Nagle's algorithm. They then share one
-    /// message and one sync on each replica.
+    /// Whether to delay small writes while another small piece is in flight, as in Nagle's
+    /// algorithm. The delayed writes then share one message and one sync on each replica.
     fn should_gather(&self, cx: &Context, waiting: &VecDeque<Bytes>) -> bool {
         let small = cx.config.piece_bytes as usize / 16;
         self.sent.back().is_some_and(|(bytes, _)| bytes.len() < small)
@@ -155,14 +159,14 @@ impl Stream {
         });
     }
 
-    /// Handles a refused allocation, and returns whether to retry. Unavailable servers may come
-    /// back soon.
+    /// Handles a refused allocation, and returns whether to retry. A retry may succeed, because
+    /// servers may be only briefly unavailable.
     pub(super) fn tolerates(&mut self, cx: &Context, error: Error) -> bool {
         (self.allocating, self.retry_at) = (false, cx.now + cx.tick());
         error != Error::NoSpace && cx.now.since(self.active) < cx.config.patience / 2
     }
 
-    /// Handles a replica's report, and returns the extents that it completes.
+    /// Handles a replica's report, and returns the extents that have become durable as a result.
     pub(super) fn synced(&mut self, now: Time, from: NodeId, length: u32) -> Vec<(Job, Extent)> {
         let durable = self.chain.as_mut().and_then(|chain| chain.hear(now, from, length));
         let Some(mut durable) = durable else { return Vec::new() };
@@ -202,7 +206,8 @@ impl Stream {
         }
     }
 
-    /// The timeout grows with each failure, because all servers may be slow.
+    /// Replaces the chain if a replica has stalled. The timeout grows with each failure, in case
+    /// all servers are slow.
     pub(super) fn replace_laggard(&mut self, cx: &mut Context, leases: &mut Leases) {
         let timeout = cx.config.slow_after * (1 + self.strikes.min(3));
         let is_stuck =

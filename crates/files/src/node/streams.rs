@@ -15,15 +15,15 @@ use crate::link::Job;
 
 const LANES_MAX: usize = 64;
 const WATCHED_FILES_MAX: usize = 1024;
-/// A file gets its own lane after this many appends in a row, each within one lease period of the
-/// previous one.
+/// A file gets its own lane after this many consecutive appends that are less than one lease period
+/// apart.
 const HOT_APPENDS: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     Small,
-    /// The lane for appends to the file with this hash. The file's bytes stay adjacent, so its
-    /// extents merge.
+    /// A lane dedicated to one file, identified by the hash of its path. Appends are stored
+    /// contiguously, so their extents can be merged.
     File(u32),
     Compaction,
 }
@@ -35,7 +35,7 @@ pub(super) struct Streams {
     appends: BTreeMap<u32, (u32, Time)>,
     due: BTreeSet<u64>,
     pub(super) leases: Leases,
-    /// The uploads whose streams have given up.
+    /// The uploads that failed because their stream stopped retrying.
     pub(super) failed: Vec<(Job, Error)>,
 }
 
@@ -50,7 +50,7 @@ impl Streams {
         id
     }
 
-    /// The stream of a lane.
+    /// Returns the id of the stream to use for a lane.
     pub(super) fn share(&mut self, cx: &mut Context, lane: Lane, replication: u16) -> u64 {
         if let Some(id) = self.lanes.get(&(lane, replication)) {
             return *id;

@@ -1,4 +1,5 @@
-//! Uploads: bytes go through a stream, and once all are durable, one command makes them visible.
+//! Manages uploads. An upload writes its data through a stream. Once all the data is durable, a
+//! single command makes it visible.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,7 @@ struct Upload {
 }
 
 impl Upload {
-    /// The lane for a complete body, if it should share one.
+    /// Returns the shared lane to use for a fully received upload, if any.
     fn lane(&self, cx: &Context) -> Option<Lane> {
         match self.command.as_ref().filter(|_| self.own_stream.is_none())? {
             Command::Edit(edit) if matches!(edit.change, Change::Append { .. }) => {
@@ -47,7 +48,8 @@ impl Upload {
         }
     }
 
-    /// Returns whether the extent is a new one, rather than the continuation of the last.
+    /// Adds a durable extent to the upload. Returns false if it was merged with the previous
+    /// extent.
     fn extend(&mut self, extent: Extent) -> bool {
         self.unsynced -= extent.length as usize;
         let continues =
@@ -58,7 +60,8 @@ impl Upload {
         last.is_none()
     }
 
-    /// The command with its extents. A relocation requires a single contiguous extent.
+    /// Returns the command with its extents filled in. A relocation requires a single contiguous
+    /// extent.
     fn completed_command(&self) -> Option<Command> {
         let mut command = self.command.clone()?;
         match (&mut command, &self.extents[..]) {
@@ -87,7 +90,7 @@ impl Uploads {
         self.all.contains_key(&job)
     }
 
-    /// Accepts the next bytes of an upload. A command marks the end of the upload.
+    /// Accepts the next bytes of an upload. A command is passed only with the last write.
     pub(super) fn write(
         &mut self,
         cx: &mut Context,
@@ -134,7 +137,8 @@ impl Uploads {
         self.proceed(cx, job);
     }
 
-    /// Asks for more bytes if there is room, and commits when all are durable.
+    /// Requests more data if there is buffer space, and commits the upload once all its data is
+    /// durable.
     fn proceed(&mut self, cx: &mut Context, job: Job) {
         let Some(upload) = self.all.get_mut(&job) else { return };
         let has_room = upload.held < cx.config.window_bytes && self.held < cx.config.memory_bytes;
@@ -187,7 +191,7 @@ impl Uploads {
         self.dispatch(cx, job);
     }
 
-    /// Ends the uploads of streams that have given up.
+    /// Fails the uploads on streams that have stopped retrying.
     pub(super) fn collect_failures(&mut self, cx: &mut Context) {
         for (job, error) in std::mem::take(&mut self.streams.failed) {
             self.end(cx, job, Err(error));
@@ -201,8 +205,8 @@ impl Uploads {
         }
     }
 
-    /// An upload with a complete body is not aborted, because its bytes cannot be removed from a
-    /// lane.
+    /// Aborts an upload unless its body is complete. A complete body may be queued in a shared
+    /// lane, from which it cannot be removed.
     pub(super) fn abort(&mut self, cx: &mut Context, job: Job) {
         if self.all.get(&job).is_some_and(|upload| upload.command.is_none()) {
             self.forget(cx, job);

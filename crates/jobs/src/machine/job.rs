@@ -25,11 +25,11 @@ pub(crate) struct Job {
     /// The first failed attempts.
     pub(crate) failed: Vec<AttemptId>,
     pub(crate) cause: Option<AttemptId>,
-    /// Each node's failures since its last success.
+    /// The number of attempts that have failed on each node since its last success.
     pub(crate) strikes: BTreeMap<u64, u32>,
-    /// The workers that may run attempts or hold map output.
+    /// The workers that may be running attempts or holding map output.
     pub(crate) workers: BTreeSet<WorkerId>,
-    /// Snapshots store each task as a separate item.
+    /// The tasks, grouped by kind. Snapshots store each task as a separate item.
     #[serde(skip)]
     pub(super) phases: [Phase; 4],
 }
@@ -101,7 +101,7 @@ impl Job {
         })
     }
 
-    /// The tasks that write the job's output.
+    /// The kind of task that writes the job's output.
     pub(crate) fn last_kind(&self) -> Kind {
         if self.spec.reduces == 0 { Kind::Map } else { Kind::Reduce }
     }
@@ -124,7 +124,8 @@ impl Job {
         self.state == state && self.task(id).is_some_and(|task| task.winner().is_none())
     }
 
-    /// A commit or a cleanup waits for all other attempts, which could otherwise leave files behind.
+    /// Whether the attempt may start now. A commit or cleanup must wait for all other attempts to
+    /// end, because they could otherwise leave files behind.
     pub(crate) fn may_start(&self, id: AttemptId) -> bool {
         self.wants(id)
             && id == self.next_attempt(id.kind, id.task)

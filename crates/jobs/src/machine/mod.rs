@@ -150,7 +150,7 @@ impl Jobs {
 }
 
 impl StateMachine for Jobs {
-    /// The job that a client's command concerns.
+    /// The id of the job affected by a client's command.
     type Outcome = Option<Result<JobId, Rejection>>;
     type Event = Infallible;
 
@@ -160,7 +160,7 @@ impl StateMachine for Jobs {
         self.execute(now, command)
     }
 
-    /// Hashes a summary of each job, which takes the same time for any number of tasks.
+    /// Hashes only a summary of each job, so the cost does not depend on the number of tasks.
     fn digest(&self) -> u64 {
         let words = self.all().flat_map(|job| {
             let phases = job

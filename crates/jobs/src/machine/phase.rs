@@ -1,5 +1,5 @@
-//! A job's tasks of one kind, with indexes that make the cost of scheduling independent of the
-//! number of tasks.
+//! All of a job's tasks of one kind. They are indexed so that the cost of scheduling does not
+//! depend on the number of tasks.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! How commands change a job. A command that is late or repeated changes nothing.
+//! Applies commands to a job. Stale and duplicate commands have no effect.
 //!
 //! ```text
 //! Running ──last task wins──▶ Committing ──commit wins──▶ Succeeded
@@ -13,7 +13,8 @@ use crate::command::{Ending, Start};
 use crate::ids::{AttemptId, JobId, Kind, WorkerId};
 use crate::limits::add_counters;
 
-/// Stderr is kept for this many of a job's failures, and for the failure that ends the job.
+/// The number of failures per job for which stderr is kept. It is also kept for the failure that
+/// ends the job.
 const FAILED_MAX: usize = 20;
 
 impl Job {
@@ -130,7 +131,8 @@ impl Job {
         }
     }
 
-    /// Finished reduces need not run again, because their output is in the file system (MR-4).
+    /// Marks a worker's running attempts and map output as lost. Finished reduce tasks need not run
+    /// again, because their output is in the file system (MR-4).
     pub(super) fn lose_worker(&mut self, lost: WorkerId) {
         let on_worker = |(id, worker)| (worker == lost).then_some(id);
         let running: Vec<_> = self.running().filter_map(on_worker).collect();
@@ -147,8 +149,8 @@ impl Job {
         }
     }
 
-    /// A lost attempt does not count as a task failure. However, a task that crashes every worker
-    /// must not be retried forever.
+    /// Marks an attempt as lost. This does not count as a task failure. The attempt limit still
+    /// applies, so that a task that crashes every worker is not retried forever.
     fn lose(&mut self, id: AttemptId, state: AttemptState) {
         self.close(id, state);
         if self.wants(id) && self.is_exhausted(id) {

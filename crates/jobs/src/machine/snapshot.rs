@@ -20,7 +20,7 @@ const VERSION: u32 = 1;
 const JOB: u8 = 4;
 const TOTALS: u8 = 5;
 
-/// The state besides the jobs.
+/// The part of the state that does not belong to any job.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Totals {
     pub(super) applied: u64,
@@ -28,13 +28,14 @@ pub(super) struct Totals {
     pub(super) failed: u64,
 }
 
-/// A snapshot in progress. It shares the jobs with the state, which copies a job before changing it.
+/// A snapshot in progress. Jobs are shared with the live state and copied on write.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     totals: Totals,
     jobs: VecDeque<Rc<Job>>,
     has_begun: bool,
-    /// The kind and number of the next task, once the first job's own item is written.
+    /// The kind and number of the next task to write, or `None` if the current job itself has not
+    /// been written yet.
     next: Option<(usize, usize)>,
 }
 
@@ -62,7 +63,7 @@ impl Writer {
     }
 }
 
-/// Writes one part of a job, and returns the next.
+/// Writes one part of a job, and returns the position of the next part.
 fn write_part(
     job: &Job,
     part: Option<(usize, usize)>,

@@ -31,7 +31,7 @@ pub(crate) struct Attempt {
 }
 
 impl Task {
-    /// The attempts in a state, with their numbers.
+    /// Returns the attempts that are in the given state, with their attempt numbers.
     pub(crate) fn with(&self, state: AttemptState) -> impl Iterator<Item = (u32, &Attempt)> {
         (0..).zip(&self.attempts).filter(move |(_, attempt)| attempt.state == state)
     }
@@ -54,12 +54,13 @@ impl Task {
         setbacks.filter(|(_, attempt)| attempt.worker.node == node).count()
     }
 
-    /// The record that each failed attempt blamed.
+    /// Returns the record on which each failed attempt failed, if known.
     fn failed_records(&self) -> impl Iterator<Item = Option<u64>> {
         self.with(AttemptState::Failed).map(|(_, attempt)| attempt.failure.as_ref()?.record)
     }
 
-    /// Skips a record from now on, if it has failed often enough and the policy allows it (MR-7).
+    /// Adds a record to the skip list if it has caused enough failures and the policy allows
+    /// skipping (MR-7).
     pub(super) fn suspect(&mut self, record: u64, policy: TaskPolicy) {
         let failures = self.failed_records().filter(|it| *it == Some(record)).count();
         if failures >= FAILURES_TO_SKIP
@@ -70,7 +71,8 @@ impl Task {
         }
     }
 
-    /// Whether the task may not run again. The failures that identified bad records do not count.
+    /// Whether the task has used up its retries. Failures that served to identify bad records are
+    /// not counted.
     pub(super) fn is_exhausted(&self, policy: TaskPolicy) -> bool {
         let excused = FAILURES_TO_SKIP * self.skip.len();
         // The search for one more bad record takes an attempt without tracking, and one that names the record first.

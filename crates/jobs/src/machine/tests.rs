@@ -1,4 +1,5 @@
-//! The state machine's rules, limits and formats. The simulator tests it together with the scheduler and the workers.
+//! Tests of the state machine's rules, limits and formats. The simulator covers its interaction
+//! with the scheduler and the workers.
 
 use quorate_contracts::{NodeId, RequestId};
 
@@ -198,7 +199,8 @@ fn a_snapshot_holds_the_state_at_its_start_whatever_the_commands() {
     }
 }
 
-/// The snapshot was taken after these commands, which include every kind.
+/// The command fixture contains every kind of command. The snapshot fixture was taken after
+/// applying them.
 #[test]
 fn the_commands_and_the_snapshot_of_format_1_are_read() {
     let mut replayed = Jobs::default();

@@ -1,5 +1,5 @@
 //! Chooses tasks for backup attempts by their estimated finish time, not by their progress (the
-//! LATE rule). A task that is slow but nearly done gains nothing from a second start.
+//! LATE rule). A task that is slow but nearly done would not benefit from a backup.
 
 use std::cmp::Reverse;
 
@@ -9,7 +9,8 @@ use crate::machine::Job;
 
 /// A process must run for this long before its finish time can be estimated.
 const AGE_MIN_MS: u64 = 1_000;
-/// A process has stalled if it makes no progress for three times the mean time of a task, within these bounds.
+/// The lower and upper bounds of the stall timeout. Within them, a process counts as stalled if it
+/// makes no progress for three times the mean task duration.
 const STALL_MS: (u64, u64) = (2_000, 6_000);
 /// A straggler takes at least this many times as long as the typical task.
 const SLOWNESS: u64 = 2;
@@ -30,8 +31,8 @@ fn estimate(Pace { progress, ran_ms, stalled_ms }: Pace, stall_ms: u64) -> Optio
     (ran_ms >= AGE_MIN_MS).then_some(Estimate { left_ms, total_ms: ran_ms.saturating_add(left_ms) })
 }
 
-/// The tasks that a new attempt would probably finish sooner, ordered by estimated finish time,
-/// latest first.
+/// Returns the tasks that would probably finish sooner with a backup attempt. The task expected to
+/// finish last comes first.
 pub(super) fn stragglers(job: &Job, kind: Kind, workers: &Workers) -> Vec<u32> {
     if !job.policy(kind).backups {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! The leader's decisions. They follow from the replica and the heartbeats, so a new leader has nothing to recover.
+//! Makes the leader's scheduling decisions. They depend only on the replicated state and the
+//! heartbeats, so a new leader has no scheduler state to recover.
 
 mod backups;
 mod placement;
@@ -11,13 +12,13 @@ use crate::command::Command;
 use crate::heartbeat::Workers;
 use crate::machine::Jobs;
 
-/// How long the first attempts wait for all workers' heartbeats. Otherwise the quickest worker would get all maps,
-/// wherever their input is.
+/// How long the scheduler waits for heartbeats from all workers before starting the first attempts.
+/// Otherwise the first worker to report would get all map tasks, regardless of data locality.
 const GATHER: Duration = Duration::from_millis(30);
 
 /// The scheduler, which exists only while this node is the leader and jobs are running.
 pub(crate) struct Scheduler {
-    /// The time since which this node has been listening for heartbeats without interruption.
+    /// When this node started listening for heartbeats, or resumed after a pause.
     since: Time,
     last_run: Time,
 }
@@ -31,8 +32,8 @@ impl Scheduler {
         Some(self.since + GATHER).filter(|end| self.last_run < *end)
     }
 
-    /// Call this at least once per heartbeat. If this node was paused, missing heartbeats do not
-    /// imply that workers have failed.
+    /// Detects whether this node was paused, so that heartbeats missed during the pause are not
+    /// treated as worker failures. Call this at least once per heartbeat interval.
     pub(crate) fn observe(&mut self, now: Time, workers: &Workers) {
         if now.since(self.last_run) > workers.timeout / 2 {
             self.since = now;

@@ -1,8 +1,10 @@
-//! Fills free slots. Each goes to the job with the fewest running attempts. Within a job the order is: maps on a node
-//! that stores their split (MR-6), other maps, backups of maps, reduces, backups of reduces.
+//! Fills free slots. Each slot goes to the job with the fewest running attempts. Within a job,
+//! tasks are chosen in this order: maps on a node that stores their split (MR-6), other maps,
+//! backups of maps, reduces, backups of reduces.
 //!
-//! A reduce starts once all maps have started, so the shuffle overlaps the last maps. While it waits for a map, it lends
-//! its slot to maps. Otherwise waiting reduces could fill the cluster, and a lost map could never run again.
+//! Reduce tasks start once all map tasks have started, so the shuffle overlaps with the end of the
+//! map phase. While a reduce task is waiting for map output, a map task may use its slot. Otherwise
+//! waiting reduce tasks could occupy every slot, and a lost map task could never be rerun.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +25,7 @@ const STRIKES_MAX: u32 = 3;
 struct Host {
     worker: WorkerId,
     free: i64,
-    /// The slots of reduces that wait for maps.
+    /// The number of slots held by reduce tasks that are waiting for map output.
     lent: i64,
 }
 
@@ -82,7 +84,8 @@ impl Plan<'_> {
         }
     }
 
-    /// Lost map output is not recomputed if every reduce has already fetched it.
+    /// Chooses the next map attempt to start. Lost map output is not recomputed if every reduce has
+    /// already fetched it.
     fn next_map(&self, job: &Job) -> Option<Start> {
         let is_needed = job.spec.reduces == 0
             || !job.phase(Kind::Reduce).pending.is_empty()
@@ -125,8 +128,9 @@ impl Plan<'_> {
         hosts
     }
 
-    /// A task is placed on a node where it is not already running and where it has had the fewest
-    /// failures and lost outputs.
+    /// Places the attempt on `host` if that host is suitable. The host must not already be running
+    /// the task. It must also be among the hosts where the task has had the fewest failures and
+    /// lost outputs.
     fn fit(&self, job: &Job, id: AttemptId, host: &Host, usable: &[Host]) -> Option<Start> {
         let task = job.task(id).filter(|_| job.may_start(id) && !self.chosen.contains(&id))?;
         let setbacks = |host: &Host| {

@@ -21,7 +21,7 @@ use crate::storage::LOCAL;
 /// A parsed command line.
 #[derive(Debug)]
 pub struct Streaming {
-    /// The job. Its paths may still be relative, or URIs.
+    /// The job to run. Its paths are unresolved, so they may be relative paths or URIs.
     pub request: Request,
     /// Whether the command returns as soon as the job is submitted.
     pub is_background: bool,
@@ -105,8 +105,8 @@ fn reducer(options: &Options<'_>, text: &str) -> Result<Step> {
     }
 }
 
-/// A combiner must preserve its keys, so its output is split into key and value at the point where
-/// its input was joined.
+/// Builds the combiner step. A combiner must preserve keys, so its output lines are split at the
+/// same key boundary as its input lines.
 fn combiner(options: &Options<'_>, text: &str) -> Result<Step> {
     match (reducer(options, text)?, mapper(options)?) {
         (Step::Command(mut combiner), Step::Command(mapper)) => {
@@ -136,8 +136,8 @@ fn command(options: &Options<'_>, text: &str, phase: &str) -> Result<Step> {
         ignores_exit_code: settings.parse("stream.non.zero.exit.is.failure")? == Some(false),
         ..Command::direct(text)?
     };
-    // Tutorials refer to a shipped script by its path on the client, but that path does not exist
-    // on the workers.
+    // Tutorials often refer to an uploaded script by its path on the client. That path does not
+    // exist on the workers, so replace it with the side file's name.
     for word in &mut command.words {
         if let Some(file) =
             options.files.iter().find(|file| file.path.strip_prefix(LOCAL) == Some(word))
@@ -216,7 +216,8 @@ fn policy(settings: &Settings) -> Result<Policy> {
 
 fn task_policy(settings: &Settings, phase: &str, skip_setting: &str) -> Result<TaskPolicy> {
     let attempts = settings.parse(&format!("mapreduce.{phase}.maxattempts"))?;
-    // In Hadoop this is how many good records may be lost around a bad one. We lose none.
+    // In Hadoop, this setting limits how many good records may be skipped along with a bad one. We
+    // skip only the bad record.
     let skip_width: Option<u64> =
         settings.parse(&format!("mapreduce.{phase}.skip.{skip_setting}"))?;
     Ok(TaskPolicy {

@@ -94,7 +94,7 @@ fn local_by_default(path: &str) -> String {
     if path.contains(":/") { path.into() } else { format!("{LOCAL}{path}") }
 }
 
-/// Splits at the commas outside a pattern's braces.
+/// Splits a comma-separated list of paths, ignoring commas inside glob braces.
 fn listed(paths: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0;
     let separates = move |c| {

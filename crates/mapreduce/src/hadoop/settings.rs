@@ -40,7 +40,7 @@ const RENAMED: [(&str, &str); 24] = [
 pub(super) struct Settings(BTreeMap<String, String>);
 
 impl Settings {
-    /// Sets both names of a renamed setting.
+    /// Stores a setting. If Hadoop has renamed it, the value is stored under both names.
     pub(super) fn set(&mut self, name: &str, value: &str) {
         let renamed = RENAMED.into_iter().find(|(old, new)| name == *old || name == *new);
         let (old, new) = renamed.unwrap_or((name, name));
@@ -64,7 +64,8 @@ impl Settings {
         self.text(name).map(parse).transpose()
     }
 
-    /// The simple name of the Java class in a setting. The first of the supported classes is the default.
+    /// Returns the unqualified name of the Java class in a setting. Defaults to the first class in
+    /// `supported`.
     pub(super) fn class(&self, name: &str, supported: &[&'static str]) -> Result<&'static str> {
         let class = self.text(name).unwrap_or(supported[0]);
         let simple = hadoop_class(class).unwrap_or(class);
@@ -81,7 +82,7 @@ impl Settings {
     }
 }
 
-/// The simple name of one of Hadoop's own classes.
+/// Returns the unqualified name of a class, if it is one of Hadoop's own.
 pub(super) fn hadoop_class(name: &str) -> Option<&str> {
     name.strip_prefix("org.apache.hadoop.")?.rsplit('.').next()
 }

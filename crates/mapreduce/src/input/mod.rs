@@ -1,4 +1,5 @@
-//! Reads the records of a split. Unless the job's input has keys, a record is a value with an empty key.
+//! Reads the records of a split. If the job's input has no keys, the whole record is the value and
+//! the key is empty.
 
 mod scanner;
 mod split;
@@ -27,7 +28,7 @@ fn open_format<'a>(
     Split { path, range }: Split,
 ) -> io::Result<Box<dyn Source + 'a>> {
     let (job, storage) = (context.job, context.host.storage);
-    // The byte before the split tells whether a line starts at its first byte.
+    // Start one byte early to find out whether the split begins at the start of a line.
     let start = range.start.saturating_sub((job.format != Format::Records).into());
     let file = storage.open(&stored_at(job, &path), start..range.end)?;
     let file: Reader = Box::new(Metered { file, progress: context.progress.clone() });
@@ -63,12 +64,12 @@ struct Text<'a> {
     scanner: Scanner<'static>,
     range: Range<u64>,
     line: Range<usize>,
-    /// The line's offset, if the format makes it the key.
+    /// The line's offset, for formats that use it as the key.
     offset: String,
 }
 
 impl Text<'_> {
-    /// Drops a byte order mark, and refuses files that would be read as garbage.
+    /// Strips any byte order mark, and rejects file formats that cannot be read as text.
     fn check_first_line(&mut self) -> Result<()> {
         let problem = match self.scanner.bytes()[self.line.clone()] {
             [0xef, 0xbb, 0xbf, ..] => {

@@ -24,7 +24,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The buffer to which the last result refers.
+    /// Returns the buffer that holds the most recently returned line or record.
     #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.buffer
@@ -83,7 +83,7 @@ impl<'a> Scanner<'a> {
         start..start + length
     }
 
-    /// Reads more. Returns `false` at the end of the stream.
+    /// Reads more data into the buffer. Returns `false` at the end of the stream.
     fn fill(&mut self) -> io::Result<bool> {
         let kept = self.unread.len();
         if kept > RECORD_BYTES_MAX {

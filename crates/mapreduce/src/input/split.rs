@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::storage::LOCAL;
 
-/// A split holds the records whose first byte is in its range.
+/// A byte range of an input file. A record belongs to the split that contains its first byte.
 #[derive(Clone, Debug)]
 pub(crate) struct Split {
     /// The path that the user specified, even if tasks read an uploaded copy.
@@ -38,10 +38,11 @@ impl fmt::Display for Split {
     }
 }
 
-/// Where tasks read a file. A job whose output goes to the cluster keeps copies of its local files there.
+/// Returns the path from which tasks read a file. If the job writes its output to the cluster,
+/// tasks read uploaded copies of local files.
 pub(crate) fn stored_at(job: &Job, path: &str) -> String {
     match path.strip_prefix(LOCAL) {
-        // The file system does not allow colons in names.
+        // Escape colons, because the file system does not allow them in names.
         Some(local) if !job.temporary.starts_with(LOCAL) => {
             format!("{}/uploads{}", job.temporary, local.replace('%', "%25").replace(':', "%3A"))
         }

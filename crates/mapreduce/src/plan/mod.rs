@@ -1,7 +1,7 @@
 //! Turns a request into a job that the coordinator can run.
 //!
-//! Everything that can be checked is checked before the first file is created. Temporary files go into a hidden folder
-//! beside the output.
+//! The request is validated as far as possible before any file is created. Temporary files go into
+//! a hidden folder beside the output.
 
 mod sampling;
 mod splits;
@@ -20,7 +20,7 @@ use crate::job::{Builtin, Job, Partitioner, SideFile, Step};
 use crate::storage::{self, Entry, Storage};
 use crate::{commit, parallel, steps};
 
-/// By default, there is one reduce for this much input.
+/// The default amount of input per reduce task.
 const BYTES_PER_REDUCE: u64 = 128 << 20;
 
 /// A job as the user describes it.
@@ -62,7 +62,7 @@ pub fn prepare(request: Request, user: &str, host: Host<'_>) -> Result<JobSpec> 
     {
         Ok(()) => Ok(spec),
         Err(error) => {
-            // The first error is the one to report.
+            // Ignore cleanup failures, so that the original error is reported.
             let _ = storage.delete(&job.temporary);
             Err(error)
         }
@@ -82,7 +82,7 @@ pub fn check_absent(storage: &dyn Storage, output: &str) -> Result<()> {
         .map_or(Ok(()), |_| Err(Error::OutputExists(output.into())))
 }
 
-/// A random name.
+/// Generates a random token.
 pub fn token() -> String {
     format!("{:016x}", RandomState::new().hash_one(()))
 }

@@ -1,7 +1,9 @@
-//! Chooses the key ranges of a total order, by running the mapper on a sample of the input.
+//! Chooses the partition boundaries for globally sorted output, by running the mapper on a sample
+//! of the input.
 //!
-//! The sample is spread evenly over all bytes, so input that is already sorted is balanced too. A poor sample only makes
-//! partitions uneven.
+//! Samples are taken evenly across the whole input, so the partitions are balanced even if the
+//! input is already sorted. A poor sample makes the partitions uneven, but does not affect
+//! correctness.
 
 use std::sync::Arc;
 
@@ -56,7 +58,8 @@ pub(super) fn boundaries(
     Ok(cuts.map(|at| shortest_between(&keys[at - 1], &keys[at])).collect())
 }
 
-/// A prefix of `high` that still sorts after `low`, which keeps the job's definition small.
+/// Returns the shortest prefix of `high` that sorts after `low`. Short boundary keys keep the job
+/// definition small.
 fn shortest_between(low: &[u8], high: &[u8]) -> Vec<u8> {
     let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
     high[..high.len().min(common + 1)].to_vec()

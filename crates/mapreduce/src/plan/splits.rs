@@ -11,7 +11,7 @@ use crate::job::{Compression, Format, Job};
 use crate::parallel;
 use crate::storage::{Entry, Storage, name};
 
-/// Half a chunk, which fits into the sort buffer without a spill.
+/// The default split size. It is half a chunk, which fits into the sort buffer without spilling.
 const SPLIT_BYTES: u64 = 32 << 20;
 
 /// The split size is increased if there would otherwise be more splits than this.
@@ -20,9 +20,9 @@ const SPLITS_WANTED_MAX: u64 = 8192;
 /// Bounds for the size of splits.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Splitting {
-    /// The lower bound, which takes precedence.
+    /// The minimum split size. It takes precedence over `bytes_max`.
     pub bytes_min: Option<u64>,
-    /// The upper bound.
+    /// The maximum split size.
     pub bytes_max: Option<u64>,
     /// A hint for the minimum number of maps.
     pub maps: Option<u64>,
@@ -104,7 +104,7 @@ fn check_count(maps: u64) -> Result<()> {
 /// The offsets at which a file's splits start.
 fn starts(job: &Job, storage: &dyn Storage, file: &Entry, bytes: u64) -> Result<Vec<u64>> {
     if Compression::of(&file.path).is_some() {
-        // An empty file has no valid header.
+        // Skip an empty compressed file, because it has no valid header.
         return Ok(if file.length == 0 { Vec::new() } else { vec![0] });
     }
     if let Format::NLines(lines) = job.format {
@@ -132,7 +132,7 @@ fn line_starts(storage: &dyn Storage, file: &Entry, lines: u64) -> io::Result<Ve
     Ok(starts)
 }
 
-/// Assigns to each split the nodes that store its midpoint.
+/// Builds a file's splits. A split is considered local to the nodes that store its middle byte.
 fn locate(job: &Job, storage: &dyn Storage, path: &str, bounds: &[u64]) -> Result<Vec<api::Split>> {
     let chunks = storage.chunks(&stored_at(job, path)).doing("locate", path)?;
     let split = |pair: &[u64]| {

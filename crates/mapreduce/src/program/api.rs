@@ -1,4 +1,4 @@
-//! The trait that a Rust job implements, and the types that it sees.
+//! The trait that a Rust job implements, and the types passed to its methods.
 
 use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
@@ -15,19 +15,21 @@ pub type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 /// A job with typed keys and values. Pass it to [`main`](crate::main).
 ///
-/// A task can run more than once, so both functions should depend only on their input.
+/// A task can run more than once, so `map` and `reduce` should depend only on their input.
 ///
 /// ```no_run
 #[doc = include_str!("../../examples/wordcount.rs")]
 /// ```
 pub trait MapReduce: Sized {
-    /// Reduces see keys in this type's order. Use tuples and [`Reverse`](std::cmp::Reverse) for other orders.
+    /// The key type. Each reducer receives its keys in ascending order. Use tuples and
+    /// [`Reverse`](std::cmp::Reverse) to customize the order.
     type Key: Decode;
 
     /// The type of the values that a map emits.
     type Value: Decode;
 
-    /// Merges two values of a key in the mapper's memory. It must be associative and commutative.
+    /// An optional function that merges two values for the same key inside the mapper. It must be
+    /// associative and commutative.
     const COMBINE: Option<Combine<Self::Value>> = None;
 
     /// Processes one record of the input.
@@ -50,22 +52,22 @@ type Combine<V> = fn(&mut V, V);
 pub struct Record<'a> {
     /// The URI of the file that contains the record.
     pub file: &'a str,
-    /// With `--keyed`, the bytes before the first TAB. Otherwise empty.
+    /// The bytes before the first TAB if the job uses `--keyed`, and empty otherwise.
     pub key: &'a [u8],
     /// The rest of the record, without the line terminator.
     pub value: &'a [u8],
 }
 
 impl<'a> Record<'a> {
-    /// The value as text, with U+FFFD for invalid UTF-8.
+    /// Returns the value as text, replacing invalid UTF-8 with U+FFFD.
     pub fn text(&self) -> Cow<'a, str> {
-        // Validating is much faster than the lossy conversion.
+        // Try strict validation first, because it is much faster than the lossy conversion.
         str::from_utf8(self.value)
             .map_or_else(|_| String::from_utf8_lossy(self.value), Cow::Borrowed)
     }
 }
 
-/// Receives the keys and values of a map.
+/// Collects the key-value pairs that the map function emits.
 pub struct Emitter<'a, J: MapReduce> {
     output: Output<'a>,
     table: Table<J::Value>,
@@ -105,7 +107,7 @@ impl<'a, J: MapReduce> Emitter<'a, J> {
     }
 }
 
-/// Receives the lines of a reduce.
+/// Collects the output lines of the reduce function.
 pub struct Output<'a> {
     pipe: &'a mut dyn Write,
     batch: Vec<u8>,
@@ -138,7 +140,8 @@ impl<'a> Output<'a> {
         self.send(bytes.as_ref(), &())
     }
 
-    /// Adds to a counter. This also shows that a slow task is alive. Commas in the names become semicolons.
+    /// Adds to a counter. This also counts as activity, so it keeps a slow task from timing out.
+    /// Commas in `group` and `name` are replaced with semicolons.
     pub fn count(&mut self, group: &'static str, name: &'static str, amount: i64) {
         *self.counters.entry((group, name)).or_default() += amount;
         if self.reported.elapsed() > Duration::from_millis(250) {

@@ -4,14 +4,15 @@ use std::cmp::Reverse;
 
 use crate::fields::{encode_text, invert};
 
-/// A key or value that can be written. To support your own type, convert it to a tuple and encode that.
+/// A key or value that can be encoded. To support your own type, convert it to a tuple and encode
+/// that.
 pub trait Encode {
     /// Appends bytes that sort in the same order as the value. Unless `is_last` is set, the
     /// encoding must also be self-delimiting.
     fn encode(&self, out: &mut Vec<u8>, is_last: bool);
 }
 
-/// A key or value that can be read.
+/// A key or value that can be decoded.
 pub trait Decode: Encode + Sized {
     /// Decodes a value written by [`Encode::encode`] from the start of `bytes`, and advances past
     /// it.

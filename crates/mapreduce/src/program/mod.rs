@@ -1,5 +1,5 @@
-//! Jobs written in Rust. The same program submits the job and, when a task starts it, runs the map
-//! or reduce function.
+//! Jobs written in Rust. The program submits the job when a user starts it, and runs the map or
+//! reduce function when a task starts it.
 
 mod api;
 mod encoding;
@@ -19,9 +19,10 @@ use crate::steps::{GREETING, INPUT_FILE, Role};
 
 /// The `main` function of a job.
 ///
-/// When a user starts the program, this passes the arguments to `quorate mr run`. It finds that
-/// executable through the variable `QUORATE`, or else in `PATH`. When a task starts the program,
-/// this runs `job`. Anything that the job prints goes to the attempt's log.
+/// When a user starts the program, this function passes the arguments to `quorate mr run`. It
+/// locates `quorate` through the `QUORATE` environment variable, falling back to `PATH`. When a
+/// task starts the program, this function runs `job`. Anything that the job prints goes to the
+/// attempt's log.
 pub fn main(job: impl MapReduce) -> ExitCode {
     let outcome = match env::var(Role::VARIABLE) {
         Ok(role) => work(job, &role),

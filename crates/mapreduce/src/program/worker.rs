@@ -1,4 +1,4 @@
-//! Calls a Rust job's functions for the records that its task sends.
+//! Calls a Rust job's map or reduce function on the records received from the task process.
 
 use std::io::{self, Read, Write};
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::record::encode;
 
-    /// The first word of each length.
+    /// A job that outputs the first word of each length.
     struct First;
 
     impl MapReduce for First {

@@ -1,7 +1,8 @@
-//! The sort buffer: records in arrival order, and a small index entry for each.
+//! The sort buffer, which stores records in arrival order and keeps a small index entry for each.
 //!
-//! Only entries move. They are sorted by the first bytes of their keys; each group of ties then loads the next bytes
-//! and is sorted again. A key is thus read once per level, not once per comparison.
+//! Sorting moves only the index entries. They are first sorted by a short key prefix. Entries with
+//! equal prefixes are then sorted by the next bytes of their keys, and so on. Each key is therefore
+//! read once per level instead of once per comparison.
 
 use super::prefix::Prefix;
 use crate::error::Result;
@@ -12,7 +13,8 @@ use crate::record::{self, Source, Span};
 const TIES_MIN: usize = 8;
 const DEPTH_MAX: usize = 20 * Prefix::BYTES;
 
-/// How many records a cursor locates at once. Their cache misses overlap.
+/// The number of records that a cursor looks up at once, so that the CPU can overlap the cache
+/// misses.
 const LOOKAHEAD: usize = 32;
 
 #[derive(Clone, Copy)]
@@ -71,8 +73,8 @@ impl Buffer {
     pub(super) fn clear(&mut self) {
         self.records.clear();
         for entries in &mut self.partitions {
-            // With sorted input, every partition would otherwise end up retaining enough capacity
-            // for a full buffer.
+            // Release spare capacity. Otherwise sorted input would leave every partition with
+            // enough capacity for a full buffer.
             entries.shrink_to_fit();
             entries.clear();
         }
@@ -80,8 +82,8 @@ impl Buffer {
     }
 }
 
-/// Sorts entries with keys that share their first `depth` bytes. The entries' prefixes must start
-/// at that offset.
+/// Sorts entries by key, given that the first `depth` bytes of all keys are equal. Each entry's
+/// cached prefix must start at that offset.
 fn sort(entries: &mut [Entry], records: &[u8], depth: usize) {
     entries.sort_by_key(|entry| entry.prefix);
     let depth = depth + Prefix::BYTES;

@@ -1,8 +1,8 @@
 //! Chooses a record's partition, and encodes the record so that bytewise order matches the job's
 //! sort order.
 //!
-//! With a custom order, the stored key is the encoded fields followed by the key. The stored value ends with the length
-//! of those fields.
+//! If the job has a custom order, the encoded sort fields are prepended to the key. Their length is
+//! appended to the value.
 
 use super::buffer::Buffer;
 use crate::error::Result;
@@ -56,7 +56,7 @@ pub(crate) fn sort_key(job: &Job, key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(key);
 }
 
-/// Turns stored records back into those that the mapper wrote.
+/// Decodes stored records back into the form in which the mapper emitted them.
 pub(crate) fn restored<'a>(job: &Job, stored: Box<dyn Source + 'a>) -> Box<dyn Source + 'a> {
     if job.order.is_some() { Box::new(Restored(stored)) } else { stored }
 }

@@ -1,4 +1,4 @@
-//! Merges sorted runs with a loser tree. Equal keys keep the order of their runs.
+//! Merges sorted runs with a loser tree. Records with equal keys are returned in run order.
 
 use std::hint::select_unpredictable;
 
@@ -11,8 +11,8 @@ use crate::record::Source;
 /// How many runs are merged at once. Each takes a file descriptor and one block of memory.
 const RUNS_MAX: usize = 128;
 
-/// Merges as few neighbouring runs as possible, until a single [`Merge`] can handle the remaining
-/// runs.
+/// Reduces the number of runs until a single [`Merge`] can handle them, by merging as few adjacent
+/// runs as possible.
 pub(crate) fn narrow(context: &Context<'_>, mut runs: Vec<Run>) -> Result<Vec<Run>> {
     runs.retain(|run| run.length() > 0);
     let mut start = 0;
@@ -54,7 +54,7 @@ impl<'a> Merge<'a> {
         })
     }
 
-    /// Plays all matches below a node, and returns their winner.
+    /// Builds the loser tree below `node`, and returns the winner of that subtree.
     fn build(&mut self, node: usize) -> Result<Head> {
         if let Some(run) = node.checked_sub(self.readers.len()) {
             return self.pull(run);
@@ -64,7 +64,7 @@ impl<'a> Merge<'a> {
         Ok(self.play(node, right))
     }
 
-    /// Advances a run, and repeats the matches on its path to the root.
+    /// Advances a run to its next record, and redoes the comparisons from its leaf up to the root.
     fn replay(&mut self, run: usize) -> Result<Head> {
         let (mut head, mut node) = (self.pull(run)?, self.readers.len() + run);
         while node > 1 {

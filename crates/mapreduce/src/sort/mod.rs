@@ -1,7 +1,8 @@
-//! A stable external merge sort by the bytes of keys (MapReduce, §3.1 and §4.2).
+//! A stable external merge sort that compares keys bytewise (MapReduce, §3.1 and §4.2).
 //!
-//! `keys` picks a record's partition and encodes custom orders. `buffer` sorts in memory, `run` is the format on disk,
-//! and `merge` joins runs. `sorter` drives them for a map.
+//! `keys` picks a record's partition and encodes custom orders. `buffer` sorts in memory, `run`
+//! defines the on-disk format, and `merge` merges runs. `sorter` uses these modules to sort a map
+//! task's output.
 
 mod buffer;
 mod keys;

@@ -4,7 +4,8 @@
 //! block = CRC-32C of the rest (u32) | length of the payload (u32) | format (u8) | payload
 //! ```
 //!
-//! Numbers are little-endian. The format byte is also the version: a new layout takes a new value.
+//! Numbers are little-endian. The format byte also serves as a version number, so a new layout must
+//! use a new value.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -25,14 +26,14 @@ const HEADER_BYTES: usize = 9;
 const PLAIN: u8 = 1;
 const SNAPPY: u8 = 2;
 
-/// Leaves room for the encoded fields of a custom order.
+/// The maximum block size. It exceeds the record size limit to leave room for encoded sort fields.
 const BLOCK_BYTES_MAX: usize = 4 * RECORD_BYTES_MAX;
 
-/// If compression shrinks a block by less than an eighth, it is skipped for this many subsequent
+/// If a block shrinks by less than an eighth, compression is skipped for this many subsequent
 /// blocks.
 const BLOCKS_UNTRIED: u32 = 31;
 
-/// A file with runs. A spill is deleted when its last run is dropped.
+/// A file that contains sorted runs. A spill file is deleted when its last run is dropped.
 struct RunFile {
     path: PathBuf,
     is_spill: bool,
@@ -75,7 +76,7 @@ pub(super) struct RunWriter<'a> {
     name: Arc<RunFile>,
     file: File,
     written: u64,
-    /// Both buffers start with room for the header.
+    /// Both buffers reserve space at the front for the block header.
     plain: Vec<u8>,
     packed: Vec<u8>,
     encoder: snap::raw::Encoder,

@@ -1,7 +1,8 @@
 //! Partitions, sorts, combines and spills the output of a map.
 //!
-//! A combiner's output is sorted again. So one process serves all partitions of a spill, and it may write its results in
-//! any order, as a script with a hash table does.
+//! The combiner's output is sorted again, so a single combiner process can handle all partitions of
+//! a spill. The combiner may also write its results in any order, as scripts that use a hash table
+//! do.
 
 use std::path::Path;
 
@@ -26,7 +27,7 @@ pub(crate) struct MapOutput<'a> {
 
 impl<'a> MapOutput<'a> {
     pub(crate) fn new(context: &'a Context<'a>) -> Self {
-        // The other half of the task's memory is for the mapper.
+        // Use at most half of the task's memory, and leave the rest for the mapper.
         let bytes =
             context.job.sort_bytes.min(context.order.memory_bytes / 2).min(Buffer::BYTES_MAX)
                 as usize;
@@ -105,7 +106,7 @@ impl<'a> Sorter<'a> {
             self.buffer.sort();
         } else {
             self.spill()?;
-            // The merge needs the memory.
+            // Free the buffer to make memory available for the merge.
             self.buffer = Buffer::new(self.partitions());
         }
         Ok(())

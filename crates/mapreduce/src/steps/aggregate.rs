@@ -1,4 +1,5 @@
-//! Hadoop's reducer `aggregate`: the key `FUNCTION:NAME` selects what happens to the values of `NAME`.
+//! Hadoop's `aggregate` reducer. Each key has the form `FUNCTION:NAME`, where `FUNCTION` selects
+//! how the values are aggregated.
 
 use std::cmp::Ordering::{self, Greater, Less};
 
@@ -18,8 +19,7 @@ enum Aggregate {
     FloatSum(f64),
     Max(i64),
     Min(i64),
-    /// The minimum or maximum string so far. A new value replaces it if comparing them gives this
-    /// ordering.
+    /// The minimum or maximum string so far. The `Ordering` selects which of the two is tracked.
     Text(Ordering, Option<Vec<u8>>),
     Distinct(HashSet<Vec<u8>>),
 }

@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::input::Split;
 use crate::names::{JobName, uri};
 
-/// Names the file that a map reads.
+/// The environment variable that names a map task's input file.
 pub(crate) const INPUT_FILE: &str = "mapreduce_map_input_file";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// Holds the role's name.
+    /// The environment variable that holds the role's name.
     pub(crate) const VARIABLE: &str = "QUORATE_TASK_ROLE";
 
     pub(crate) fn name(self) -> &'static str {
@@ -31,7 +31,7 @@ impl Role {
     }
 }
 
-/// The variable for a Hadoop setting.
+/// Returns the name of the environment variable for a Hadoop setting.
 pub(crate) fn variable_name(setting: &str) -> String {
     setting.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }

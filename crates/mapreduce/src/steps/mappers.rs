@@ -15,7 +15,8 @@ use crate::record::{Sink, Source, each};
 use crate::storage::LOCAL;
 use crate::table::Table;
 
-/// The index leaves out longer words, which are usually encoded data.
+/// The maximum length of an indexed word. Longer words are skipped, because they are usually
+/// encoded data.
 const WORD_BYTES_MAX: usize = 100;
 
 const AUTOMATON_BYTES_MAX: Option<usize> = Some(16 << 20);
@@ -93,7 +94,8 @@ pub(super) fn words(
     counts.flush()
 }
 
-/// Counts `word TAB document`. The document is the record's key, or else its file.
+/// Counts the occurrences of each `word TAB document` pair. The document name is the record's key,
+/// or the file path if there is no key.
 pub(super) fn postings(
     context: &Context<'_>,
     input: &mut dyn Source,

@@ -11,7 +11,7 @@ use crate::fields::cut;
 use crate::job::Command;
 use crate::record::{self, Sink, Source};
 
-/// The line before a Rust program's records. It ends with the protocol's version.
+/// The line that a Rust program prints before its records. It ends with the protocol version.
 pub(crate) const GREETING: &str = "quorate-mapreduce 1";
 
 pub(super) fn run_command(
@@ -54,7 +54,7 @@ pub(super) fn run_program(
         Process { context, role, text: name, words: &[name.to_owned()], ignores_exit_code: false };
     let mut is_complete = false;
     process.run(input, &record::encode, &mut |mut stdout| {
-        // The program may print before it calls `main`.
+        // Log any lines before the greeting, because the program may print before it calls `main`.
         loop {
             match stdout.line().doing("read the output of", name)?.map(|line| &stdout.bytes()[line])
             {
@@ -65,7 +65,8 @@ pub(super) fn run_program(
         }
         loop {
             let span = match stdout.record() {
-                // The exit status explains this better.
+                // Ignore truncated output here, because the exit status gives a better error
+                // message.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
                 span => span.doing("read the output of", name)?,
             };

@@ -15,10 +15,11 @@ use crate::error::{Doing, Error, Result};
 use crate::input::Scanner;
 use crate::record::{BATCH_BYTES, Source, each};
 
-/// Leaves room for the built-in counters within the coordinator's limit.
+/// The limit on counters per task. It is below the coordinator's limit, to leave room for the
+/// built-in counters.
 const COUNTERS_MAX: usize = 180;
 
-/// Appends a key and value to the bytes for stdin.
+/// A function that formats a key and value into the buffer for stdin.
 pub(super) type Format<'a> = &'a (dyn Fn(&[u8], &[u8], &mut Vec<u8>) + Sync);
 
 pub(super) struct Process<'a> {
@@ -44,7 +45,8 @@ impl Process<'_> {
         else {
             unreachable!("all three are piped");
         };
-        // Larger pipes save context switches. The default size works too.
+        // Enlarge the pipes to reduce context switches. Ignore errors, because the default size
+        // also works.
         let _ = rustix::pipe::fcntl_setpipe_size(&stdin, 4 * BATCH_BYTES);
         let _ = rustix::pipe::fcntl_setpipe_size(&stdout, 4 * BATCH_BYTES);
         let piped = thread::scope(|scope| {
@@ -81,7 +83,7 @@ impl Process<'_> {
             command.args(arguments).current_dir(folder).spawn()
         };
         let started = match spawn(&mut Command::new(&program)) {
-            // A script without a `#!` line.
+            // Use the shell to run a script that has no `#!` line.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
                 spawn(Command::new("/bin/sh").arg(&program))
             }
@@ -92,7 +94,8 @@ impl Process<'_> {
         })
     }
 
-    /// A process may stop reading, as `head` does. The rest of the input is still read, to keep the counters exact.
+    /// Writes the input to stdin. If the process stops reading early, as `head` does, the remaining
+    /// input is still consumed to keep the counters accurate.
     fn feed(
         &self,
         input: &mut dyn Source,
@@ -166,7 +169,8 @@ fn parse_counter(text: &[u8]) -> Option<(&str, &str, i64)> {
     Some((group.trim_start(), name, amount.trim().parse().ok()?))
 }
 
-/// Recognises scripts saved by a Windows editor, for which the system's own error is misleading.
+/// Detects scripts saved by a Windows editor, because the operating system reports a misleading
+/// error for them.
 fn script_problem(script: &Path) -> Option<&'static str> {
     let mut line = Vec::new();
     BufReader::new(File::open(script).ok()?.take(256)).read_until(b'\n', &mut line).ok()?;

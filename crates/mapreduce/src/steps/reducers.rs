@@ -1,4 +1,5 @@
-//! The built-in reducers. Numbers are decimal text, so these also work after a streaming mapper.
+//! The built-in reducers. They read numbers as decimal text, so they also work with a streaming
+//! mapper.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -8,7 +9,8 @@ use crate::error::{Error, Result, excerpt};
 use crate::fields::cut;
 use crate::record::{Sink, Source};
 
-/// Folds the values of each key: `start` sees the key, `add` each value, and `end` the result.
+/// Folds the values of each key. Calls `start` with the key, `add` with each value, and `end` with
+/// the result.
 pub(super) fn fold<T>(
     input: &mut dyn Source,
     start: impl Fn(&[u8]) -> Result<T>,
@@ -61,7 +63,8 @@ pub(super) fn sums(
     fold(input, |_| Ok(0), add_integer, take)
 }
 
-/// Among equal sums, the smaller key comes first.
+/// Emits the `limit` keys with the largest sums. If two sums are equal, the smaller key comes
+/// first.
 pub(super) fn top(limit: usize, input: &mut dyn Source, out: &mut dyn Sink) -> Result<()> {
     let mut best = BinaryHeap::new();
     sums(input, |key, sum| {

@@ -28,7 +28,7 @@ pub(super) fn check_principal(name: &str) -> Result<()> {
 }
 
 impl Trail<'_> {
-    /// The target, which the caller must own.
+    /// Returns the target, after checking that the caller owns it.
     pub(super) fn owned(&self, caller: &Caller) -> Result<&Inode> {
         let path = self.path();
         let inode = self

@@ -1,4 +1,4 @@
-//! New files and directories, with their missing parents.
+//! Creates files and directories, including any missing parent directories.
 
 use super::attributes::check_replication;
 use crate::access::{READ, WRITE};
@@ -11,7 +11,7 @@ use crate::query::{Ask, Query};
 use crate::state::Namespace;
 use crate::trail::{Trail, open_file};
 
-/// HDFS's lower limit. It keeps the list of block digests in a file checksum short.
+/// The minimum block size, as in HDFS. It limits the number of block digests in a file checksum.
 const BLOCK_BYTES_MIN: u64 = 1 << 20;
 
 impl Trail<'_> {
@@ -102,8 +102,9 @@ impl Namespace {
         self.attach(edit, trail, inode, parents_mode)
     }
 
-    /// Puts an inode at the end of a checked trail. Missing parents are built from the bottom up, with `mode` plus the
-    /// owner's right to add entries.
+    /// Inserts an inode at the end of a trail that has already been checked. Missing parents are
+    /// created from the bottom up. They get `mode`, plus the permissions that the owner needs to
+    /// add entries.
     pub(super) fn attach(
         &mut self,
         edit: &Edit,

@@ -12,8 +12,8 @@ use crate::schema;
 use crate::state::Namespace;
 use crate::trail::Trail;
 
-/// The maximum total number of path components in the sources of a concatenation. This bounds how
-/// long it blocks the state machine.
+/// The maximum total number of path components in the sources of a concatenation. This limits how
+/// long the command can block the state machine.
 const SOURCE_NAMES_MAX: usize = 50_000;
 
 impl Trail<'_> {

@@ -1,4 +1,5 @@
-//! Users' edits. Each one makes all its checks before its first write, so a refusal changes nothing.
+//! Edits requested by users. Each edit completes all its checks before writing anything, so a
+//! refused edit has no effect.
 
 mod attributes;
 mod creating;

@@ -1,4 +1,5 @@
-//! Atomic renames. Entries are keyed by their directory's id, so moving a tree of any size changes two paths.
+//! Atomic renames. Entries are keyed by their directory's id, so a rename updates only the source
+//! and destination paths, however large the subtree is.
 
 use crate::command::{DONE, Done, Edit, Outcome, RenameMode};
 use crate::error::{Result, ensure, error};

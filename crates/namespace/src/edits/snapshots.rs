@@ -1,5 +1,5 @@
-//! Named, read-only snapshots of a directory (GFS paper, 3.4). `versions.rs` does the copy-on-write. Chunks are
-//! append-only, so no data is ever copied.
+//! Named, read-only snapshots of a directory (GFS paper, 3.4). `versions.rs` implements the
+//! copy-on-write. Chunks are append-only, so no data is ever copied.
 
 use crate::command::{Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure, error};
@@ -21,7 +21,8 @@ impl Trail<'_> {
         Ok(())
     }
 
-    /// The id and attributes of a directory whose snapshots the caller may manage.
+    /// Returns the directory's id and attributes, after checking that the caller may manage its
+    /// snapshots.
     fn snapshottable(&self, caller: &Caller) -> Result<(u64, Directory)> {
         let (id, directory, path) = (self.owned(caller)?.id, self.directory()?, self.path());
         ensure!(

@@ -12,15 +12,17 @@ use crate::store::Key;
 use crate::trail::Trail;
 use crate::versions::CURRENT;
 
-/// A recursive deletion checks the permissions of at most this many entries. Superusers need no check.
+/// A recursive deletion checks the permissions of at most this many entries. The check is skipped
+/// for superusers.
 const CHECKED_ENTRIES_MAX: u64 = 100_000;
 
-/// A trash listing examines the first `SEARCHED_MAX` entries in path order, and returns at most
-/// this many of the newest.
+/// The maximum number of entries in a trash listing. A listing examines the first `SEARCHED_MAX`
+/// entries in path order, and returns the newest of them.
 const LISTED_MAX: usize = 10_000;
 const SEARCHED_MAX: usize = 200_000;
 
-/// An expunge frees about a thousand small files before it replies, and the rest in the background.
+/// The number of garbage collection steps that an expunge runs before replying, enough for about a
+/// thousand small files. The rest is freed in the background.
 const EXPUNGE_STEPS: usize = 4_096;
 
 impl Namespace {
@@ -59,7 +61,8 @@ impl Namespace {
         DONE
     }
 
-    /// Checks that the caller could empty each directory. The files of a leaf directory need not be visited.
+    /// Checks that the caller has permission to empty every directory in the subtree. Files in a
+    /// leaf directory are visited only if the sticky bit applies.
     fn check_subtree(&self, caller: &Caller, top: &Inode, top_path: &str) -> Result<()> {
         let (mut pending, mut checked) = (vec![(top.clone(), top_path.to_owned())], 0);
         while let Some((directory, path)) = pending.pop() {

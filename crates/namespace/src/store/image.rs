@@ -1,5 +1,6 @@
-//! The tables as a stream of frames. A frame is a four-byte length and that many bytes. Each page is one frame: the
-//! number of its table, then keys and values with their lengths.
+//! Serializes the tables as a stream of frames. A frame is a four-byte length followed by that many
+//! bytes. Each frame holds one page, encoded as the table number followed by length-prefixed keys
+//! and values.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use super::Store;
 use super::page::Page;
 use crate::codec::{Decoded, Field, get_bytes, put_bytes};
 
-/// No page comes near this size.
+/// The maximum frame size, which is far larger than any valid page.
 const FRAME_BYTES_MAX: u32 = 16 << 20;
 
-/// The pages of a store at one moment. The store copies a page before it changes it.
+/// A point-in-time view of the store's pages. Pages are copy-on-write, so later changes do not
+/// affect the view.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Image {
     pages: std::vec::IntoIter<(usize, Arc<Page>)>,

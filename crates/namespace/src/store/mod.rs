@@ -36,7 +36,7 @@ impl<V> Key<V> {
         self
     }
 
-    /// Appends a name and a zero byte, which no name contains.
+    /// Appends a name, terminated by a zero byte. Names never contain zero bytes.
     pub(crate) fn name(self, name: &str) -> Self {
         self.bytes(name).bytes([0])
     }
@@ -114,7 +114,7 @@ impl Store {
         self.scan(prefix, &[]).next()
     }
 
-    /// The number of rows in the key's whole table.
+    /// Returns the total number of rows in the table that `key` belongs to.
     pub(crate) fn count<V>(&self, key: &Key<V>) -> u64 {
         self.tables[key.table].totals.rows
     }

@@ -1,4 +1,4 @@
-//! A sorted run of rows in one buffer. A row costs six bytes besides its key and value.
+//! A sorted run of rows in one buffer. Each row has six bytes of overhead.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ pub(super) type Row<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Page {
-    /// For each row: the key's length in two bytes, the key, and the value.
+    /// The packed rows. Each consists of a two-byte key length, the key and the value.
     bytes: Vec<u8>,
     /// The position of each row.
     starts: Vec<u32>,
@@ -24,7 +24,7 @@ impl Page {
         self.starts.len()
     }
 
-    /// The index of the key, or else the index at which it belongs.
+    /// Returns the index of the key, or the insertion point if the key is absent.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         self.starts.binary_search_by(|&start| parse(&self.bytes[start as usize..]).0.cmp(key))
     }
@@ -87,7 +87,7 @@ impl Page {
         self.start(index)..self.start(index + 1)
     }
 
-    /// Moves the following rows so that this row has `bytes` bytes, and returns the row's bytes.
+    /// Resizes a row to `bytes` bytes by shifting the rows after it, and returns the resized row.
     fn resize(&mut self, index: usize, bytes: usize) -> &mut [u8] {
         let (old, total) = (self.span(index), self.bytes.len());
         if old.len() != bytes {

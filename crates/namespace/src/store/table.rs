@@ -35,7 +35,8 @@ impl Totals {
     }
 }
 
-/// A fast hash with the same result on every platform. Snapshots contain it, so it must never change.
+/// A fast hash with the same result on every platform. Its values are stored in snapshots, so the
+/// algorithm must never change.
 pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     let mix = |state: u64, word: u64| {
         let product = u128::from(state ^ word ^ 0x2d35_8dcc_aa6c_78a5) * 0x9e37_79b9_7f4a_7c15;

@@ -1,5 +1,6 @@
-//! Operations that move a file's bytes. Clients expect two steps, so the first redirects to the same address with
-//! `data=true`. A client that sends this parameter itself saves the round trip.
+//! Operations that transfer file data. Clients expect a two-step exchange, so the first request is
+//! redirected to the same address with `data=true`. A client can avoid the extra round trip by
+//! setting this parameter itself.
 
 use quorate_namespace::{Ask, Change, CreateOptions, Edit};
 
@@ -11,7 +12,8 @@ use crate::request::{PREFIX, Result, invalid};
 use crate::response::Response;
 use crate::url::encode;
 
-/// Only `OVERWRITE` and `APPEND` matter. The others are hints about syncing and placement.
+/// The accepted create flags. Only `OVERWRITE` and `APPEND` are interpreted. The others are hints
+/// about syncing and placement.
 const CREATE_FLAGS: &[&str] = &[
     "CREATE",
     "OVERWRITE",
@@ -74,9 +76,9 @@ pub(super) fn append(call: Call<'_>) -> Result<Operation> {
     })
 }
 
-/// The id identifies the record within its file, and is remembered for as long as the file exists.
-/// With `remember`, it also identifies the request, so that a retry is recognized after the file
-/// has been renamed or replaced.
+/// Appends a record. The call id identifies the record within its file, and is stored for as long
+/// as the file exists. If `remember` is set, the id also identifies the request. A retry is then
+/// recognized even after the file has been renamed or replaced.
 pub(super) fn record_append(call: Call<'_>) -> Result<Operation> {
     let record = call.id()?;
     let id = if call.request.flag("remember", false)? { record } else { None };
@@ -85,7 +87,7 @@ pub(super) fn record_append(call: Call<'_>) -> Result<Operation> {
 }
 
 impl Call<'_> {
-    /// The reply to the first step, or `None` in the data step.
+    /// Returns the redirect, or `None` if the request already has `data=true`.
     fn redirect(&self) -> Result<Option<Response>> {
         self.request.size("buffersize", 1)?;
         if self.request.flag("data", false)? {
@@ -110,8 +112,8 @@ impl Call<'_> {
         let mut url = String::with_capacity(192) + scheme;
         encode(self.context.host, b":[]", &mut url);
         url.push_str(prefix);
-        // Clients remove dot segments from a URL, and would reach a different file from the one
-        // they named.
+        // Escape the slashes if the path has dot segments. Otherwise clients would normalize the
+        // URL and access a different file.
         let has_dots = self.path.split('/').any(|name| matches!(name, "." | ".."));
         url.push('/');
         encode(&self.path[1..], if has_dots { b"" } else { b"/" }, &mut url);

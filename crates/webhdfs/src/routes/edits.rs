@@ -1,4 +1,4 @@
-//! The parameters of operations that change metadata.
+//! Parses the parameters of operations that change metadata.
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{AclChange, AclEntry, Change, Mode, RenameMode};
@@ -25,7 +25,8 @@ pub(super) fn make_directory(call: Call<'_>) -> Result<Operation> {
     call.attempt(Change::MakeDirectory { mode })
 }
 
-/// With options, HDFS sends no body. Python's `hdfs` fails on that, so we always send the boolean.
+/// Always replies with a boolean. HDFS sends an empty body if rename options are given, but that
+/// breaks Python's `hdfs` package.
 pub(super) fn rename(call: Call<'_>) -> Result<Operation> {
     let (request, known) = (call.request, ["NONE", "OVERWRITE", "TO_TRASH"]);
     let options = request.keywords("renameoptions", "Options.Rename", &known)?;

@@ -74,7 +74,7 @@ const ROUTES: &[(&str, &str, Handler)] = &[
 ];
 
 impl Request<'_> {
-    /// Validates the request, and says what the server must do.
+    /// Validates the request, and returns the operation that the server must perform.
     pub fn operation(&self, context: Context<'_>) -> Operation {
         self.route(context).unwrap_or_else(Operation::Respond)
     }
@@ -85,7 +85,8 @@ impl Request<'_> {
         self.handler()?(Call { request: self, context, path })
     }
 
-    /// Hadoop's client recognizes the error for an unknown operation, and falls back to an older one.
+    /// Looks up the operation's handler. If the operation is unknown, Hadoop's client recognizes
+    /// the error and falls back to an older operation.
     fn handler(&self) -> Result<Handler> {
         let op =
             self.text("op").ok_or_else(|| Response::unsupported("op=NULL is not supported"))?;
@@ -106,7 +107,7 @@ impl Call<'_> {
         Ok(Operation::Query(self.query(ask), reply))
     }
 
-    /// The byte range in `offset` and `length`.
+    /// Parses the `offset` and `length` parameters into a byte range.
     fn range(&self) -> Result<Ask> {
         let offset = self.request.size("offset", 0)?.unwrap_or(0);
         let length = self.request.size("length", 0)?.unwrap_or(u64::MAX);

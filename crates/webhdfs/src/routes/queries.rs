@@ -1,4 +1,4 @@
-//! The parameters of operations that read metadata.
+//! Parses the parameters of operations that read metadata.
 
 use quorate_namespace::{Ask, CreateOptions, parse_rwx};
 
