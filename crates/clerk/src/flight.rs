@@ -1,4 +1,4 @@
-//! In-flight requests, and how the Clerk interprets their responses.
+//! Tracks in-flight requests and decides how the Clerk handles each response.
 
 use quorate_contracts::{NodeId, Time};
 use quorate_etcd::server::{Request, Response};
@@ -9,10 +9,11 @@ use crate::{Answer, AskId};
 /// An in-flight request.
 #[derive(Debug)]
 pub(crate) struct Flight {
-    /// The caller's request id, or `None` for the Clerk's own request to open a client id.
+    /// The caller's request id, or `None` if the Clerk made this request itself to register its
+    /// client id.
     pub(crate) ask: Option<AskId>,
     pub(crate) request: Request,
-    /// The write's sequence number and the client id it was issued under.
+    /// The client id and sequence number that were assigned to the write.
     pub(crate) number: Option<(ClientId, Sequence)>,
     /// The caller's deadline.
     pub(crate) until: Time,
@@ -26,15 +27,16 @@ pub(crate) struct Flight {
 pub(crate) enum Verdict {
     /// Report the result to the caller.
     Tell(Answer),
-    /// The client id is open.
+    /// The client id has been registered.
     Opened,
-    /// The client id cannot be opened.
+    /// The client id could not be registered.
     NotOpened(Refusal),
     /// This server cannot answer, so try another.
     TryAnother,
     /// The sequence number was permanently rejected. Retry the write with a new one.
     Anew,
-    /// The client id is not open. If the write was sent more than once, an earlier attempt may have been applied.
+    /// The client id is not registered or has expired. If the write was sent more than once, an
+    /// earlier attempt may have been applied.
     ClientGone {
         /// Whether the write may have been applied.
         done: bool,
@@ -56,8 +58,8 @@ impl Flight {
         self.attempts += 1;
     }
 
-    /// Resets the request to its unsent state. This is safe only if its old sequence number was not applied and never
-    /// will be.
+    /// Resets the request to its unsent state. This is safe only if the write has not been applied
+    /// under its old sequence number and never will be.
     pub(crate) fn anew(self) -> Self {
         Self { number: None, attempts: 0, ..self }
     }
@@ -75,16 +77,19 @@ impl Flight {
                 Verdict::ClientGone { done: self.attempts > 1 }
             }
             Err(Refusal::Acknowledged) => Verdict::Tell(Answer::Unknown),
-            // Users or roles changed while the write was in flight. The store recorded the rejection and will always
-            // return it for this sequence number.
+            // A user or role was modified while the write was in flight. The write needs a new
+            // sequence number, because the store will always return the same rejection for this
+            // one.
             Err(Refusal::AuthOldRevision) if self.number.is_some() => Verdict::Anew,
-            // Servers authenticate before they check for duplicates, so an earlier attempt may have been applied.
+            // The outcome is unknown, because an earlier attempt may have been applied. Servers
+            // authenticate a request before they check whether it is a duplicate.
             Err(Refusal::InvalidAuthToken | Refusal::AuthFailed | Refusal::NoPasswordUser)
                 if self.number.is_some() && self.attempts > 1 =>
             {
                 Verdict::Tell(Answer::Unknown)
             }
-            // This was the only attempt, and it never reached a log.
+            // The write definitely had no effect, because it was sent only once and was refused
+            // before it was appended to the log.
             Err(Refusal::NoRoom) if self.number.is_some() && self.attempts == 1 => {
                 Verdict::Tell(Answer::Refused(Refusal::NoSpace))
             }

@@ -1,9 +1,11 @@
-//! The Clerk (KV-3): request routing and retries for clients of the key/value service.
+//! The Clerk routes and retries requests on behalf of a client of the key/value service (KV-3).
 //!
-//! A caller of [`Clerk`] learns the outcome of a write if it waits long enough. The Clerk opens a client id through the
-//! log and gives every write a sequence number. It retries the write with that number on one server after another until
-//! one answers, and the store applies each number only once ([`quorate_etcd::store`]). The outcome is unknown only if
-//! the caller's timeout or the client id expires while the write is in flight.
+//! [`Clerk`] determines the outcome of a write, provided that the caller waits long enough. It
+//! registers a client id with the cluster and gives every write a sequence number. It then sends
+//! the write to each server in turn until one answers. These retries are safe, because they reuse
+//! the sequence number and the store applies each number only once ([`quorate_etcd::store`]). The
+//! outcome is unknown if the request times out or the client id expires while the write is in
+//! flight, or if a retry fails authentication.
 //!
 //! ```text
 //! Ask ──▶ Clerk ──Call──▶ server, another one after silence, a lost connection or "unavailable"
@@ -29,7 +31,7 @@ use flight::{Flight, Verdict};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct AskId(pub u64);
 
-/// Identifies one attempt at a request.
+/// Identifies a single attempt to send a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Attempt(pub u64);
 
@@ -44,7 +46,7 @@ pub struct Ask {
     pub patience: Duration,
 }
 
-/// The reply to the caller. Each request gets exactly one.
+/// The reply to the caller. Each request gets exactly one reply.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Told {
     /// The request's id.
@@ -60,8 +62,8 @@ pub enum Answer {
     Done(Box<Response>),
     /// The request was not executed and never will be.
     Refused(Refusal),
-    /// The outcome is unknown. The request may have been executed or may be executed later, but at
-    /// most once.
+    /// The outcome is unknown. The request may already have been executed or may still be executed
+    /// later, but it is never executed twice.
     Unknown,
 }
 
@@ -90,8 +92,8 @@ pub enum ClerkMessage {
 pub const SILENCE: Duration = Duration::from_millis(1_500);
 /// The delay before trying the next server after an "unavailable" error.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The maximum number of in-flight writes. This is half the store's window, because the oldest write may be the
-/// slowest.
+/// The maximum number of in-flight writes. It is only half the size of the store's deduplication
+/// window, because the oldest write may be the last to complete.
 const WRITES_MAX: u64 = store::WINDOW / 2;
 
 type Outputs = Vec<Output<Clerk>>;
@@ -100,14 +102,15 @@ type Outputs = Vec<Output<Clerk>>;
 #[derive(Debug)]
 pub struct Clerk {
     members: Vec<NodeId>,
-    /// The member that answered last, or the one to try next.
+    /// The index of the member to try next. This is normally the member that answered most
+    /// recently.
     preferred: usize,
     client: ClientId,
-    /// Whether the id is known to be open.
+    /// Whether the client id is known to be registered with the cluster.
     open: bool,
     next_sequence: Sequence,
     next_attempt: Attempt,
-    /// Writes waiting to be sent.
+    /// The writes that have not been sent yet.
     waiting: VecDeque<Flight>,
     flights: BTreeMap<Attempt, Flight>,
 }
@@ -117,7 +120,7 @@ impl Clerk {
     /// can impersonate this client.
     ///
     /// # Panics
-    /// If there are no members.
+    /// Panics if `members` is empty.
     pub fn new(members: Vec<NodeId>, client: ClientId) -> Self {
         assert!(!members.is_empty(), "a Clerk must know at least one member");
         Self {
@@ -151,7 +154,8 @@ impl Clerk {
         }
     }
 
-    /// Opens the client id if necessary, then sends as many queued writes as the window allows.
+    /// Registers the client id if necessary, and then sends queued writes until the limit on
+    /// in-flight writes is reached.
     fn pump(&mut self, now: Time, out: &mut Outputs) {
         if self.waiting.is_empty() {
             return;
@@ -171,7 +175,8 @@ impl Clerk {
         }
     }
 
-    /// The lowest sequence number of this client id that has no response yet.
+    /// Returns the lowest sequence number that is still awaiting a response under the current
+    /// client id.
     fn unacknowledged(&self) -> Sequence {
         let numbers = self.flights.values().filter_map(|flight| flight.number);
         let own =
@@ -212,7 +217,8 @@ impl Clerk {
         result: Result<Box<Response>, Refusal>,
         out: &mut Outputs,
     ) {
-        // Ignore responses to abandoned attempts; the retry will get the same information.
+        // Ignore a response to an abandoned attempt, because the retry will return the same
+        // information.
         let Some(flight) = self.flights.remove(&attempt) else { return };
         match flight.verdict(result) {
             Verdict::Tell(answer) => {
@@ -220,7 +226,8 @@ impl Clerk {
                 self.tell(flight, answer, out);
             }
             Verdict::Opened => self.open = true,
-            // The queued writes were never sent. The next write will try to open the id again.
+            // The queued writes can safely be reported as refused, because they were never sent.
+            // The next write triggers another attempt to register the client id.
             Verdict::NotOpened(refusal) => {
                 for flight in std::mem::take(&mut self.waiting) {
                     self.tell(flight, Answer::Refused(refusal), out);
@@ -234,7 +241,8 @@ impl Clerk {
             Verdict::ClientGone { done } => {
                 self.begin_again(&flight);
                 if flight.ask.is_some() && !done {
-                    // The only attempt was rejected, so the write can safely be retried under a new id.
+                    // The write was sent only once and was rejected, so it can safely be retried
+                    // under a new client id.
                     self.waiting.push_back(flight.anew());
                 } else {
                     self.tell(flight, Answer::Unknown, out);
@@ -249,7 +257,7 @@ impl Clerk {
         }
     }
 
-    /// Replaces an expired client id with a new one, derived from the old secret id.
+    /// Replaces an expired client id. The new id is generated from the old one, which is secret.
     fn begin_again(&mut self, flight: &Flight) {
         let is_current = flight.number.is_none_or(|(client, _)| client == self.client);
         if is_current {
@@ -275,7 +283,8 @@ impl Clerk {
         }
     }
 
-    /// Fails requests that are past their deadline and retries unanswered ones.
+    /// Times out the requests that are past their deadline, and retries those that are still
+    /// unanswered.
     fn wake(&mut self, now: Time, out: &mut Outputs) {
         let waiting = std::mem::take(&mut self.waiting);
         let (late, patient) = waiting.into_iter().partition(|flight| flight.until <= now);
@@ -310,7 +319,7 @@ impl Process for Clerk {
     type Message = ClerkMessage;
     type Request = Ask;
     type Reply = Told;
-    /// A client has no disk.
+    /// The Clerk never writes anything to disk.
     type Record = Infallible;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {

@@ -67,7 +67,7 @@ fn done() -> Result<Response, Refusal> {
     Ok(Response::Done(pb::ResponseHeader::default()))
 }
 
-/// Returns a fixture with an open client id.
+/// Returns a fixture in which the client id is already registered.
 fn open() -> Desk {
     let mut desk = Desk::new();
     desk.ask(1, put());
@@ -78,7 +78,7 @@ fn open() -> Desk {
     desk
 }
 
-/// KV-4: the id is opened before the first write, and only for writes.
+/// KV-4: the Clerk registers its client id before the first write. Reads do not need a client id.
 #[test]
 fn an_id_is_opened_before_the_first_write() {
     let mut desk = Desk::new();
@@ -89,8 +89,8 @@ fn an_id_is_opened_before_the_first_write() {
     assert_eq!(desk.last_tag(), (1, 1));
 }
 
-/// KV-3: after a timeout, a lost connection or "unavailable", a write is retried on another member with the same
-/// sequence number.
+/// KV-3: after a timeout, a lost connection or an "unavailable" error, the Clerk retries a write on
+/// another member. The retry uses the same sequence number.
 #[test]
 fn a_write_is_repeated_until_it_is_answered() {
     let mut desk = open();
@@ -134,8 +134,8 @@ fn answers_that_are_known_are_acknowledged() {
     assert_eq!(desk.last_tag(), (5, 4));
 }
 
-/// KV-4: when the id expires, a write that was sent only once is retried under a new id. A write that was already
-/// retried has an unknown outcome.
+/// KV-4: when the client id expires, a write that was sent only once is retried under a new id. If
+/// the write was sent more than once, its outcome is reported as unknown.
 #[test]
 fn an_expired_id_makes_repeated_writes_unknown() {
     let mut desk = open();
@@ -162,8 +162,8 @@ fn a_refusal_is_final() {
     assert_eq!(desk.told, [Told { id: AskId(2), answer: Answer::Refused(Refusal::LeaseNotFound) }]);
 }
 
-/// KV-4: if a write is rejected because users changed, its sequence number keeps that result. The Clerk retries with a
-/// new number.
+/// KV-4: if a write is rejected because a user was modified, the store permanently rejects that
+/// write's sequence number. The Clerk therefore retries with a new number.
 #[test]
 fn a_write_that_users_changed_under_is_made_again_under_a_new_number() {
     let mut desk = open();
@@ -191,8 +191,9 @@ fn a_repeated_write_that_is_turned_away_at_the_door_is_unknown() {
     }
 }
 
-/// KV-4: when disks are full, a first attempt fails definitively. A retried write may already have been applied, so the
-/// Clerk keeps trying until it learns the outcome or times out.
+/// KV-4: if the first attempt at a write is refused because the disks are full, the write fails. If
+/// a retry is refused for that reason, an earlier attempt may have been applied, so the Clerk keeps
+/// trying until it learns the outcome or times out.
 #[test]
 fn a_repeated_write_that_meets_full_disks_is_not_refused() {
     let mut desk = open();
@@ -216,8 +217,8 @@ fn a_repeated_write_that_meets_full_disks_is_not_refused() {
     }
 }
 
-/// KV-3: if the server does not support numbered calls (etcd does not), writes fail after one attempt and have no
-/// effect.
+/// KV-3: some servers, such as etcd, do not support sequence numbers. On such a server, writes fail
+/// after one attempt and have no effect.
 #[test]
 fn a_server_that_opens_no_ids_is_not_asked_for_ever() {
     let mut desk = Desk::new();
@@ -230,7 +231,8 @@ fn a_server_that_opens_no_ids_is_not_asked_for_ever() {
     assert_eq!(desk.clerk.open_questions(), 0);
 }
 
-/// KV-3: on timeout, sent writes have an unknown outcome and unsent writes fail definitively.
+/// KV-3: when a write times out, its outcome is unknown if it has been sent. If it was never sent,
+/// it is reported as refused.
 #[test]
 fn patience_ends() {
     let mut desk = open();

@@ -1,14 +1,16 @@
-//! Bootstraps a group that is added to an existing cluster. Configuration files list the cluster's
-//! founding members, which may be long gone, and the files may differ between nodes. The initial
-//! members of such a group therefore come from an entry of the system group (`roster`). Until a
-//! server sees that entry, it does not know the group's members and does not start an election.
+//! Bootstraps a group that is added to an existing cluster. Such a group cannot take its initial
+//! members from the configuration files: they list the cluster's founding members, which may have
+//! left since, and they may differ between nodes. The initial members come from a log entry of the
+//! system group instead (see `roster`). Until a server sees that entry, it does not know the
+//! group's members and does not start an election.
 //!
 //! The entry is written once every member runs a build that supports the group. Each member
 //! announces its support with `Awake`. If the receiver is also waiting for the bootstrap, it
-//! remembers the sender for a while. A build that does not support the group ignores its messages.
+//! remembers the announcement for a few seconds. A build that does not support the group ignores
+//! all messages for that group.
 //!
-//! After a restart, a server sees the entry again. Until then it follows a leader and votes as usual, because neither
-//! depends on the membership.
+//! After a restart, a server sees the entry again. Until then, the server follows a leader and
+//! votes as usual, because it can do both without knowing the membership.
 
 use std::time::Duration;
 
@@ -26,7 +28,8 @@ impl Raft {
         !self.has_no_members() || self.log.last().index > LogIndex::ZERO || self.term().0 > 0
     }
 
-    /// Whether `node` recently announced that it hosts the group and awaits the bootstrap.
+    /// Whether `node` recently announced that it hosts the group and is waiting for the group to be
+    /// bootstrapped.
     pub fn is_announced(&self, now: Time, node: NodeId) -> bool {
         self.announced.get(&node).is_some_and(|at| now < *at + ANNOUNCED_FOR)
     }
@@ -36,7 +39,7 @@ impl Raft {
         members.voters.is_empty() && members.learners.is_empty()
     }
 
-    /// Announces that this server hosts the group and awaits the bootstrap.
+    /// Announces that this server hosts the group and is waiting for the group to be bootstrapped.
     pub(crate) fn announce(&self, to: Vec<NodeId>, out: &mut Outputs) {
         to.into_iter().for_each(|node| self.send(out, When::Now, node, Body::Awake));
     }
@@ -47,7 +50,8 @@ impl Raft {
         }
     }
 
-    /// Sets the initial membership. A later membership in the log or a snapshot takes precedence.
+    /// Sets the initial membership. If the log or a snapshot contains a later membership, that one
+    /// takes precedence.
     pub(crate) fn bootstrap(&mut self, now: Time, first: Membership) {
         let had_none = self.has_no_members();
         if self.memberships.begin_with(first) && had_none {

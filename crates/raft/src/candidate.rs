@@ -21,15 +21,15 @@ pub(crate) struct Candidate {
 }
 
 impl Raft {
-    /// Starts a pre-vote after the leader has timed out or a campaign has failed.
+    /// Starts a pre-vote when the leader has been silent for too long or an election has failed.
     pub(crate) fn handle_election_timeout(&mut self, now: Time, out: &mut Outputs) {
         self.leader = None;
         self.pre_campaign(now, out);
     }
 
-    /// Delays `at` until the last leader's lease has expired, if leases are enabled. Until then a voter must not help
-    /// elect any server, including itself. This holds even if the leader appears to be gone, because failure detection
-    /// can be wrong.
+    /// If leases are enabled, postpones the time `at` until the last leader's lease has expired.
+    /// Until then a voter must not help elect any server, including itself. This holds even if the
+    /// leader appears to be gone, because failure detection can be wrong.
     pub(crate) fn not_before_lease(&self, at: Time) -> Time {
         match self.config.lease {
             Some(_) => at.max(self.leader_heard_at + self.config.timing.election_min),
@@ -37,7 +37,8 @@ impl Raft {
         }
     }
 
-    /// Asks the voters whether an election would succeed, without changing any term.
+    /// Starts a pre-vote, which asks the voters whether they would elect this server. No server
+    /// changes its term.
     fn pre_campaign(&mut self, now: Time, out: &mut Outputs) {
         self.campaign_again_later(now);
         let votes = BTreeMap::from([(self.config.node, true)]);
@@ -48,7 +49,8 @@ impl Raft {
         self.count_votes(now, out);
     }
 
-    /// Campaigns at the leader's request. Skips the pre-vote, which would fail while the leader sends heartbeats.
+    /// Starts an election at the leader's request. The pre-vote is skipped, because it would fail
+    /// as long as the leader is sending heartbeats.
     pub(crate) fn campaign_for_transfer(&mut self, now: Time, out: &mut Outputs) {
         if self.is_electable() && !self.is_leader() {
             self.campaign(now, true, out);
@@ -80,8 +82,9 @@ impl Raft {
         }
     }
 
-    /// Schedules the next campaign with exponential backoff. Early retries are quick, because a split vote ends within
-    /// a round trip. Later retries slow down to the election timeout, because the voters are probably down.
+    /// Schedules the next campaign with exponential backoff. The first retries come quickly,
+    /// because the outcome of a split vote is known after one round trip. Repeated failures suggest
+    /// that the voters are down, so the delay grows until it reaches the election timeout.
     pub(crate) fn campaign_again_later(&mut self, now: Time) {
         let timing = self.config.timing;
         let low = timing.campaign * 2_u32.saturating_pow(self.campaigns.min(6));
@@ -92,8 +95,8 @@ impl Raft {
     }
 
     /// Whether this server refuses to vote for `from` because it recently heard from a leader
-    /// (thesis, 6.4.1). If the candidate is that leader, it must have stepped down, so it is not
-    /// refused.
+    /// (thesis, 6.4.1). A request from that same leader is not refused, because the request shows
+    /// that the leader has stepped down.
     pub(crate) fn protects_leader(&self, now: Time, from: NodeId) -> bool {
         let lately = now < self.leader_heard_at + self.config.timing.election_min;
         match self.leader {
@@ -130,7 +133,8 @@ impl Raft {
         out.push(Output::Send { when, to: from, message });
     }
 
-    /// Grants at most one vote per term, first come, first served. The vote is durable before it is sent (RAFT-4).
+    /// Grants at most one vote per term, to the first eligible candidate that asks. The response is
+    /// sent only after the vote is durable (RAFT-4).
     pub(crate) fn handle_vote_request(
         &mut self,
         now: Time,
@@ -165,7 +169,7 @@ impl Raft {
         granted: bool,
         out: &mut Outputs,
     ) {
-        // A granted pre-vote carries the term of the proposed campaign.
+        // A response that grants a pre-vote carries the term in which the candidate would campaign.
         let expected = if pre_vote && granted { self.term().next() } else { self.term() };
         let Role::Candidate(candidate) = &mut self.role else { return };
         if candidate.pre_vote == pre_vote && term == expected {

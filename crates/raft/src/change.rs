@@ -1,23 +1,26 @@
-//! Membership changes by joint consensus (section 6; thesis, chapter 4; RAFT-22). Any set of voters can be replaced by
-//! any other, even one that excludes the leader.
+//! Changes a group's membership using joint consensus (section 6; thesis, chapter 4; RAFT-22). Any
+//! set of voters can be replaced by any other, even one that excludes the leader.
 //!
 //! ```text
 //!   voters A, learners B ──── both majorities decide: joint A+B ────▶ voters B
 //!                        append                     committed: append        committed: done
 //! ```
 //!
-//! A server uses the newest membership in its log, committed or not. Changes run one at a time: the
-//! next can start once the previous one is committed and the leader has committed an entry of its
-//! own term. Only learners that have caught up can become voters, so a change never waits for an
-//! empty server. Changing only the learners affects no quorum and takes a single entry. A leader
-//! elected during a change completes it. A leader that removes itself keeps leading until the final
-//! entry is committed, but does not count towards the new quorum. It then asks the most up-to-date
-//! voter to campaign and steps down.
+//! A server uses the newest membership in its log, whether or not it is committed. Only one change
+//! runs at a time. The next change can start once the previous one is committed and the leader has
+//! committed an entry of its own term. A learner must catch up before it can become a voter, so a
+//! change never has to wait for a server with an empty log. A change that involves only learners
+//! does not affect the quorum, so it needs only one log entry.
+//!
+//! If a new leader is elected during a change, it completes the change. A leader that removes
+//! itself remains the leader until the final entry is committed, but does not count towards the new
+//! quorum. It then asks the most up-to-date voter to campaign, and steps down.
 //!
 //! The leader keeps replicating to removed servers for a limited time, so that they learn of their
-//! removal. If a server never learns of it, pre-vote stops that server from disrupting the group.
+//! removal. If a server never learns that it was removed, pre-vote prevents it from disrupting the
+//! group.
 //!
-//! The driver authorizes changes and knows the addresses of new servers.
+//! The driver is responsible for authorizing changes and for tracking the addresses of new servers.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +70,8 @@ pub enum ChangeOutcome {
         /// The leader's last entry.
         last: EntryId,
     },
-    /// This server lost leadership during the change, which may or may not complete.
+    /// This server lost leadership while the change was in progress. The change may or may not
+    /// complete.
     Unknown,
 }
 
@@ -79,13 +83,14 @@ impl Members {
 }
 
 impl Membership {
-    /// Whether two sets of voters must agree.
+    /// Whether this is a joint membership, in which decisions need a majority of both the old and
+    /// the new voters.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Returns the membership that starts the change to `wanted`. `heard` returns the incarnation
-    /// of a new voter.
+    /// Returns the membership to append as the first step of a change to `wanted`. `heard` returns
+    /// the incarnation of a new voter.
     fn towards(&self, wanted: Members, heard: impl Fn(NodeId) -> Incarnation) -> Self {
         let Members { voters, learners } = wanted;
         let same = voters == self.voters;
@@ -96,7 +101,7 @@ impl Membership {
         Self { voters, outgoing, learners, lives }
     }
 
-    /// The membership that ends a joint change.
+    /// Returns the final membership of a joint change, without the outgoing voters.
     fn left(&self) -> Self {
         let mut left = Self { outgoing: BTreeSet::new(), ..self.clone() };
         left.lives.retain(|node, _| left.voters.contains(node));
@@ -118,9 +123,10 @@ impl Raft {
         }
     }
 
-    /// Whether this server may campaign. Voters may, and so may a server whose removal is not known
-    /// to be committed. Such a server may hold the only copy of the entry that removes it, in which
-    /// case no other server can win (thesis, 4.2.2).
+    /// Whether this server may start an election. Every voter may do so. A removed voter may also
+    /// do so until it knows that its removal is committed. This is necessary because it may hold
+    /// the only copy of the entry that removes it, in which case no other server can win (thesis,
+    /// 4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         let (since, newest) = self.memberships.newest();
         let leaving = || self.is_voter_in(self.memberships.before(since));
@@ -172,29 +178,31 @@ impl Leader {
     fn has_caught_up(&self, config: &Config, last: LogIndex, now: Time, node: NodeId) -> bool {
         let (lag, patience) = (config.limits.promotion_lag, config.timing.election_min);
         self.progress.get(&node).is_some_and(|progress| {
-            // Require an acknowledgement. If the log is short, even a server that has never
-            // responded would appear to have caught up.
+            // Require at least one acknowledgement. Otherwise, with a short log, even a server that
+            // has never responded would appear to have caught up.
             let behind = last.distance_from(progress.matched);
             let known = progress.matched != LogIndex::ZERO;
-            // A hibernating server is up to date and silent. It counts as reachable until its connection is lost.
+            // A hibernating server is up to date but sends no messages, so treat it as reachable
+            // until its connection is lost.
             let is_there = progress.asleep || now < progress.heard + patience;
             known && behind <= lag && is_there
         })
     }
 
-    /// The incarnation of the server that has responded with this id.
+    /// Returns the incarnation that `node` reported in its responses.
     fn life_heard(&self, node: NodeId) -> Incarnation {
         let heard = self.progress.get(&node).and_then(|progress| progress.life);
         heard.unwrap_or(Incarnation::FOUNDER)
     }
 
-    /// Appends a membership, which takes effect immediately (section 6).
+    /// Appends a membership entry. The new membership takes effect immediately (section 6).
     fn append_membership(&mut self, cx: &mut Context<'_>, now: Time, membership: Membership) {
         let (last, node) = (cx.log.last().index, cx.config.node);
         let stays_until = now + cx.config.timing.election_max;
         let everyone = membership.everyone();
         self.append_own(cx, EntryKind::Membership, membership.to_bytes());
-        // A member that is added again may be a different server with a different log.
+        // Discard the old progress of a member that is being re-added, because it may now be a
+        // different server with a different log.
         self.progress.retain(|member, progress| {
             let leaves = !everyone.contains(member);
             let stays = leaves || progress.leaving.is_none();
@@ -207,7 +215,8 @@ impl Leader {
         }
     }
 
-    /// Whether the newest membership is committed and requires a further step.
+    /// Whether the newest membership is committed and the leader must now take the next step of the
+    /// change.
     pub(crate) fn change_is_due(
         &self,
         node: NodeId,
@@ -220,8 +229,8 @@ impl Leader {
             && (membership.is_joint() || self.change_asked || !membership.voters.contains(&node))
     }
 
-    /// Takes the next step after a membership is committed: leaves joint consensus, or reports completion. Resigns if
-    /// the change removed this server from the voters.
+    /// Continues a change once its latest entry is committed, either by leaving joint consensus or
+    /// by reporting that the change is complete. The leader resigns if it is no longer a voter.
     pub(crate) fn advance_change(
         &mut self,
         cx: &mut Context<'_>,
@@ -257,7 +266,8 @@ impl Leader {
         }
     }
 
-    /// Stops replicating to removed servers that know of their removal or whose grace period has ended.
+    /// Stops replicating to a removed server once it has learned of its removal or its grace period
+    /// has ended.
     pub(crate) fn forget_removed(&mut self, cx: &Context<'_>, now: Time) {
         let (since, _) = cx.memberships.newest();
         self.progress.retain(|_, progress| match progress.leaving {

@@ -9,28 +9,31 @@ use quorate_contracts::{GroupId, Incarnation, NodeId};
 pub struct Timing {
     /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// The election timeout is drawn from `[election_min, election_max)`. A voter refuses candidates for `election_min`
-    /// after hearing from a leader. A leader steps down if it cannot reach a majority for `election_max`.
+    /// The election timeout is drawn from `[election_min, election_max)`. After hearing from a
+    /// leader, a voter rejects vote requests until `election_min` has passed. A leader steps down
+    /// if it cannot reach a majority for `election_max`.
     pub election_min: Duration,
     /// See `election_min`.
     pub election_max: Duration,
     /// How long a candidate initially waits for votes before retrying. The wait doubles after each failure, up to the
     /// election timeout.
     pub campaign: Duration,
-    /// The delay between one voter's campaign and the next after the connection to the leader
-    /// closes. Staggering the campaigns avoids split votes.
+    /// When the connection to the leader closes, the voters campaign one after another, separated
+    /// by this delay. Staggering the campaigns avoids split votes.
     pub stagger: Duration,
     /// The timeout after which an unacknowledged snapshot chunk is resent.
     pub snapshot_retry: Duration,
-    /// The idle time after which a group hibernates, stopping its heartbeats and election timers. The driver must then
-    /// meet the requirements listed in `hibernate`. `None` disables hibernation.
+    /// How long a group must be idle before it hibernates, which stops its heartbeats and election
+    /// timers. If this is set, the driver must meet the requirements listed in the `hibernate`
+    /// module. `None` disables hibernation.
     pub hibernate_after: Option<Duration>,
 }
 
 impl Default for Timing {
-    /// The paper's 150-300 ms suits a quiet LAN. A timeout of ten heartbeats avoids spurious
-    /// elections on a busy machine. The longer timeout rarely delays failover, because a closed
-    /// connection reveals a dead process within milliseconds.
+    /// The paper suggests an election timeout of 150-300 ms, which suits a quiet LAN. The default
+    /// here is ten heartbeat intervals, to avoid spurious elections on a busy machine. This rarely
+    /// delays failover, because when a process dies, its peers see the connection close within
+    /// milliseconds.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),
@@ -44,13 +47,14 @@ impl Default for Timing {
     }
 }
 
-/// Bounds on memory and messages (RAFT-13).
+/// Limits on memory use and message sizes (RAFT-13).
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The maximum size of the entries in one message, in bytes. A single entry may exceed this
     /// limit.
     pub append_bytes: usize,
-    /// Maximum bytes sent to a lagging server per step, so that catch-up does not block other work.
+    /// The maximum number of bytes sent to a lagging server in one step. The limit keeps catch-up
+    /// traffic from blocking other work.
     pub feed_bytes: usize,
     /// The maximum number of unacknowledged appends per follower.
     pub window_messages: usize,
@@ -58,8 +62,8 @@ pub struct Limits {
     pub window_bytes: usize,
     /// The maximum total size of the entries kept in memory, in bytes.
     pub memory_bytes: usize,
-    /// The limit, in bytes, on entries that the leader has not yet committed or not yet written to
-    /// its own disk. Beyond this limit, it refuses proposals.
+    /// The maximum total size, in bytes, of the entries that the leader has yet to commit or to
+    /// write to its own disk. The leader refuses proposals while this limit is exceeded.
     pub uncommitted_bytes: usize,
     /// The size of a snapshot chunk.
     pub snapshot_piece_bytes: usize,
@@ -67,15 +71,16 @@ pub struct Limits {
     pub snapshot_log_bytes: u64,
     /// A snapshot is also due once this many entries have been applied since the last one.
     pub snapshot_entries: u64,
-    /// The number of entries that stay in the log although a snapshot covers them. They let a
-    /// slightly lagging follower catch up without the snapshot.
+    /// The number of entries to keep in the log even though a snapshot covers them. A follower that
+    /// is only slightly behind can catch up from these entries and does not need the snapshot.
     pub trailing_entries: u64,
     /// The maximum number of bytes that one step applies from the log or loads from a snapshot. The
     /// limit keeps a step from blocking other work.
     pub apply_bytes: usize,
-    /// The maximum lag, in entries, at which a learner can be promoted.
+    /// The maximum number of entries that a learner can be behind and still be promoted.
     pub promotion_lag: u64,
-    /// Maximum number of local reads waiting for the leader. Further reads are refused.
+    /// The maximum number of local reads that can be waiting for the leader. Further reads are
+    /// refused.
     pub reads: usize,
 }
 
@@ -99,8 +104,9 @@ impl Default for Limits {
     }
 }
 
-/// Lease reads (thesis, 6.4.1): the leader serves reads without a heartbeat round while no other leader can have been
-/// elected. Leases depend on clocks, so they are off by default. All servers of a group must use the same setting.
+/// Settings for lease reads (thesis, 6.4.1). While the leader holds a lease, no other leader can be
+/// elected, so it can serve reads without a heartbeat round. Leases depend on clocks, so they are
+/// off by default. All servers of a group must use the same setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
     /// The maximum clock drift between any two servers, in parts per million. Greater drift can cause stale reads.
@@ -121,10 +127,11 @@ impl Lease {
 pub struct Config {
     /// The server's id.
     pub node: NodeId,
-    /// Distinguishes servers that have used the same id. A server added with an empty disk gets a unique incarnation,
-    /// which must stay the same across restarts.
+    /// The server's incarnation, which distinguishes it from other servers that have used the same
+    /// id. A server added with an empty disk gets a unique incarnation, which must stay the same
+    /// across restarts.
     pub life: Incarnation,
-    /// The initial voters. A membership in the log or a snapshot takes precedence.
+    /// The initial voters. They are ignored if the log or a snapshot contains a membership.
     pub voters: Vec<NodeId>,
     /// The initial learners.
     pub learners: Vec<NodeId>,
@@ -166,7 +173,7 @@ impl Config {
 mod tests {
     use super::*;
 
-    /// RAFT-21: the faster a voter's clock may run, the shorter the lease.
+    /// RAFT-21: the lease gets shorter as the allowed clock drift increases.
     #[test]
     fn a_lease_is_shorter_than_what_voters_wait() {
         let length = |ppm| Lease { drift_ppm: ppm }.length(Duration::from_secs(1));

@@ -11,7 +11,8 @@ use crate::node::{Outputs, Role};
 use crate::read_index::Reads;
 use crate::{Body, Config, Membership, Message, Raft, Reply};
 
-/// The fields of [`Raft`] that a leader uses. It cannot change the term, the vote or the role through them.
+/// The fields of [`Raft`] that a leader uses. They do not allow the leader to change the term, the
+/// vote or the role.
 pub(crate) struct Context<'a> {
     pub(crate) config: &'a Config,
     pub(crate) term: Term,
@@ -62,7 +63,8 @@ impl Context<'_> {
         self.memberships.current()
     }
 
-    /// Sends a message without waiting for the disk. A leader's term is already durable.
+    /// Sends a message without waiting for the disk. This is safe because a leader's term is
+    /// already durable.
     pub(crate) fn send(&self, out: &mut Outputs, to: NodeId, body: Body) {
         let message = Message { term: self.term, life: self.config.life, body };
         out.push(Output::Send { when: When::Now, to, message });

@@ -1,6 +1,7 @@
 //! Tracks pending and completed disk writes, and decides when a message may be sent (RAFT-15).
 //!
-//! Invariants: marks only increase, and `index` never covers an entry that a later write replaced.
+//! Invariants: write marks only increase, and the durable index never includes an entry that a
+//! later write has replaced.
 
 use std::collections::VecDeque;
 
@@ -8,21 +9,21 @@ use quorate_contracts::{Entry, EntryId, LogIndex, Output, Record, Room, Term, Wh
 
 use crate::node::{Outputs, Raft};
 
-/// The writes of one server.
+/// The status of one server's disk writes.
 #[derive(Debug)]
 pub(crate) struct Durability {
-    /// The newest mark issued.
+    /// The mark of the most recently submitted write.
     mark: WriteMark,
-    /// The newest durable mark.
+    /// The mark of the most recent write that is durable.
     durable: WriteMark,
-    /// The write that carries the hard state.
+    /// The mark of the write that contains the latest term and vote.
     hard_state_mark: WriteMark,
     /// Whether the hard state has changed since it was last written.
     hard_state_unsaved: bool,
     /// Highest durable index.
     index: LogIndex,
-    /// The pending writes, as pairs of mark and index. Once a mark is durable, the log is durable
-    /// up to the paired index.
+    /// The mark and last log index of each pending write. When a write completes, the log is
+    /// durable up to that write's index.
     in_flight: VecDeque<(WriteMark, LogIndex)>,
     /// The highest index that has been submitted to the disk.
     written: LogIndex,
@@ -39,8 +40,8 @@ struct Vouched {
     most: LogIndex,
 }
 
-/// A heartbeat round, and the state of the local disk space when this server acknowledged the
-/// round.
+/// Identifies a heartbeat round and records this server's disk space level when it acknowledged
+/// that round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Asked {
     pub(crate) term: Term,
@@ -49,7 +50,8 @@ pub(crate) struct Asked {
 }
 
 impl Durability {
-    /// Treats the recovered log as durable up to the first damaged entry.
+    /// Creates the initial state, in which the recovered log counts as durable up to the first
+    /// damaged entry.
     pub(crate) fn new(mark: WriteMark, whole: LogIndex, last: LogIndex) -> Self {
         Self {
             mark,
@@ -64,8 +66,8 @@ impl Durability {
     }
 
     /// Records an acknowledgement of the log up to `matched` and returns whether it tells the
-    /// leader anything new. A redundant acknowledgement of a durable index can be skipped, because
-    /// an equivalent one for this round is sent at least as early.
+    /// leader anything new. If it does not, and the index is already durable, the caller need not
+    /// send it. An equivalent acknowledgement for this round goes out no later than this one would.
     pub(crate) fn vouch(&mut self, asked: Asked, matched: LogIndex) -> bool {
         let said = self.vouched.filter(|said| said.asked == asked);
         let (least, most) = said.map_or((matched, matched), |said| (said.least, said.most));
@@ -84,7 +86,7 @@ impl Durability {
         self.written
     }
 
-    /// The newest mark issued.
+    /// Returns the mark of the most recently submitted write.
     pub(crate) fn mark(&self) -> WriteMark {
         self.mark
     }
@@ -114,7 +116,8 @@ impl Durability {
         }
     }
 
-    /// Records a truncation after `last`, so that earlier writes cannot mark later indexes as durable.
+    /// Records that the entries after `last` were removed. This prevents a write that is still in
+    /// flight from marking the removed indexes as durable.
     pub(crate) fn cut(&mut self, last: LogIndex) {
         self.index = self.index.min(last);
         self.written = self.written.min(last);
@@ -174,14 +177,15 @@ impl Raft {
         }
     }
 
-    /// Flushes the hard state and returns the condition for sending a message that carries the
-    /// current term.
+    /// Flushes the hard state. The return value says when a message that carries the current term
+    /// may be sent.
     pub(crate) fn gate_on_term(&mut self, out: &mut Outputs) -> When {
         self.flush_hard_state(out);
         self.durability.when(self.durability.hard_state_mark)
     }
 
-    /// Flushes the hard state and returns the condition for acknowledging the log up to `index`.
+    /// Flushes the hard state. The return value says when the entries up to `index` may be
+    /// acknowledged.
     pub(crate) fn gate_on_log(&mut self, index: LogIndex, out: &mut Outputs) -> When {
         let when = self.gate_on_term(out);
         if index <= self.durability.index {

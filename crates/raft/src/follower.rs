@@ -15,9 +15,10 @@ use crate::node::{Outputs, Raft, decode_membership};
 pub(crate) struct Incoming {
     meta: SnapshotMeta,
     from: NodeId,
-    /// The leader's term and round in the latest chunk. Round numbers restart in each term.
+    /// The term and round in which the leader sent the latest chunk. Round numbers restart in each
+    /// term.
     asked_in: (Term, u64),
-    /// The file holds everything before this offset.
+    /// The number of snapshot bytes written to the file so far.
     written: u64,
     /// The state of the file.
     stage: Stage,
@@ -29,8 +30,8 @@ impl Incoming {
         self.from == from && self.meta == *meta
     }
 
-    /// Whether the transfer can be dropped, because no disk operation is pending and the local
-    /// commit index already covers the snapshot.
+    /// Whether the transfer can be abandoned. This is the case if no disk operation is pending and
+    /// this server has already committed all entries that the snapshot covers.
     fn is_needless(&self, commit: LogIndex) -> bool {
         self.stage == Stage::Idle && self.meta.last.index <= commit
     }
@@ -41,7 +42,7 @@ impl Incoming {
 enum Stage {
     /// Waiting for the next chunk.
     Idle,
-    /// Writing a chunk. `done` marks the last one.
+    /// A chunk is being written. `done` is true if it is the last chunk.
     Writing { done: bool },
     /// Syncing and renaming the file.
     Finishing,
@@ -108,8 +109,8 @@ impl Raft {
         self.postpone_stranded(now);
     }
 
-    /// Appends new entries and skips known ones. Truncates the log only on a conflict (rule 3), and never removes a
-    /// committed entry.
+    /// Appends the given entries, skipping those that are already in the log. Truncates the log
+    /// only on a conflict (rule 3), and never removes a committed entry.
     fn store(&mut self, entries: Vec<Entry>, out: &mut Outputs) {
         let base = self.log.base().index;
         let known = entries
@@ -155,14 +156,15 @@ impl Raft {
     pub(crate) fn commit_up_to(&mut self, index: LogIndex) {
         assert!(index <= self.log.last().index, "{index} is committed but not in the log");
         self.commit = self.commit.max(index);
-        // Drop an obsolete transfer. It blocks local snapshots, and never finishes if its sender has lost leadership.
+        // Abandon a snapshot transfer that is no longer needed. It would prevent this server from
+        // taking its own snapshots, and it would never finish if the sender has lost leadership.
         if self.incoming.as_ref().is_some_and(|incoming| incoming.is_needless(self.commit)) {
             self.incoming = None;
         }
     }
 
-    /// Handles `InstallSnapshot` (Figure 13), accepting chunks in order. A stale snapshot is answered with the local
-    /// match index.
+    /// Handles `InstallSnapshot` (Figure 13). Chunks are accepted only in order. If the snapshot is
+    /// stale, the follower replies with its match index instead.
     #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
     pub(crate) fn install_snapshot(
         &mut self,
@@ -192,9 +194,10 @@ impl Raft {
         }
     }
 
-    /// Prepares to write a chunk and returns whether it is the next one. The first chunk of a different snapshot starts
-    /// a new file. An out-of-order chunk is answered with the expected offset. Snapshots from different senders count
-    /// as different, because equal states need not produce identical files.
+    /// Prepares to write a chunk and returns whether it is the expected one. If it is the first
+    /// chunk of a different snapshot, a new file is started. If it is out of order, the follower
+    /// replies with the offset that it expects. Chunks from different senders are never combined,
+    /// because two servers may encode the same state differently.
     fn prepare_piece(
         &mut self,
         from: NodeId,
@@ -232,7 +235,7 @@ impl Raft {
                     leader.send_piece(cx, now, meta, offset, bytes, last, to, out)
                 });
             }
-            // The leader restarts the transfer after a timeout.
+            // No reply is needed, because the leader restarts the transfer after a timeout.
             SnapshotInput::Cancelled { .. } => self.incoming = None,
             SnapshotInput::Loaded { .. } => {}
         }
@@ -253,7 +256,8 @@ impl Raft {
         self.send(out, when, to, Body::SnapshotProgress { last, next_offset: end });
     }
 
-    /// Handles a snapshot that has become durable: installs a received one, or compacts the log after a local one.
+    /// Handles a snapshot that has become durable. If it came from the leader, it is installed. If
+    /// this server created it, the log is compacted.
     fn adopt_snapshot(&mut self, meta: SnapshotMeta, out: &mut Outputs) {
         let received = self.incoming.take();
         self.snapshot = Some(meta.clone());
@@ -288,8 +292,8 @@ impl Raft {
         self.send(out, when, incoming.from, Body::Accepted { matched, round });
     }
 
-    /// Handles storage's request to release entries up to `through`. Entries already covered by a snapshot are
-    /// compacted immediately.
+    /// Handles a request from the storage layer to release the entries up to `through`. Entries
+    /// already covered by a snapshot are compacted immediately.
     pub(crate) fn let_go(&mut self, through: LogIndex, out: &mut Outputs) {
         self.let_go = self.let_go.max(through);
         if let Some(last) = self.snapshot.as_ref().map(|meta| meta.last) {

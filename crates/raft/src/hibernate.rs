@@ -1,4 +1,5 @@
-//! Hibernation of idle groups (RAFT-23). Many groups share a process, and an idle one needs no messages or wake-ups.
+//! Hibernation of idle groups (RAFT-23). Many groups share one process, so an idle group should not
+//! send messages or run timers.
 //!
 //! ```text
 //!   leader, idle for `hibernate_after`        follower
@@ -7,32 +8,38 @@
 //!   all have answered: sleeps, no heartbeats   no election timer
 //! ```
 //!
-//! **Driver requirements** when `Timing::hibernate_after` is set. A hibernating follower relies on `Input::MemberLost`
-//! to detect that its leader is gone. The driver must report it to every group, on both ends, when a connection closes
-//! or is silent for `election_min`. It must also send keepalives on each connection; four per `election_min`, shared by
-//! all groups, are enough. A member that is paused and resumed need not do anything, because the others report its
-//! connection as lost.
+//! **Driver requirements** when `Timing::hibernate_after` is set. A hibernating follower relies on
+//! `Input::MemberLost` to detect that its leader is gone. When a connection closes or has been
+//! silent for `election_min`, the driver must deliver that input to every group at both ends of the
+//! connection. The driver must also send keepalives on each connection. All groups share them, and
+//! four per `election_min` are enough. A member that resumes after a pause needs no special
+//! handling, because the other members report its connection as lost.
 //!
-//! A leader wakes on a proposal, a read, a transfer, a membership change, a lost member, a vote request or a response
-//! from a lagging member. It then sends a heartbeat immediately.
+//! Any of these events wakes a leader: a proposal, a read, a leadership transfer, a membership
+//! change, a lost connection, a vote request or a response from a lagging member. It then sends a
+//! heartbeat immediately.
 //!
-//! A follower wakes on a message from its leader or from a later term, the loss of its leader's connection, a client
-//! request that needs the leader, or a change in its disk space.
+//! A follower wakes up when it receives a message from its leader, a message with a later term, or
+//! a client request that needs the leader. It also wakes up when it loses the connection to its
+//! leader or its disk space level changes.
 //!
-//! A server that cannot campaign, such as a learner, looks for its leader with `Awake`. It does so at startup and when
-//! it loses the connection to a hibernating leader.
+//! A server that cannot campaign, such as a learner, finds its leader by sending `Awake` messages.
+//! It does so at startup and when it loses the connection to a hibernating leader.
 //!
-//! A hibernating follower refuses candidates as if it had just heard from its leader.
+//! A hibernating follower rejects vote requests as if it had just heard from its leader.
 //!
-//! A delayed `Hibernate` can arrive after the leader has died and the loss has been reported. A hibernating follower
-//! that refuses a vote request therefore also wakes up and probes its leader with `Awake`. If the leader does not
-//! respond, the election timeout fires as usual. Only the speed of failover depends on the driver.
+//! A delayed `Hibernate` message can arrive after the leader has died and the driver has reported
+//! the lost connection. To cover this case, a hibernating follower that rejects a vote request also
+//! wakes up and sends `Awake` to its leader. If the leader does not respond, the election timeout
+//! fires as usual. The driver therefore affects only how quickly failover happens.
 //!
-//! Unreachable members do not keep a group awake. They get occasional heartbeats. When such a
-//! member returns, the group wakes if the member campaigns or needs to catch up.
+//! Unreachable members do not keep a group awake. The leader sends them an occasional heartbeat.
+//! When such a member becomes reachable again, the group wakes up only if that member campaigns or
+//! needs to catch up.
 //!
-//! Hibernation is safe because no decision depends on a timer. The lease is measured from the last
-//! heartbeat round and expires as usual, so a read in a hibernating group starts a new round.
+//! Stopping the timers is safe, because Raft's safety does not depend on them. The lease is
+//! measured from the last heartbeat round and expires as usual, so a read in a hibernating group
+//! starts a new round.
 //!
 //! Heartbeats are not coalesced across groups. Hibernation makes that unnecessary, because only groups with traffic
 //! stay awake.
@@ -47,7 +54,8 @@ use crate::node::{Outputs, Raft};
 use crate::progress::{Feed, Progress};
 use crate::{Body, Message};
 
-/// The factor by which hibernation lengthens the heartbeat interval. Only unreachable members get those heartbeats.
+/// During hibernation, the heartbeat interval is multiplied by this factor, and heartbeats are sent
+/// only to unreachable members.
 const SLOWER: u32 = 30;
 
 /// A leader's hibernation state.
@@ -60,7 +68,7 @@ pub(crate) enum Sleep {
     },
     /// The followers have been asked to hibernate.
     Asked {
-        /// The round of the request.
+        /// The heartbeat round in which the request was sent.
         round: u64,
     },
     /// Hibernating: only unreachable members get heartbeats.
@@ -113,8 +121,9 @@ impl Leader {
         self.sleep = Sleep::Awake { idle_since: now };
     }
 
-    /// Advances the hibernation state when a heartbeat is due, and returns the heartbeat's
-    /// recipients. An idle leader asks its followers to hibernate instead of sending a heartbeat.
+    /// Updates the hibernation state when a heartbeat is due, and returns the servers that should
+    /// receive the heartbeat. An idle leader asks its followers to hibernate instead of sending a
+    /// heartbeat.
     pub(crate) fn advance_sleep(
         &mut self,
         cx: &Context<'_>,
@@ -130,7 +139,8 @@ impl Leader {
                 Vec::new()
             }
             (Sleep::Asked { .. }, _) => {
-                // A follower did not confirm. Stay awake and try again later.
+                // At least one follower did not confirm that it is hibernating. Stay awake and try
+                // again later.
                 self.sleep = Sleep::Awake { idle_since: now };
                 everyone
             }
@@ -203,7 +213,8 @@ impl Leader {
         }
         let disturbs = match body {
             Body::Accepted { matched, .. } => {
-                // An unreachable member has returned, or a hibernating one has woken up.
+                // Wake up if the sender was unreachable and has come back, or if it has stopped
+                // hibernating.
                 let asleep = self.progress.get(&from).is_some_and(|progress| progress.asleep);
                 self.is_asleep() && !(asleep && *matched == last)
             }
@@ -246,8 +257,9 @@ impl Raft {
         }
     }
 
-    /// Whether this server must look for the leader because it cannot campaign: it is a learner or has a damaged log.
-    /// After a short outage, a hibernating leader may still assume that this server is hibernating too.
+    /// Whether this server must actively look for the leader. This applies to a server that cannot
+    /// campaign, because it is a learner or has a damaged log. Waiting is not enough, because after
+    /// a short outage a hibernating leader may still assume that this server is hibernating too.
     pub(crate) fn seeks_leader(&self) -> bool {
         self.config.timing.hibernate_after.is_some()
             && self.leader.is_none()
@@ -255,7 +267,7 @@ impl Raft {
             && self.membership().everyone().contains(&self.config.node)
     }
 
-    /// Sends `Awake` to all voters, with the same backoff as campaigns.
+    /// Sends `Awake` to all voters. Retries use the same backoff as elections.
     pub(crate) fn seek_leader(&mut self, now: Time, out: &mut Outputs) {
         if self.seeks_leader() && self.election_at.is_some_and(|at| at <= now) {
             self.campaign_again_later(now);
@@ -265,7 +277,8 @@ impl Raft {
         }
     }
 
-    /// Wakes up and probes the leader when another voter campaigns, because that voter may have detected a failure.
+    /// If another voter starts an election, wakes this follower and checks that the leader is
+    /// alive. The other voter may have detected that the leader failed.
     pub(crate) fn wake_on_campaign(
         &mut self,
         now: Time,
@@ -279,8 +292,8 @@ impl Raft {
         }
     }
 
-    /// Handles `Hibernate`. A follower with an identical, intact log hibernates. Any other follower treats the message
-    /// as a heartbeat and does not confirm it.
+    /// Handles `Hibernate`. The follower hibernates if its log is intact and identical to the
+    /// leader's. Otherwise, it treats the message as a heartbeat and sends no confirmation.
     pub(crate) fn hibernate(
         &mut self,
         now: Time,
@@ -308,7 +321,7 @@ mod tests {
     use super::*;
     use crate::{Config, Message};
 
-    /// RAFT-23: a hibernating leader's outgoing connection to a learner breaks. Only the learner is
+    /// RAFT-23: the connection from a hibernating leader to a learner breaks. Only the learner is
     /// notified, and it has no election timer. Unless the learner looks for the leader, it remains
     /// leaderless until another server wakes the group.
     #[test]
@@ -329,8 +342,9 @@ mod tests {
         assert!(asked);
     }
 
-    /// RAFT-23: a learner that restarts unnoticed looks for the leader of a hibernating group. It has no election
-    /// timer, so it would otherwise never learn the commit index.
+    /// RAFT-23: if a learner restarts and the hibernating leader does not notice, the learner looks
+    /// for the leader. Otherwise it would never learn the commit index, because it has no election
+    /// timer.
     #[test]
     fn a_learner_that_starts_asks_for_its_leader() {
         let (leader, learner) = (NodeId(1), NodeId(2));

@@ -2,8 +2,8 @@
 //!
 //! Each term starts with a new `Leader`, so state such as a pending transfer or read cannot leak into a later term.
 //!
-//! The leader's other duties are in `replication`, `sending` (snapshots), `read_index`, `transfer`, `change`
-//! (membership) and `hibernate`.
+//! The rest of the leader's logic is in the modules `replication`, `sending` (snapshots),
+//! `read_index`, `transfer`, `change` (membership) and `hibernate`.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ use crate::{ChangeOutcome, Reply, TransferOutcome};
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) progress: BTreeMap<NodeId, Progress>,
-    /// Heartbeat rounds. A response proves that the follower was reachable after the round began.
+    /// Heartbeat rounds. A response to a round proves that the follower was reachable after that
+    /// round began.
     pub(crate) rounds: Rounds,
     /// The index of this term's no-op entry. Once that entry is committed, the commit index is
     /// known to be up to date.
@@ -37,24 +38,26 @@ pub(crate) struct Leader {
     pub(crate) sleep: Sleep,
     /// Whether there was activity since the last wake-up.
     pub(crate) stirred: bool,
-    /// Whether a follower may be ready for unsent entries.
+    /// Whether there may be entries that can now be sent to a follower.
     pub(crate) feed_due: bool,
     /// The log's last index at the time of the previous broadcast. A follower that still needs
     /// entries up to this index is lagging.
     pub(crate) offered: LogIndex,
     /// When to send more entries to lagging followers.
     pub(crate) feed_again_at: Option<Time>,
-    /// The first index of the pending disk read for lagging followers.
+    /// The first index of the entries that are being read from disk for lagging followers, if a
+    /// read is in progress.
     pub(crate) reading: Option<LogIndex>,
     /// Reads that are waiting for a heartbeat round.
     pub(crate) confirming: Confirming,
     /// The leadership transfer in progress.
     pub(crate) transfer: Option<Transfer>,
-    /// The earliest time for another transfer caused by a full disk.
+    /// The earliest time at which a full disk may trigger another leadership transfer.
     pub(crate) hand_over_at: Time,
     /// Whether a caller is waiting for the outcome of a membership change.
     pub(crate) change_asked: bool,
-    /// Whether `TimeoutNow` was sent. Its recipient can be elected at any time for the rest of the term.
+    /// Whether `TimeoutNow` was sent. If so, the lease cannot be used for the rest of the term,
+    /// because the recipient could be elected at any time.
     pub(crate) lease_given_up: bool,
 }
 
@@ -67,7 +70,7 @@ pub(crate) enum Tenure {
 }
 
 impl Leader {
-    /// Replicates batched entries and runs the timers that are due.
+    /// Replicates the batched entries and handles expired timers.
     fn wake(&mut self, cx: &mut Context<'_>, now: Time, out: &mut Outputs) -> Tenure {
         self.advance_commit(cx);
         (self.feed_due, self.feed_again_at) = (false, None);
@@ -129,8 +132,8 @@ impl Leader {
         self.record_response(cx, now, from, round, out);
     }
 
-    /// Records the incarnation of the responding server `from`. If a learner has been replaced, its
-    /// progress starts over.
+    /// Records the incarnation that `from` reported in a response. If a new server has taken over a
+    /// learner's id, the replication progress for that id is reset.
     pub(crate) fn record_life(
         &mut self,
         cx: &Context<'_>,
@@ -188,8 +191,8 @@ impl Leader {
         }
     }
 
-    /// Appends an entry of the current term, the only change a leader makes to its log (Leader Append-Only). The entry
-    /// is written and sent on the next wake-up.
+    /// Appends an entry of the current term. A leader never modifies its log in any other way
+    /// (Leader Append-Only). The entry is written and sent on the next wake-up.
     pub(crate) fn append_own(&mut self, cx: &mut Context<'_>, kind: EntryKind, data: Bytes) {
         let id = EntryId::new(cx.log.last().index.next(), cx.term);
         if kind == EntryKind::Membership {
@@ -209,8 +212,9 @@ impl Leader {
         }
     }
 
-    /// CheckQuorum: schedules the next check and returns whether a majority responded within the election timeout. If
-    /// not, the leader has probably been replaced and must not keep clients waiting.
+    /// CheckQuorum: schedules the next check and returns whether a majority responded within the
+    /// election timeout. If no majority responded, this leader has probably been replaced, and it
+    /// must step down so that clients are not kept waiting.
     fn check_quorum(&mut self, cx: &Context<'_>, now: Time) -> bool {
         let (node, patience) = (cx.config.node, cx.config.timing.election_max);
         let heard = |n: NodeId| match self.progress.get(&n) {
@@ -222,8 +226,9 @@ impl Leader {
         now < self.quorum_check_at
     }
 
-    /// Commits entries that are durable on a majority. Only entries of the current term are counted, and earlier ones
-    /// commit with them (section 5.4.2, Figure 8).
+    /// Commits entries that are durable on a majority. This rule applies only to entries of the
+    /// current term. Committing such an entry also commits all earlier entries (section 5.4.2,
+    /// Figure 8).
     pub(crate) fn advance_commit(&self, cx: &mut Context<'_>) {
         if *cx.commit == cx.log.last().index {
             return;
@@ -242,7 +247,8 @@ impl Leader {
 }
 
 impl Raft {
-    /// Becomes leader and appends a no-op, which probes every follower's log and commits the entries of earlier terms
+    /// Makes this server the leader and appends a no-op entry. Replicating that entry reveals how
+    /// far each follower's log matches, and committing it also commits the entries of earlier terms
     /// (RAFT-11).
     pub(crate) fn become_leader(&mut self, now: Time) {
         let last = self.log.last().index;
@@ -273,7 +279,7 @@ impl Raft {
         self.lead(|leader, cx| leader.append_own(cx, EntryKind::Noop, Bytes::new()));
     }
 
-    /// Writes and sends batched entries, and runs the timers that are due.
+    /// Writes the batched entries to disk, sends them to the followers and handles expired timers.
     pub(crate) fn wake_as_leader(&mut self, now: Time, out: &mut Outputs) {
         let tenure = self.lead(|leader, cx| {
             leader.reset_idle_timer(cx, now);
@@ -295,7 +301,7 @@ impl Raft {
         self.become_follower(now, self.term(), None);
     }
 
-    /// Writes all entries appended since the last write as a single record.
+    /// Writes a single record that contains all entries appended since the last write.
     fn persist_own(&mut self, out: &mut Outputs) {
         let from = self.durability.written().next();
         if let Slice::Entries(entries) = self.log.slice(from, self.log.last().index, usize::MAX) {

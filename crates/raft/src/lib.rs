@@ -1,7 +1,9 @@
-//! Raft (Ongaro and Ousterhout, 2014, extended version; Ongaro's thesis, 2014), as a pure process.
+//! A sans-IO implementation of Raft (Ongaro and Ousterhout, 2014, extended version; Ongaro's
+//! thesis, 2014).
 //!
-//! [`Raft`] is one server of one group. [`Replica`] combines it with a state machine and a client-facing service. Both
-//! implement `contracts::Process` and own no disk, network, clock or source of randomness. The production driver
+//! [`Raft`] represents a single server in a Raft group. [`Replica`] combines it with a state
+//! machine and a client-facing service. Both implement `contracts::Process`, and neither accesses
+//! the disk, the network, a clock or an external source of randomness. The production driver
 //! (`server`) and the simulator (`sim`) therefore run the same code.
 //!
 //! | paper | here |
@@ -24,20 +26,23 @@
 //! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `mending` |
 //! | not in the paper: behaviour on a full disk | `room` |
 //!
-//! **Durability is encoded in the types.** Every write has an increasing mark. An acknowledgement
-//! or vote is sent only once its mark is durable, and only then does a server count itself towards
-//! a quorum. A leader writes to its own disk in parallel with replication.
+//! **Durability is encoded in the types.** Every disk write is tagged with an increasing number,
+//! called its mark. An acknowledgement or vote names the mark that it depends on, and is sent only
+//! after that write is durable. Likewise, a server counts itself towards a quorum only after its
+//! own write is durable. A leader writes to its own disk in parallel with replication.
 //!
-//! **Conflicts** are reported with a hint (an entry's index and term) instead of the paper's conflict term and first
-//! index. Both sides skip entries that cannot match, so each round trip skips a whole term.
+//! **Conflicts** are reported with a hint (an entry's index and term) instead of the paper's
+//! conflict term and first index. The leader and the follower both skip entries that cannot match,
+//! so each round trip moves back by a whole term.
 //!
-//! **Leader state is dropped with the role.** Pending transfers, membership changes and reads are all part of `Leader`.
+//! **Leader state is dropped when the leader steps down.** Pending transfers, membership changes
+//! and reads are all part of `Leader`.
 //!
-//! **A disk can lose acknowledged data.** Voting rules then preserve safety. A server that knows it
-//! has lost entries does not vote until a leader has restored them. A server that has lost only
-//! payloads still knows the entries' ids and keeps voting. Committed entries therefore survive even
-//! if a leader counts an acknowledgement from before the loss. Once the leader learns of the loss,
-//! it discards that acknowledgement.
+//! **A disk can lose acknowledged data.** When that happens, the voting rules keep the group safe.
+//! A server that knows it has lost entries does not vote until a leader has restored them. A server
+//! that has lost only payloads still knows the entries' ids and keeps voting. Committed entries
+//! therefore survive even if a leader relies on an acknowledgement that was sent before the data
+//! was lost. Once the leader learns of the loss, it discards that acknowledgement.
 //!
 //! **Ids can be reused.** A voter is identified by id and incarnation, so a server with an empty disk is never mistaken
 //! for its predecessor. `membership` explains why this is safe.
@@ -45,9 +50,10 @@
 //! The golden scripts in `tests/scripts/*.txt` walk through the important scenarios. `tests/golden/chance.rs` generates
 //! random ones.
 //!
-//! Not implemented: single-server membership changes (thesis, 4.1; joint consensus covers them), automatic promotion of
-//! learners, witnesses, priorities and flexible quorums. A server that is removed while unreachable is not notified,
-//! and keeps requesting pre-votes until it is shut down.
+//! Not implemented: single-server membership changes (thesis, 4.1; joint consensus covers them),
+//! automatic promotion of learners, witnesses, priorities and flexible quorums. If a server is
+//! unreachable when it is removed, it is never notified and keeps requesting pre-votes until it is
+//! shut down.
 
 mod bootstrap;
 mod candidate;

@@ -16,7 +16,7 @@ pub(crate) enum Loading<M> {
     No,
     /// A snapshot must be requested from the disk.
     Wanted,
-    /// The request is pending.
+    /// The snapshot has been requested, but the disk has not opened it yet.
     Asked,
     /// The snapshot is open and being read.
     Reading(Box<Reading<M>>),
@@ -58,8 +58,8 @@ impl<S: Service> Replica<S> {
     fn read_slice(&mut self, now: Time) {
         let Loading::Reading(mut reading) = std::mem::take(&mut self.loading) else { return };
         let Reading { meta, reader, machine } = &mut *reading;
-        // The data passed its checksum, so a failure means an unknown format or a bug. Continuing would serve an empty
-        // state.
+        // The data passed its checksum, so an error here means an unknown format or a bug. Panic,
+        // because the replica would otherwise serve clients from an empty state.
         let progress = machine
             .restore_slice(reader, self.raft.config.limits.apply_bytes)
             .unwrap_or_else(|error| panic!("snapshot {}: {error}", meta.last));

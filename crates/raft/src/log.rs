@@ -7,8 +7,8 @@
 //!         in the snapshot
 //! ```
 //!
-//! Invariants: `base <= last`; `term_starts` knows the term of every index in `(base, last]`; the
-//! entries in memory are contiguous and end at `last`.
+//! Invariants: `base <= last`; `term_starts` determines the term of every index in `(base, last]`;
+//! the entries in memory are contiguous and end at `last`.
 //!
 //! This module does no I/O. Entries that are not in memory are requested with `Output::ReadLog`.
 
@@ -36,7 +36,7 @@ pub(crate) struct Log {
 pub(crate) enum Slice {
     /// The entries in the range, if any.
     Entries(Vec<Entry>),
-    /// The first entry is only on disk.
+    /// The first entry of the range is not in memory and must be read from disk.
     OnDisk,
     /// The first entry has been compacted into the snapshot.
     Compacted,
@@ -72,12 +72,14 @@ impl Log {
         self.memory_bytes
     }
 
-    /// An upper bound on the memory used by the entries after `index`, computed without a scan.
+    /// Returns an upper bound on the memory used by the entries after `index`. It does not scan the
+    /// entries.
     pub(crate) fn bytes_after(&self, index: LogIndex) -> usize {
         if index == self.last.index { 0 } else { self.memory_bytes() }
     }
 
-    /// Term of the entry at `index`, if it is in the log or is its base.
+    /// Returns the term at `index`, provided that `index` refers to an entry in the log or to the
+    /// log's base.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -94,13 +96,14 @@ impl Log {
         &self.term_starts
     }
 
-    /// Whether `id` is in the log or is its base.
+    /// Whether `id` identifies an entry in the log or the log's base.
     pub(crate) fn holds(&self, id: EntryId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// The last entry at or before `index` whose term is at most `term`, or the base if there is none. Leader and
-    /// follower both use it to skip a whole term per round trip (RAFT-10).
+    /// Returns the last entry with an index of at most `index` and a term of at most `term`, or the
+    /// base if there is no such entry. When logs conflict, both the leader and the follower use
+    /// this to skip a whole term per round trip (RAFT-10).
     pub(crate) fn last_not_above(&self, index: LogIndex, term: Term) -> EntryId {
         let mut candidate = self.last.index.min(index);
         for start in self.term_starts.iter().rev() {
@@ -181,7 +184,8 @@ impl Log {
         }
     }
 
-    /// The entries in `from..=to`, limited to `bytes_max`. The first entry is returned even if it exceeds the limit.
+    /// Returns the entries in `from..=to`, up to a total size of `bytes_max`. The first entry is
+    /// returned even if it exceeds the limit.
     pub(crate) fn slice(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Slice {
         if from <= self.base.index {
             return Slice::Compacted;
@@ -210,15 +214,15 @@ impl Log {
         self.memory.get(usize::try_from(offset).ok()?)
     }
 
-    /// Evicts the oldest entries until at most `bytes_max` remain in memory. Entries after `up_to` stay, because they
-    /// are not yet durable or applied.
+    /// Evicts the oldest entries until memory use is at most `bytes_max`. Entries after `up_to` are
+    /// never evicted, because they have yet to become durable or be applied.
     pub(crate) fn shed(&mut self, bytes_max: usize, up_to: LogIndex) {
         while self.memory_bytes > bytes_max
             && self.memory.front().is_some_and(|entry| entry.id.index <= up_to)
         {
             self.pop_memory_front();
         }
-        // Release capacity after a burst, but ignore small fluctuations.
+        // Shrink the buffer after a burst of entries, but not after small fluctuations.
         if self.memory.capacity() > SPARE_ENTRIES.max(4 * self.memory.len()) {
             self.memory.shrink_to(SPARE_ENTRIES.max(2 * self.memory.len()));
         }
@@ -247,7 +251,7 @@ mod tests {
     use bytes::Bytes;
     use quorate_contracts::EntryKind;
 
-    /// A log with one entry for each term given.
+    /// Builds a log with one entry for each of the given terms.
     fn log(terms: &[u64]) -> Log {
         let mut log = Log::new(EntryId::ZERO, EntryId::ZERO, Vec::new(), Vec::new());
         extend(&mut log, terms);

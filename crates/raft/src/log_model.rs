@@ -48,7 +48,7 @@ impl Naive {
         ids.find(|id| id.index.0 <= index && id.term.0 <= term).unwrap_or(self.base)
     }
 
-    /// Figure 2, AppendEntries, rules 2 to 4, for a `prev` that is not before the base.
+    /// Implements rules 2 to 4 of AppendEntries (Figure 2). `prev` must not be before the base.
     fn append_entries(&mut self, prev: EntryId, entries: &[Entry]) -> bool {
         if self.at(prev.index.0) != Some(prev) {
             return false;
@@ -64,7 +64,8 @@ impl Naive {
     }
 }
 
-/// An operation on the log. Numbers are reduced modulo their valid range.
+/// An operation on the log. Its numeric arguments are wrapped into the valid range when it is
+/// applied.
 #[derive(Clone, Debug)]
 enum Operation {
     Append { term_step: u64, count: u64 },
@@ -143,7 +144,8 @@ impl Both {
         self.naive.install(id);
     }
 
-    /// Applies an `AppendEntries` that carries known entries after `prev`, followed by new entries of a later term.
+    /// Applies an `AppendEntries` message that first repeats existing entries after `prev` and then
+    /// adds new entries of a later term.
     fn append_entries(&mut self, prev: EntryId, wrong_prev: bool, same: u64, new: u64) {
         self.term += 1;
         let known = self.naive.entries.iter().filter(|entry| entry.id.index > prev.index);

@@ -1,18 +1,21 @@
 //! Group membership and quorums (section 6).
 //!
-//! A server uses the newest membership in its log, committed or not. During a joint change both
-//! the old and the new voters must agree.
+//! A server uses the newest membership in its log, whether or not it is committed. During a joint
+//! change, every decision needs a majority of both the old and the new voters.
 //!
 //! **Ids can be reused.** A new server with an empty disk can take the id of a removed one before
-//! all members know of the removal. It has none of its predecessor's votes or entries, so a voter
-//! is identified by id and incarnation. The paper's proof requires that a server remembers its
-//! promises, and that no other server's responses are attributed to a voter. Both still hold:
+//! all members know of the removal. The new server has none of its predecessor's votes or entries,
+//! so voters are identified by both id and incarnation. The paper's safety proof assumes that a
+//! server remembers its votes and acknowledged entries, and that one server's responses are never
+//! attributed to another. Both assumptions still hold:
 //!
-//! - Each incarnation remembers its promises, because it exists only as long as its disk.
-//! - A candidate or leader counts only responses from the incarnation named in its newest membership
-//!   (`Raft::is_another_life`). Likewise, a server considers itself a voter only if its own incarnation is named. New
-//!   servers can therefore never complete a quorum of an outdated membership.
-//! - When a learner is promoted, the membership records the incarnation that the leader saw catch up.
+//! - An incarnation never forgets its votes or entries, because a server that loses its disk
+//!   becomes a new incarnation.
+//! - A candidate or leader counts a response only if it comes from the incarnation listed in the
+//!   newest membership (`Raft::is_another_life`). Likewise, a server considers itself a voter only
+//!   if its own incarnation is listed. A new server therefore never counts towards a quorum of an
+//!   outdated membership.
+//! - When the leader promotes a learner, it records in the membership which incarnation caught up.
 //! - A vote is granted to an incarnation, so two servers with the same id cannot both win a term.
 //!
 //! As a result, the protocol behaves as if the new server had a new id.
@@ -27,12 +30,13 @@ use quorate_contracts::{Incarnation, LogIndex, Malformed, NodeId, Wire, WireRead
 pub struct Membership {
     /// The servers that count towards a quorum.
     pub voters: BTreeSet<NodeId>,
-    /// The previous voters during a joint change, and empty otherwise. A majority of them must also
-    /// agree.
+    /// The previous voters while a joint change is in progress. At other times, this set is empty.
+    /// Decisions also need a majority of these voters.
     pub outgoing: BTreeSet<NodeId>,
     /// The servers that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-    /// The incarnations of voters added later. All other voters have [`Incarnation::FOUNDER`].
+    /// The incarnations of the voters that were added after the group was created. All other voters
+    /// have [`Incarnation::FOUNDER`].
     pub lives: BTreeMap<NodeId, Incarnation>,
 }
 
@@ -82,7 +86,8 @@ fn majority_value<T: Copy + Ord + Default>(
     set: &BTreeSet<NodeId>,
     reached: &mut impl FnMut(NodeId) -> T,
 ) -> T {
-    // Groups are small, so a stack buffer avoids an allocation per acknowledgement.
+    // Use a stack buffer to avoid an allocation for each acknowledgement. Most groups are small
+    // enough to fit.
     const SMALL: usize = 9;
     let mut small = [T::default(); SMALL];
     let mut large = Vec::new();
@@ -96,7 +101,8 @@ fn majority_value<T: Copy + Ord + Default>(
         *value = reached(*node);
     }
     values.sort_unstable();
-    // With n values in ascending order, a majority has reached the one at (n - 1) / 2.
+    // If n values are sorted in ascending order, a majority of them are at least as high as the
+    // value at index (n - 1) / 2.
     values.get((set.len().wrapping_sub(1)) / 2).copied().unwrap_or_default()
 }
 
@@ -135,7 +141,8 @@ impl Wire for Membership {
 /// The membership history of a log.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
-    /// The membership at the log's base, followed by one per membership entry, oldest first.
+    /// The membership at the log's base, followed by the membership from each later membership
+    /// entry, in log order.
     history: Vec<(LogIndex, Membership)>,
 }
 
@@ -165,7 +172,8 @@ impl Memberships {
         (*since, membership)
     }
 
-    /// The membership in effect just before `index`, or the oldest known one.
+    /// Returns the membership that was in effect just before `index`. If the history does not go
+    /// back that far, returns the oldest known membership.
     pub(crate) fn before(&self, index: LogIndex) -> &Membership {
         let earlier = self.history.partition_point(|(since, _)| *since < index);
         &self.history[earlier.saturating_sub(1)].1
@@ -216,7 +224,8 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// RAFT-1: a quorum is a majority of all voters, up or down, for both odd and even group sizes.
+    /// RAFT-1: a quorum is a majority of all voters, including those that are down. This holds for
+    /// both odd and even group sizes.
     #[test]
     fn the_majority_of_each_size() {
         for (voters, needed) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)] {
@@ -230,7 +239,8 @@ mod tests {
         assert_eq!(Membership::default().quorum_value(|_| LogIndex(5)), LogIndex::ZERO);
     }
 
-    /// RAFT-2: any two quorums of one membership share a server; a joint one overlaps with both.
+    /// RAFT-2: any two quorums of the same membership have a server in common. A joint quorum
+    /// overlaps with the quorums of both the old and the new voters.
     #[test]
     fn any_two_quorums_intersect() {
         let groups = [

@@ -1,17 +1,19 @@
-//! Repairs damaged or lost log entries from the leader (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
-//! Storage", FAST '18).
+//! Repairs damaged or lost log entries by fetching them from the leader (Alagappan et al.,
+//! "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18).
 //!
 //! - *Damaged*: an entry's id is known but its payload is corrupt. The server votes as usual but cannot lead. It
 //!   acknowledges and commits only the entries before the damage, and asks the leader for intact copies.
-//! - *Lost*: the tail of the log is gone, including the ids, and may have been acknowledged. The server does not vote
-//!   until a leader has restored everything it may have acknowledged.
+//! - *Lost*: the last entries of the log are gone, including their ids. The server may have
+//!   acknowledged those entries, so it does not vote until a leader has restored them.
 //!
-//! A disk can also lose durable data silently. The leader that received the acknowledgement detects this when the
-//! server rejects entries it had accepted. The leader sends `Reverted`, and the server then treats the entries as lost.
+//! A disk can also lose durable data silently. The leader detects such a loss when a server rejects
+//! entries that it previously acknowledged to that leader. The leader sends `Reverted`, and the
+//! server then treats the entries as lost.
 //!
-//! Without an intact, running majority, there may be no leader to repair the log, and any progress would put
-//! acknowledged writes at risk. After a timeout the server reports itself to operators as *stranded*. It keeps refusing
-//! votes and requests, and repair starts once there is a leader.
+//! Unless a majority of the servers are running and have intact logs, there may be no leader to
+//! perform the repair. Continuing in that state could lose acknowledged writes. After a timeout the
+//! server reports itself to operators as *stranded*. It continues to refuse votes and requests. The
+//! repair starts as soon as a leader is elected.
 //!
 //! The `storage` crate detects the damage.
 
@@ -23,16 +25,16 @@ use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Record, Recovered, Ter
 use crate::Body;
 use crate::node::{Outputs, Raft};
 
-/// A server that needs repair counts as stranded once it has had no leader for this many times the
-/// maximum election timeout.
+/// How long a server that needs repair waits for a leader before it counts as stranded, as a
+/// multiple of the maximum election timeout.
 const STRANDED_AFTER: u32 = 5;
 
 /// A summary of a server's damaged and lost entries, for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Missing {
-    /// The first and the last entry whose data is damaged, and how many there are.
+    /// The indexes of the first and last damaged entries, and the number of damaged entries.
     pub damaged: Option<(LogIndex, LogIndex, usize)>,
-    /// The last remaining entry, if the entries after it were lost completely.
+    /// If the tail of the log was lost, the index of the last entry that remains.
     pub lost_behind: Option<LogIndex>,
 }
 
@@ -60,7 +62,7 @@ pub(crate) struct Mending {
     /// The highest index that may have been lost.
     lost: Option<LogIndex>,
     /// The term in which the loss was discovered, either at startup or through a leader's report.
-    /// The lost entries were never acknowledged in a later term.
+    /// This server cannot have acknowledged the lost entries in any later term.
     started_in: Term,
 }
 
@@ -90,12 +92,13 @@ impl Mending {
         before.map_or(index, |before| before.min(index))
     }
 
-    /// Forgets damage at `index` and later after a truncation.
+    /// Stops tracking damaged entries from `index` onwards, because they have been removed from the
+    /// log.
     pub(crate) fn truncate_from(&mut self, index: LogIndex) {
         self.damaged.split_off(&index);
     }
 
-    /// Forgets damage up to `index`, which a snapshot has replaced.
+    /// Stops tracking damaged entries up to `index`, because a snapshot has replaced them.
     pub(crate) fn record_snapshot(&mut self, index: LogIndex) {
         self.damaged = self.damaged.split_off(&index.next());
     }
@@ -121,8 +124,8 @@ impl Raft {
         (!self.is_whole()).then_some(Missing { damaged, lost_behind })
     }
 
-    /// Whether this server needs repair and has had no leader for a long time. The likely cause is that no majority is
-    /// both running and intact.
+    /// Whether this server needs repair and has had no leader for a long time. This usually means
+    /// that too few servers are running with intact logs to form a majority.
     pub fn is_stranded(&self) -> bool {
         !self.is_whole() && self.mending.stranded_at.is_none()
     }
@@ -148,7 +151,8 @@ impl Raft {
         }
     }
 
-    /// If an append starts after a damaged or lost entry, tells the leader where to resend from and returns true.
+    /// Checks whether an append starts after a damaged or lost entry. If so, tells the leader which
+    /// entries to resend and returns true.
     pub(crate) fn request_repair(
         &mut self,
         from: NodeId,
@@ -158,7 +162,8 @@ impl Raft {
     ) -> bool {
         let whole = self.mending.whole_up_to(prev.index);
         let damaged = whole < prev.index;
-        // The lost entries were acknowledged, so the leader assumes that this server has them.
+        // Lost entries must be reported too. This server acknowledged them, so the leader assumes
+        // that it still has them.
         let lost = self.mending.lost.is_some()
             && prev.index >= self.log.base().index
             && !self.log.holds(prev);
@@ -190,8 +195,8 @@ impl Raft {
         self.mending.lost = self.mending.lost.max(Some(last.index));
         self.mending.started_in = self.term();
         self.postpone_stranded(now);
-        // This term's vote may be lost too. Recording a vote for the leader is safe, because no other server can win
-        // this term.
+        // The vote that this server cast in the current term may have been lost too. Recording a
+        // vote for the leader is safe, because no other server can win this term.
         if self.hard_state.voted_for.is_none() {
             self.hard_state.voted_for = Some(from);
             self.durability.mark_hard_state_dirty();
@@ -219,10 +224,11 @@ impl Raft {
         }
     }
 
-    /// Marks the loss as repaired once all acknowledged entries are known to be restored. The log
-    /// matches the leader's up to `agreed`. If that entry is from the leader's term, all entries
-    /// committed in earlier terms are present. The current term's entries are present too if the
-    /// term began after the loss or the log has regained its length.
+    /// Marks the loss as repaired once all acknowledged entries are known to be restored. `agreed`
+    /// is the index up to which the log matches the leader's. If the entry at that index is from
+    /// the current term, the log contains all entries committed in earlier terms. Acknowledged
+    /// entries of the current term must be present too. That is guaranteed if the term began after
+    /// the loss, or if the log has grown back to its previous length.
     pub(crate) fn confirm(&mut self, agreed: LogIndex, out: &mut Outputs) {
         let Some(lost) = self.mending.lost else { return };
         let long_enough = agreed >= lost || self.term() > self.mending.started_in;

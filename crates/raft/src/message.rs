@@ -65,28 +65,31 @@ pub enum Body {
         matched: LogIndex,
         /// Echoed from the request.
         round: u64,
-        /// Whether the sender still accepts entries. If not, the leader must resend them later.
+        /// Whether the sender still accepts new entries. If not, the leader must resend them later.
         takes: bool,
     },
     /// Response to `AppendEntries`: the log does not contain `prev`.
     Rejected {
         /// The index of the rejected `prev`.
         prev: LogIndex,
-        /// The last entry that could match: neither its index nor its term exceeds that of `prev`. It lets the leader
-        /// skip a whole term per round trip.
+        /// The last entry in the sender's log that could match the leader's, meaning that its index
+        /// and term are no greater than those of `prev`. The leader uses this hint to skip a whole
+        /// term per round trip.
         hint: EntryId,
         /// Echoed from the request.
         round: u64,
     },
-    /// Response to `AppendEntries` or `Reverted`: acknowledged entries after `hint` are damaged or lost. The leader
-    /// must stop counting them and resend them.
+    /// Response to `AppendEntries` or `Reverted`: acknowledged entries after `hint` are damaged or
+    /// lost. The leader must resend those entries and stop counting this server's copies towards a
+    /// quorum.
     Damaged {
         /// The log is intact at least up to this entry.
         hint: EntryId,
         /// Echoed from the request.
         round: u64,
     },
-    /// Tells the receiver that it has lost entries it had acknowledged. It must not vote until its log is repaired.
+    /// Tells the receiver that it has lost entries it had acknowledged. The receiver must not vote
+    /// until its log is repaired.
     Reverted {
         /// The last entry that the receiver acknowledged.
         last: EntryId,
@@ -103,12 +106,12 @@ pub enum Body {
         bytes: Bytes,
         /// Whether this is the last chunk.
         done: bool,
-        /// The leader's latest round, echoed once the snapshot is installed.
+        /// The leader's latest round. The receiver echoes it after installing the snapshot.
         round: u64,
     },
     /// Response to `InstallSnapshot` while the snapshot is incomplete.
     SnapshotProgress {
-        /// The snapshot's last entry, which identifies it.
+        /// Identifies the snapshot by the last entry that it covers.
         last: EntryId,
         /// The offset of the next expected chunk.
         next_offset: u64,
@@ -122,7 +125,8 @@ pub enum Body {
         /// Echoed in the response.
         attempt: Attempt,
     },
-    /// Response to `ReadRequest`. The sender was still the leader after receiving the request.
+    /// Response to `ReadRequest`. It confirms that the sender was still the leader after receiving
+    /// the request.
     ReadAnswer {
         /// Echoed from the request.
         attempt: Attempt,
@@ -147,7 +151,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// The message's name as used in the paper, for traces and counters.
+    /// Returns the message's name for use in traces and counters. The names follow the paper.
     pub fn name(&self) -> &'static str {
         match self {
             Self::RequestVote { pre_vote: true, .. } => "RequestPreVote",

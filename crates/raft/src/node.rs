@@ -23,8 +23,8 @@ use crate::progress::FollowerView;
 use crate::read_index::Reads;
 use crate::{Body, ChangeOutcome, Config, Members, Membership, Message, Timing, TransferOutcome};
 
-/// Entries that are applied and fully replicated may occupy at most `1 / SHARE_OF_SETTLED` of
-/// `Limits::memory_bytes`.
+/// Once entries have been applied and replicated to all followers, they may occupy at most
+/// `1 / SHARE_OF_SETTLED` of `Limits::memory_bytes`.
 const SHARE_OF_SETTLED: usize = 16;
 
 /// A server's role and role-specific state.
@@ -53,14 +53,15 @@ pub enum RoleName {
     Learner,
 }
 
-/// One server of one group. Owns no disk, network or clock.
+/// A single server in a Raft group. It performs no disk or network I/O and reads no clock.
 #[derive(Debug)]
 pub struct Raft {
     pub(crate) config: Config,
     pub(crate) random: Random,
     pub(crate) hard_state: HardState,
     /// The candidate that this server voted for in this term, if the vote was cast since startup.
-    /// `voted_for` holds only an id, and another incarnation of that id must not get the vote too.
+    /// Unlike `voted_for`, this includes the incarnation, so that another server with the same id
+    /// cannot get the same vote.
     pub(crate) vote_told: Option<(NodeId, Incarnation)>,
     pub(crate) log: Log,
     pub(crate) memberships: Memberships,
@@ -89,13 +90,15 @@ pub struct Raft {
     pub(crate) incoming: Option<Incoming>,
     /// Whether a write of a local snapshot is in progress.
     pub(crate) snapshot_file_busy: bool,
-    /// Storage has asked to release the entries up to this index, because they pin old segments. The first snapshot
-    /// that covers them compacts them, even if they would normally be kept as trailing entries.
+    /// The storage layer has asked this group to release the entries up to this index, because they
+    /// prevent old segments from being freed. They are removed as soon as a snapshot covers them,
+    /// even if they would normally be kept as trailing entries.
     pub(crate) let_go: LogIndex,
-    /// Whether this follower is hibernating. Its election timer is stopped until the leader resumes or disconnects.
+    /// Whether this follower is hibernating. If so, its election timer is stopped until the leader
+    /// resumes heartbeats or disconnects.
     pub(crate) sleeping: bool,
-    /// For each of the other servers, the time at which it last announced that it awaits this
-    /// group's bootstrap.
+    /// When each of the other servers last announced that it is waiting for this group to be
+    /// bootstrapped.
     pub(crate) announced: BTreeMap<NodeId, Time>,
     /// The disk space available for the log.
     pub(crate) room: Room,
@@ -110,8 +113,9 @@ pub struct Raft {
 /// A request to the Raft core.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Append a command to the log. Has no reply, and a non-leader ignores it. The caller must first consult
-    /// [`Raft::proposal_refusal`], because only the caller knows which commands may use a nearly full disk.
+    /// Append a command to the log. There is no reply, and the request is ignored unless this
+    /// server is the leader. The caller must check [`Raft::proposal_refusal`] first, because only
+    /// the caller knows which commands are allowed when the disk is nearly full.
     Propose(Bytes),
     /// Get the read index for a linearizable read (RAFT-21). Answered with `ReadReady` or `ReadRefused`.
     Read(RequestId),
@@ -119,16 +123,17 @@ pub enum Request {
     Transfer(Option<NodeId>),
     /// Change the members (RAFT-22). Answered with `Members`.
     ChangeMembers(Members),
-    /// Tell these servers that this one awaits the group's bootstrap. Has no reply.
+    /// Tell the given servers that this server is waiting for the group to be bootstrapped. There
+    /// is no reply.
     Announce(Vec<NodeId>),
-    /// Bootstrap the group with these members, unless it has already started. Has no reply.
+    /// Bootstrap the group with these members, unless it has already started. There is no reply.
     Bootstrap(Membership),
 }
 
 /// A reply from the Raft core.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// The state is up to date for these reads once `index` is applied.
+    /// These reads can be served once the entry at `index` has been applied.
     ReadReady {
         /// The reads.
         ids: Vec<RequestId>,
@@ -323,8 +328,9 @@ impl Raft {
         self.log.in_memory(index)
     }
 
-    /// Evicts entries up to and including `applied` that no follower still needs, so that memory use drops after a
-    /// burst. A small share of them stays cached.
+    /// Evicts entries up to and including `applied` from memory, unless a follower still needs
+    /// them. This brings memory use back down after a burst. The most recent of those entries stay
+    /// cached.
     pub(crate) fn forget_applied(&mut self, applied: LogIndex) {
         let replicated = self.as_leader().and_then(Leader::known_to_all);
         let up_to = replicated.map_or(applied, |known| known.min(applied));
@@ -378,7 +384,7 @@ impl Raft {
         self.is_voter_in(self.membership())
     }
 
-    /// Whether this server's id and incarnation are among the voters of `members`.
+    /// Whether `members` lists this server as a voter, with a matching id and incarnation.
     pub(crate) fn is_voter_in(&self, members: &Membership) -> bool {
         members.life_of(self.config.node) == Some(self.config.life)
     }
@@ -410,11 +416,12 @@ impl Raft {
         }
     }
 
-    /// Schedules an early first election, so that a starting cluster does not wait for a full timeout. If the cluster
-    /// already has a leader, the pre-vote fails harmlessly.
+    /// Schedules the first election early, so that a cluster does not wait for a full election
+    /// timeout at startup. If the cluster already has a leader, the pre-vote fails harmlessly.
     pub(crate) fn start(&mut self, now: Time) {
         if self.config.lease.is_some() {
-            // This server may have granted a lease before it restarted.
+            // Act as if a leader had just been heard from, because this server may have granted a
+            // lease before it restarted.
             self.leader_heard_at = now;
         }
         self.postpone_stranded(now);
@@ -459,8 +466,8 @@ impl Raft {
             // Pre-vote requests and granted pre-votes do not change the term.
             Body::RequestVote { pre_vote: true, .. }
             | Body::Vote { pre_vote: true, granted: true } => {}
-            // A server that has merely lost contact with a live leader must not depose it (thesis,
-            // 6.4.1).
+            // Ignore the request, so that a server that has merely lost contact with a live leader
+            // cannot force that leader to step down (thesis, 6.4.1).
             Body::RequestVote { transfer: false, .. } if self.protects_leader(now, from) => {
                 return false;
             }
@@ -538,14 +545,16 @@ impl Raft {
         out.push(Output::Send { when, to, message });
     }
 
-    /// Handles a closed connection. If it was the leader's, voters campaign after short, staggered delays. Pre-vote
-    /// protects a leader that the other servers can still reach.
+    /// Handles a closed connection. If it was the connection to the leader, this server campaigns
+    /// after a short delay, which differs for each voter. If the other servers can still reach the
+    /// leader, the pre-vote fails and the leader is not disturbed.
     fn handle_member_lost(&mut self, now: Time, member: NodeId, out: &mut Outputs) {
         if let Role::Leader(leader) = &mut self.role {
             leader.handle_member_lost(member);
         } else if self.leader == Some(member) {
             if !self.is_electable() {
-                // This server will not campaign, and a hibernating leader may not notice the broken connection.
+                // Wake the leader explicitly, because this server will not campaign and a
+                // hibernating leader may not notice the broken connection.
                 self.wake_leader(now, out);
             }
             self.leader = None;
@@ -556,7 +565,8 @@ impl Raft {
         }
     }
 
-    /// A delay that differs from voter to voter.
+    /// Picks a delay that is different for each voter, so that the voters do not campaign at the
+    /// same time.
     fn draw_stagger(&mut self) -> Duration {
         let before = self.membership().voters.range(..self.config.node).count();
         let stagger = self.config.timing.stagger;

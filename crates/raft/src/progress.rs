@@ -10,7 +10,7 @@ use quorate_contracts::{EntryId, Incarnation, LogIndex, NodeId, Room, Time};
 pub(crate) struct Progress {
     /// The highest index known to be durable on the follower (`matchIndex`).
     pub(crate) matched: LogIndex,
-    /// Next index to send (`nextIndex`): an optimistic guess.
+    /// The next index to send (`nextIndex`). This is an optimistic estimate.
     pub(crate) next: LogIndex,
     /// The replication mode.
     pub(crate) feed: Feed,
@@ -22,9 +22,11 @@ pub(crate) struct Progress {
     pub(crate) life: Option<Incarnation>,
     /// The round in which probing last started. Rejections from earlier rounds are stale.
     pub(crate) probing_since: u64,
-    /// The leader's latest round when `matched` was updated. Responses to later rounds were sent after that update.
+    /// The round that was current when `matched` was last updated. A response to any later round
+    /// must have been sent after that update.
     pub(crate) proven_in: u64,
-    /// Acknowledgements from earlier rounds are ignored, because the follower has since lost entries or been replaced.
+    /// The first round from which acknowledgements are trusted. Earlier ones are ignored, because
+    /// the follower has since lost entries or been replaced.
     pub(crate) believed_since: u64,
     /// The latest round sent to the follower.
     pub(crate) told_round: u64,
@@ -34,7 +36,8 @@ pub(crate) struct Progress {
     pub(crate) asleep: bool,
     /// The disk space that the follower last reported.
     pub(crate) disk: Room,
-    /// Set when the follower is removed. Replication continues until this time, so that it learns of its removal.
+    /// If the follower has been removed, the time at which to stop replicating to it. The delay
+    /// lets the follower learn of its removal.
     pub(crate) leaving: Option<Time>,
     /// The last index and size of each in-flight append.
     in_flight: VecDeque<(LogIndex, usize)>,
@@ -67,7 +70,8 @@ pub(crate) enum Feed {
     },
     /// Entries are pipelined without waiting for acknowledgements, up to the window size.
     Replicate,
-    /// The follower needs entries that have been compacted.
+    /// The follower is being sent a snapshot, because the entries that it needs have been
+    /// compacted.
     Snapshot {
         /// The snapshot's last entry. `None` until the first chunk has been read.
         last: Option<EntryId>,
@@ -75,12 +79,13 @@ pub(crate) enum Feed {
         offset: u64,
         /// When a chunk was last requested or sent.
         asked: Time,
-        /// The highest offset that the receiver has reached, and the time at which it did so.
+        /// The highest offset that the receiver has acknowledged, and when that acknowledgement
+        /// arrived.
         reached: (u64, Time),
     },
 }
 
-/// The window of unacknowledged appends to one server (RAFT-13).
+/// Limits the number and total size of unacknowledged appends to one server (RAFT-13).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     pub(crate) messages: usize,
@@ -88,7 +93,8 @@ pub(crate) struct Window {
 }
 
 impl Progress {
-    /// Starts probing a follower at the leader's `last` index. Only responses from `round` onwards count.
+    /// Starts probing a follower at the leader's `last` index. Acknowledgements from rounds before
+    /// `round` are ignored.
     pub(crate) fn new(last: LogIndex, now: Time, round: u64) -> Self {
         Self {
             matched: LogIndex::ZERO,
@@ -135,8 +141,8 @@ impl Progress {
         }
     }
 
-    /// Whether to send the new commit index immediately. Followers that are not streaming get it with the next
-    /// heartbeat.
+    /// Whether to send the new commit index immediately. A follower that is not in streaming mode
+    /// receives it with the next heartbeat instead.
     pub(crate) fn wants_commit(&self, commit: LogIndex) -> bool {
         self.feed == Feed::Replicate && self.told_commit < commit
     }
@@ -146,8 +152,8 @@ impl Progress {
         self.heard + after <= now
     }
 
-    /// Whether acknowledging `matched` lets the follower switch to streaming. During a snapshot transfer, it must first
-    /// reach the snapshot's index.
+    /// Whether the leader can start streaming entries now that the follower has acknowledged
+    /// `matched`. During a snapshot transfer, `matched` must be at least the snapshot's last index.
     pub(crate) fn may_stream(&self, matched: LogIndex) -> bool {
         match self.feed {
             Feed::Replicate => false,
@@ -190,15 +196,15 @@ impl Progress {
         news
     }
 
-    /// Records that the follower lost the entries from `next` onwards. Acknowledgements from before `round` may refer
-    /// to those entries and are ignored.
+    /// Records that the follower lost the entries from `next` onwards. Acknowledgements from before
+    /// `round` are ignored from now on, because they may refer to the lost entries.
     pub(crate) fn record_loss(&mut self, next: LogIndex, round: u64) {
         self.matched = self.matched.min(next.prev().unwrap_or_default());
         (self.proven_in, self.believed_since) = (round, round);
     }
 
-    /// Whether a rejection at `prev` proves that the follower lost acknowledged entries. The request must have been
-    /// sent after the acknowledgement arrived.
+    /// Whether a rejection at `prev` proves that the follower lost acknowledged entries. It does so
+    /// only if the rejected request was sent after the acknowledgement arrived.
     pub(crate) fn has_reverted(&self, prev: LogIndex, round: u64) -> bool {
         prev <= self.matched && round > self.proven_in
     }

@@ -1,22 +1,26 @@
-//! ReadIndex: linearizable reads without a log entry (thesis, 6.4; RAFT-21). The leader records its commit index and
-//! confirms its leadership with a heartbeat round that starts after the read arrived. The server that received the read
-//! answers it once it has applied that index.
+//! ReadIndex: linearizable reads without a log entry (thesis, 6.4; RAFT-21). The leader records its
+//! commit index and confirms its leadership with a heartbeat round that starts after the read
+//! arrived. The server that received the read waits until it has applied that index, and then
+//! responds.
 //!
 //! ```text
 //!   Read(id) ──▶ Reads: batch, attempt ──ReadRequest──▶ leader: Confirming ──round──▶ majority
 //!   ReadReady(ids, index) ◀── same attempt ──ReadAnswer── index ◀──── answers of the round
 //! ```
 //!
-//! This is linearizable because the commit index is taken after the read arrives, and a majority is still in the
-//! leader's term after that. No later leader can have committed anything by then. Each attempt has a unique id, so a
-//! late response is never used for newer reads. A new leader does not know the true commit index until it commits an
-//! entry of its own term, so it delays reads until then.
+//! This is linearizable because the leader records the commit index after the read arrives, and a
+//! majority of the voters then confirm that they are still in the leader's term. A newer leader
+//! therefore cannot have committed anything before the index was recorded. Each attempt has a
+//! unique id, so a late response is never used for newer reads. A new leader does not know the true
+//! commit index until it commits an entry of its own term, so it delays reads until then.
 //!
-//! Correctness depends on clocks only if `Config::lease` is set. After acknowledging a round, a voter refuses other
-//! candidates for `election_min` (see `candidate`). Within that period, minus clock drift, reads need no round of their
-//! own. `now` is sampled after the read arrives, even if the process was paused in between.
+//! Correctness depends on clocks only if `Config::lease` is set. After acknowledging a round, a
+//! voter refuses to vote for another server until `election_min` has passed (see `candidate`).
+//! During that period, shortened to allow for clock drift, the leader can serve reads without
+//! starting a new round. This holds even if the process is paused, because `now` is always sampled
+//! after the read arrives.
 //!
-//! `replica` waits for the index to be applied.
+//! The `replica` module holds each read back until its read index has been applied.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -31,7 +35,8 @@ use crate::{Attempt, Body, Reply};
 /// The maximum number of read requests that a leader queues. Excess requests are dropped, and their senders retry.
 const HELD_MAX: usize = 10_000;
 
-/// Pending reads from local clients, in any role.
+/// The pending reads from this server's own clients. They are tracked regardless of the server's
+/// role.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// The batches of reads, oldest first.
@@ -39,7 +44,8 @@ pub(crate) struct Reads {
     /// How many reads the batches hold.
     count: usize,
     next: Attempt,
-    /// The leader and term of the pending attempts. If either changes, the attempts become invalid.
+    /// The leader to which the pending attempts were sent, and its term. If either changes, the
+    /// attempts become invalid.
     asked: Option<(NodeId, quorate_contracts::Term)>,
     ask_again_at: Time,
 }
@@ -51,7 +57,7 @@ struct Batch {
     attempt: Option<Attempt>,
 }
 
-/// Read requests waiting for the leader to confirm its leadership.
+/// The read requests that are waiting for the leader to confirm its leadership.
 #[derive(Debug, Default)]
 pub(crate) struct Confirming {
     /// Requests that arrived after the latest round began.
@@ -78,7 +84,8 @@ impl Confirming {
 }
 
 impl Reads {
-    /// `first` must be random, so that a response from before a restart does not match a new attempt.
+    /// Creates an empty queue. The first attempt id, `first`, must be random, so that a response
+    /// from before a restart cannot match a new attempt.
     pub(crate) fn new(first: u64) -> Self {
         Self { next: Attempt(first), ..Self::default() }
     }
@@ -138,7 +145,7 @@ impl Raft {
         2 * self.config.timing.election_max
     }
 
-    /// When pending reads next need to be sent, retried or failed.
+    /// The next time at which a pending read must be sent or retried, or will time out.
     pub(crate) fn reads_deadline(&self) -> Option<(Time, &'static str)> {
         let oldest = self.reads.batches.front()?;
         let to_ask = self.reads.batches.iter().any(|batch| batch.attempt.is_none());
@@ -154,8 +161,8 @@ impl Raft {
         self.reads.asked != self.leader.map(|leader| (leader, self.term()))
     }
 
-    /// Fails expired reads and requests a read index for new ones. Retries all pending reads after a leader change or a
-    /// timeout.
+    /// Rejects the reads that have timed out, and requests a read index for new reads. Retries all
+    /// pending reads after a leader change or a timeout.
     pub(crate) fn ask_for_reads(&mut self, now: Time, out: &mut Outputs) {
         let patience = self.read_patience();
         if now.since(Time::ZERO) >= patience {
@@ -193,7 +200,8 @@ impl Raft {
 }
 
 impl Leader {
-    /// Queues a read index request. A non-leader ignores it, and the sender retries once it knows the leader.
+    /// Queues a read index request. A server that is not the leader ignores such requests, and the
+    /// sender retries once it has found the leader.
     pub(crate) fn queue_read(&mut self, from: NodeId, attempt: Attempt) {
         if self.confirming.new.len() < HELD_MAX {
             self.confirming.new.push((from, attempt));
@@ -201,8 +209,8 @@ impl Leader {
         }
     }
 
-    /// Starts a round for new reads, or answers them immediately under a lease. Does nothing until an entry of this
-    /// term is committed.
+    /// Starts a heartbeat round to confirm new reads. If the leader holds a lease, it answers them
+    /// immediately instead. Does nothing until an entry of this term is committed.
     pub(crate) fn begin_read_round(&mut self, cx: &mut Context<'_>, now: Time, out: &mut Outputs) {
         let index = *cx.commit;
         let lease = self.check_lease(cx, now);
@@ -217,7 +225,8 @@ impl Leader {
         self.confirming.rounds.push_back(Round { round, index, readers });
     }
 
-    /// Sends a heartbeat to every voter that has not yet been sent the latest read round.
+    /// Sends a heartbeat to every voter that has not had a message from the leader since the latest
+    /// read round began.
     pub(crate) fn announce_read_round(&mut self, cx: &mut Context<'_>, out: &mut Outputs) {
         let Some(Round { round, .. }) = self.confirming.rounds.back() else { return };
         let untold = self.progress.iter().filter(|(_, progress)| progress.told_round < *round);
@@ -229,7 +238,7 @@ impl Leader {
         self.confirm_reads(cx, out);
     }
 
-    /// Answers the reads for which a majority has acknowledged the heartbeat round.
+    /// Answers the waiting reads of each heartbeat round that a majority has acknowledged.
     pub(crate) fn confirm_reads(&mut self, cx: &mut Context<'_>, out: &mut Outputs) {
         if self.confirming.rounds.is_empty() {
             return;

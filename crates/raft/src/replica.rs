@@ -61,16 +61,18 @@ impl<M> ReplicaMessage<M> {
 pub enum ReplicaRequest<R> {
     /// A client's request to the service.
     Client(R),
-    /// Transfer leadership to the given voter or the most up-to-date one, for example before shutdown (RAFT-7).
-    /// Answered with `ReplicaReply::Transfer`.
+    /// Transfer leadership, for example before a shutdown (RAFT-7). If no target is given, the most
+    /// up-to-date voter is chosen. Answered with `ReplicaReply::Transfer`.
     Transfer(Option<NodeId>),
     /// Change the membership, if this server is the leader (RAFT-22). Answered with `ReplicaReply::Members`.
     ChangeMembers(Members),
-    /// Take a snapshot for a backup, regardless of the log's length. Has no reply: the new file signals completion.
+    /// Take a snapshot for a backup, regardless of the log's length. There is no reply. The
+    /// snapshot is complete when its file appears.
     TakeSnapshot,
-    /// Tell these servers that this one awaits the group's bootstrap. Has no reply.
+    /// Tell the given servers that this server is waiting for the group to be bootstrapped. There
+    /// is no reply.
     Announce(Vec<NodeId>),
-    /// Bootstrap the group with these members, unless it has already started. Has no reply.
+    /// Bootstrap the group with these members, unless it has already started. There is no reply.
     Bootstrap(Membership),
 }
 
@@ -92,11 +94,11 @@ pub struct Replica<S: Service> {
     service: S,
     /// The last entry applied.
     pub(crate) applied: EntryId,
-    /// The progress of loading a snapshot, which must finish before entries are applied.
+    /// The progress of loading a snapshot. No entries are applied until loading has finished.
     pub(crate) loading: Loading<S::Machine>,
     /// Whether committed entries are being read from disk.
     pub(crate) reading: bool,
-    /// Whether committed entries remain after the last step used up its budget.
+    /// Whether the last step used up its budget before it had applied all committed entries.
     more_to_apply: bool,
     /// When to resume work that spans several steps.
     pub(crate) go_on_at: Time,
@@ -104,7 +106,7 @@ pub struct Replica<S: Service> {
     forward: Vec<Bytes>,
     /// Set while the leader refuses proposals for lack of disk space.
     pub(crate) leader_full: Option<LeaderFull>,
-    /// Reads waiting for their read index to be applied.
+    /// The reads that are waiting for their read index to be applied.
     reads: Vec<(LogIndex, Vec<RequestId>)>,
     /// The leader and term last reported to the service.
     told: (Option<NodeId>, Term),
@@ -201,8 +203,8 @@ impl<S: Service> Process for Replica<S> {
 }
 
 impl<S: Service> Replica<S> {
-    /// Creates a replica from recovered state. `machine` must be empty and is rebuilt from the snapshot and log. `seed`
-    /// determines Raft's random choices.
+    /// Creates a replica from recovered state. `machine` must be empty, because its state is
+    /// rebuilt from the snapshot and the log. `seed` determines Raft's random choices.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -291,12 +293,13 @@ impl<S: Service> Replica<S> {
             || (!self.loading.is_on() && self.taking.has_work())
     }
 
-    /// Whether loading a snapshot or applying entries needs further steps.
+    /// Whether more steps are needed to finish loading a snapshot or applying entries.
     fn has_more_to_do(&self) -> bool {
         self.more_to_apply || self.loading.is_reading()
     }
 
-    /// Whether this follower is loading a snapshot or replaying its log after startup. No client waits for that work.
+    /// Whether this follower is loading a snapshot or replaying its log after startup. No client is
+    /// waiting for this work to finish.
     pub fn is_catching_up(&self) -> bool {
         let is_behind = self.loading.is_reading() || (self.more_to_apply && !self.serving);
         is_behind && self.raft.leader().is_some_and(|leader| leader != self.raft.node())
@@ -365,14 +368,15 @@ impl<S: Service> Replica<S> {
         out.push(Output::Send { when: When::Now, to: from, message });
     }
 
-    /// Appends a proposal to the leader's log, after letting the service adjust it.
+    /// Lets the service modify a proposal, and then appends it to the leader's log.
     pub(crate) fn append(&mut self, now: Time, proposal: Proposal) {
         let newest = self.newest_command();
         let proposal = self.service.before_append(now, proposal, newest, &self.machine);
         self.raft_step(now, Input::Requested(Request::Propose(proposal.into_data())));
     }
 
-    /// The newest command in the log, unless it has been applied. The tail of the log is always in memory.
+    /// Returns the newest command in the log, or `None` if it has already been applied. This needs
+    /// no disk read, because the tail of the log is always in memory.
     fn newest_command(&self) -> Option<&[u8]> {
         let mut index = self.raft.last().index;
         while index > self.applied.index {
@@ -385,7 +389,8 @@ impl<S: Service> Replica<S> {
         None
     }
 
-    /// Processes the outputs of the last step and everything they trigger.
+    /// Processes the outputs of the last step, along with any further outputs that result from
+    /// them.
     fn settle(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.pass_on_raft(now, out);
         self.tell_leader(now);
@@ -393,7 +398,8 @@ impl<S: Service> Replica<S> {
         self.tell_members(now);
         self.serve_reads(now);
         self.carry_out(now, out);
-        // Raft may have answered the service's requests immediately.
+        // Process the outputs again, because Raft may have answered the service's requests
+        // immediately.
         self.pass_on_raft(now, out);
         self.carry_out(now, out);
         self.maybe_take_snapshot(now, out);
@@ -423,7 +429,8 @@ impl<S: Service> Replica<S> {
                 }
             });
         }
-        // Notifying the service does not step Raft, so the buffer can be reused.
+        // Put the buffer back for reuse. This overwrites no outputs, because notifying the service
+        // never calls into Raft.
         self.raft_out = outputs;
     }
 
@@ -446,7 +453,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Notifies the service of reads whose read index has been applied.
+    /// Tells the service which reads can now be served because their read index has been applied.
     fn serve_reads(&mut self, now: Time) {
         if self.reads.is_empty() || self.loading.is_on() {
             return;
@@ -462,8 +469,9 @@ impl<S: Service> Replica<S> {
         let current = (self.raft.leader(), self.raft.term());
         if current != self.told {
             self.told = current;
-            // Queued proposals would overtake those already sent to the old leader. Drop them: the service is notified
-            // below and proposes everything again.
+            // Drop the queued proposals, because they would overtake those already sent to the old
+            // leader. The service proposes all of them again when it is notified of the change
+            // below.
             self.forward.clear();
             self.leader_full = None;
             let (leader, term) = current;
@@ -536,7 +544,7 @@ impl<S: Service> Replica<S> {
         self.events = events;
     }
 
-    /// Requests committed entries that are only on disk, as happens after a restart.
+    /// Asks the disk for committed entries that are not in memory, for example after a restart.
     fn read_committed(&mut self, from: LogIndex, out: &mut Vec<Output<Self>>) {
         if !self.reading {
             self.reading = true;
@@ -603,8 +611,9 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Forwards queued proposals in one packet, split into messages no larger than an append. Without a leader they are
-    /// dropped, and the service retries when it learns of the change.
+    /// Forwards the queued proposals to the leader in one packet. They are split into messages that
+    /// respect the size limit for appends. If there is no leader, the proposals are dropped, and
+    /// the service retries them when it learns of the leader change.
     fn send_forward(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let proposals = std::mem::take(&mut self.forward);
         let leader = self.raft.leader().filter(|leader| *leader != self.raft.node());
@@ -622,7 +631,7 @@ impl<S: Service> Replica<S> {
             return self.begin_reading(now, meta, reader);
         }
         if matches!(news, SnapshotInput::Finished { .. }) && self.loading.is_reading() {
-            // The new snapshot replaces the file that is being read.
+            // Restart loading, because the new snapshot replaces the file that is being read.
             self.loading = Loading::Wanted;
         }
         self.handle_own_snapshot(&news, out);
@@ -630,7 +639,8 @@ impl<S: Service> Replica<S> {
     }
 }
 
-/// Splits proposals, in order, into batches of at most `bytes_max`. An oversized proposal gets its own batch.
+/// Splits proposals into batches of at most `bytes_max` bytes, preserving their order. An oversized
+/// proposal gets its own batch.
 fn in_parts(proposals: Vec<Bytes>, bytes_max: usize) -> Vec<Vec<Bytes>> {
     let (mut parts, mut bytes) = (Vec::<Vec<Bytes>>::new(), 0);
     for data in proposals {

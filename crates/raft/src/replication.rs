@@ -1,7 +1,8 @@
 //! The leader's side of log replication: sending entries and handling responses (section 5.3; thesis, 10.2.1).
 //!
-//! The leader probes for the match index with one append at a time, then streams entries within a window. An
-//! unresponsive follower gets only heartbeats, regardless of the write load.
+//! The leader first finds a follower's match index by sending one append at a time. It then streams
+//! entries, limited by a flow control window. An unresponsive follower gets only heartbeats,
+//! regardless of the write load.
 
 use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Output, Room, Time};
 
@@ -25,8 +26,9 @@ impl Leader {
         self.progress.keys().copied().collect()
     }
 
-    /// Sends a follower as many entries as its window allows, or at least the commit index. A lagging follower gets its
-    /// backlog over several steps, because sending a full window at once would delay other writes.
+    /// Sends a follower as many entries as its window allows. If no entries can be sent, the
+    /// follower may still be sent the new commit index. A lagging follower gets its backlog over
+    /// several steps, because sending a full window at once would delay other writes.
     fn feed(&mut self, cx: &Context<'_>, now: Time, to: NodeId, out: &mut Outputs) {
         let (window, Limits { append_bytes, feed_bytes, .. }) = (cx.window(), cx.config.limits);
         let mut old_bytes = 0;
@@ -81,7 +83,8 @@ impl Leader {
         entries: Vec<Entry>,
         out: &mut Outputs,
     ) {
-        // If the term of `prev` is unknown, the message only shows that the leader is alive.
+        // If the term of `prev` is unknown, use the zero id. The message then only tells the
+        // follower that the leader is alive.
         let prev = cx.log.term_at(prev).map_or(EntryId::ZERO, |term| EntryId::new(prev, term));
         let commit = *cx.commit;
         let round = self.rounds.newest();
@@ -115,8 +118,9 @@ impl Leader {
         }
         self.rounds.begin(now);
         for progress in self.progress.values_mut().filter(|p| p.feed == Feed::Replicate) {
-            // Entries may have been compacted after they were streamed. A heartbeat could not
-            // detect their loss, because the term of the preceding entry is unknown.
+            // Go back to probing if the streamed entries have since been compacted. A heartbeat
+            // cannot check whether the follower received them, because the term of the preceding
+            // entry is no longer known.
             let compacted = progress.next <= base;
             // Stop streaming to an unresponsive follower.
             let silent = progress.heard + timing.election_min <= now;
@@ -130,7 +134,8 @@ impl Leader {
         }
     }
 
-    /// Sends an empty append, which checks that the logs match just before the next index.
+    /// Sends an empty append, which checks that the follower has the entry just before its next
+    /// index.
     pub(crate) fn send_heartbeat(&mut self, cx: &Context<'_>, to: NodeId, out: &mut Outputs) {
         let Some(progress) = self.progress.get_mut(&to) else { return };
         let prev = LogIndex(progress.next.0 - 1);
@@ -152,7 +157,8 @@ impl Leader {
             self.update_match(cx, from, matched);
         }
         self.check_transfer_target(cx, from);
-        // Pending entries and the commit index are sent on the wake-up after this batch.
+        // Pending entries and the commit index are sent at the next wake-up, after the current
+        // batch of inputs has been handled.
         self.feed_due |= self.progress.get(&from).is_some_and(|p| p.next <= last);
     }
 
@@ -197,8 +203,8 @@ impl Leader {
         self.progress.get(&from).is_some_and(|progress| progress.has_reverted(prev, round))
     }
 
-    /// Tells a follower that it has lost acknowledged entries. They are resent only after it confirms that it has
-    /// stopped voting.
+    /// Tells a follower that it has lost acknowledged entries. The leader resends them only after
+    /// the follower confirms that it has stopped voting.
     pub(crate) fn tell_reverted(
         &self,
         cx: &Context<'_>,
@@ -213,7 +219,8 @@ impl Leader {
         }
     }
 
-    /// Handles `Damaged`: stops counting the affected entries and resends them.
+    /// Handles `Damaged`. The leader resends the affected entries and stops counting the follower's
+    /// copies towards a quorum.
     pub(crate) fn handle_damaged(
         &mut self,
         cx: &Context<'_>,
@@ -235,7 +242,8 @@ impl Leader {
         }
     }
 
-    /// Records a response to `round`, which proves that the follower was in this term after the round began.
+    /// Records a response to `round`. The response proves that the follower was still in this term
+    /// after the round began.
     pub(crate) fn record_response(
         &mut self,
         cx: &mut Context<'_>,
@@ -261,7 +269,8 @@ impl Leader {
         }
     }
 
-    /// Sends entries read from disk to every follower whose next index is `first`.
+    /// Handles entries that were read from disk, by sending them to every follower that needs index
+    /// `first` next.
     pub(crate) fn handle_entries_read(
         &mut self,
         cx: &Context<'_>,
@@ -295,8 +304,9 @@ impl Context<'_> {
         Window { messages: window_messages, bytes: window_bytes }
     }
 
-    /// The next index for a follower whose log may match up to `hint`. If the logs can match only
-    /// in the compacted prefix, the returned index triggers a snapshot transfer.
+    /// Returns the next index to send to a follower, given that its log may match up to `hint`. If
+    /// any matching entry must already have been compacted, the returned index triggers a snapshot
+    /// transfer.
     fn next_after(&self, hint: EntryId) -> LogIndex {
         let base = self.log.base();
         if hint.index <= base.index && hint != base {

@@ -8,15 +8,18 @@
 //!                                                  uses the reserve to keep voting and responding
 //! ```
 //!
-//! A leader with enough space also refuses proposals if a majority is low on space, because the
-//! proposals could not be committed. Leaders therefore stop before followers do. Even if all disks
-//! fill up, accepted proposals still commit, and so does a new leader's first entry, which reads
-//! depend on.
+//! Even a leader with enough space refuses proposals if a majority of the voters are low on space,
+//! because the proposals could not be committed. The leader therefore stops accepting proposals
+//! before the followers stop accepting entries. As a result, proposals that were already accepted
+//! can be committed even if all disks fill up. So can a new leader's first entry, which must be
+//! committed before reads can be served.
 //!
-//! A leader whose disk hangs also transfers leadership, once it reaches its memory limit.
+//! If the leader's disk hangs, the leader also transfers leadership once its unwritten entries
+//! reach the memory limit.
 //!
-//! Recovery is automatic. Storage reports when space is available again, and the next heartbeat response informs the
-//! leader. If the group is hibernating, the server wakes it.
+//! Recovery is automatic. The storage layer reports when space is available again, and the server
+//! tells the leader in its next heartbeat response. If the group is hibernating, the server wakes
+//! it.
 //!
 //! The `storage` crate measures the free space.
 
@@ -47,7 +50,8 @@ impl Raft {
         self.wake_leader(now, out);
     }
 
-    /// The space available for new proposals, limited by both the leader's disk and the disks of a majority.
+    /// The space level that applies to new proposals. It is the lower of the leader's own level and
+    /// the level that a majority of the voters have.
     pub(crate) fn room_to_commit(&self) -> Room {
         let Some(leader) = self.as_leader() else { return self.room };
         if leader.progress.values().all(|progress| progress.disk == Room::Enough) {
@@ -61,13 +65,13 @@ impl Raft {
         self.room.min(self.membership().quorum_value(room))
     }
 
-    /// Drops the entries if the disk is down to its reserve. The leader resends them later.
+    /// Discards the entries if only the reserved disk space is left. The leader resends them later.
     pub(crate) fn with_room_for(&self, entries: Vec<Entry>) -> Vec<Entry> {
         if self.room == Room::Reserve { Vec::new() } else { entries }
     }
 
-    /// Builds the acknowledgement for entries up to `matched`. The message also reports low disk
-    /// space.
+    /// Builds the acknowledgement for entries up to `matched`. If disk space is low, the message
+    /// reports that too.
     pub(crate) fn acceptance(&self, matched: LogIndex, round: u64) -> Body {
         match self.room {
             Room::Enough => Body::Accepted { matched, round },
@@ -91,13 +95,15 @@ impl Leader {
         let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.disk = if takes { Room::Little } else { Room::Reserve };
         if !takes && !matches!(progress.feed, Feed::Snapshot { .. }) {
-            // The follower dropped the streamed entries.
+            // Go back to probing, because the follower discarded the entries that were streamed to
+            // it.
             progress.probe(progress.matched.next());
         }
     }
 
-    /// Transfers leadership to a voter with free space if the leader's disk is full or hangs. After a failed attempt
-    /// the leader backs off, and refuses writes instead of making clients wait for a transfer.
+    /// Transfers leadership to a voter with free space if the leader's disk is full or hangs. If
+    /// the transfer fails, the leader waits before trying again. In the meantime it refuses writes,
+    /// so that clients are not kept waiting.
     pub(crate) fn hand_over_for_room(&mut self, cx: &Context<'_>, now: Time) {
         let fit = cx.room == Room::Enough && !cx.is_held_up();
         if fit || now < self.hand_over_at || self.transfer.is_some() {
@@ -109,7 +115,8 @@ impl Leader {
         }
     }
 
-    /// The voter with the longest log among those that recently reported enough disk space.
+    /// Of the voters that recently reported enough disk space, returns the one with the longest
+    /// log.
     fn successor_with_room(&self, cx: &Context<'_>, now: Time) -> Option<NodeId> {
         let patience = cx.config.timing.election_min;
         let fit = |(node, progress): &(&NodeId, &Progress)| {
@@ -134,8 +141,9 @@ impl Context<'_> {
 /// A follower's state while its leader is out of disk space.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderFull {
-    /// The time at which to probe the leader. Once the probe is sent, this is its deadline: if no
-    /// refusal has arrived by then, the leader is assumed to have space.
+    /// When to ask the leader whether it has space again. After the probe has been sent, this field
+    /// holds the deadline for a reply. If no refusal arrives by then, the leader is assumed to have
+    /// space.
     pub(crate) ask_at: Time,
     asked: bool,
 }
@@ -163,7 +171,8 @@ impl<S: Service> Replica<S> {
         self.raft.room_to_commit() == Room::Little && S::is_vital(command)
     }
 
-    /// Appends the proposals that clients need in order to keep reading despite a full disk. Returns the rest.
+    /// When the disk is nearly full, appends only the vital proposals, which clients need in order
+    /// to keep reading. Returns the proposals that were not appended.
     pub(crate) fn take_vital(
         &mut self,
         now: Time,
@@ -179,8 +188,9 @@ impl<S: Service> Replica<S> {
         refused
     }
 
-    /// Handles the refusal of forwarded proposals and returns the reason to report to the service. If the leader's disk
-    /// is full, further proposals are refused locally until it has space again.
+    /// Handles the refusal of forwarded proposals and returns the reason to report to the service.
+    /// If the leader's disk is full, this server refuses further proposals itself until the leader
+    /// has space again.
     pub(crate) fn handle_refusal(&mut self, now: Time, from: NodeId, reason: Refusal) -> Refusal {
         if reason != Refusal::NoRoom {
             return reason;

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 use quorate_contracts::Time;
 
-/// The number of rounds whose start time is kept. A lease based on an older round counts as expired.
+/// The maximum number of rounds for which the start time is recorded. If a lease is based on an
+/// older round, it is treated as expired.
 const REMEMBERED_MAX: usize = 256;
 
 /// Assigns round numbers and records when each round began.
@@ -22,7 +23,7 @@ impl Rounds {
         self.newest
     }
 
-    /// Starts a new round for all subsequent messages.
+    /// Starts a new round and returns its number, which all subsequent messages will carry.
     pub(crate) fn begin(&mut self, now: Time) -> u64 {
         self.newest += 1;
         if self.began.len() == REMEMBERED_MAX {

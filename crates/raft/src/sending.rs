@@ -1,8 +1,8 @@
 //! Sends the leader's snapshot to a follower, one chunk at a time, and resends unacknowledged chunks (section 7, Figure
 //! 13).
 //!
-//! The leader keeps serving during a transfer. It reads a chunk only after the previous one is acknowledged, so the
-//! receiver sets the pace and at most one chunk is in memory.
+//! The leader keeps serving clients during a transfer. It reads a chunk only after the previous one
+//! is acknowledged, so the receiver sets the pace and at most one chunk is in memory.
 //!
 //! Snapshots are created in `taking` and received in `follower`.
 
@@ -18,7 +18,7 @@ use crate::leader::Leader;
 use crate::node::Outputs;
 use crate::progress::{Feed, Progress};
 
-/// A transfer counts as stuck after this long without progress.
+/// A transfer is considered stuck if it makes no progress for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 impl Leader {
@@ -64,9 +64,10 @@ impl Leader {
         cx.send(out, to, Body::InstallSnapshot { meta, offset, bytes, done, round });
     }
 
-    /// Whether a live follower is receiving the snapshot. Taking a new snapshot would restart the transfer, which under
-    /// load might never finish. A stuck transfer, such as one to a full disk, is ignored so that the leader's log
-    /// cannot grow without bound.
+    /// Whether a live follower is receiving the snapshot. The leader postpones new snapshots during
+    /// that time, because each one would restart the transfer, and under load the transfer might
+    /// never finish. A stuck transfer, for example to a follower with a full disk, does not count.
+    /// Otherwise the leader's log could grow without bound.
     pub(crate) fn is_sending_snapshot(&self, config: &Config, now: Time) -> bool {
         let patience = config.timing.election_max;
         let receives = |p: &Progress| match p.feed {

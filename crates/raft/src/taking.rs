@@ -1,4 +1,4 @@
-//! Takes a snapshot of the local state in slices, with one disk write in flight at a time.
+//! Takes a snapshot of the local state, one slice at a time. At most one disk write is in flight.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -18,7 +18,8 @@ pub(crate) struct Taking {
     log_entries: u64,
     /// Size of the last snapshot.
     last_bytes: u64,
-    /// Whether a snapshot was requested, regardless of the log's length.
+    /// Whether a snapshot was explicitly requested. If so, it is taken regardless of the log's
+    /// length.
     wanted: bool,
 }
 
@@ -26,7 +27,7 @@ pub(crate) struct Taking {
 enum Stage {
     /// No snapshot is in progress.
     Idle,
-    /// The next slice is due, at this offset.
+    /// The next slice is ready to be written at this offset.
     Slice { offset: u64 },
     /// A chunk that ends at `end` is being written.
     Writing { end: u64, done: bool },
@@ -79,8 +80,9 @@ impl Taking {
 }
 
 impl<S: Service> Replica<S> {
-    /// Starts a snapshot if one is due and none is being sent or received. By default, one is due after 64 MiB of log
-    /// or the size of the last snapshot, whichever is larger.
+    /// Starts a snapshot if one is due and none is being sent or received. By default, a snapshot
+    /// is due once the log has grown by 64 MiB or by the size of the last snapshot, whichever is
+    /// larger.
     pub(crate) fn maybe_take_snapshot(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if (self.taking.is_due(&self.raft.config.limits) || self.holds_back())
             && self.has_state()
@@ -100,7 +102,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Whether a new snapshot would cover entries that storage has asked to release.
+    /// Whether a new snapshot is needed to release the entries that the storage layer wants to
+    /// free.
     fn holds_back(&self) -> bool {
         let through = self.raft.let_go;
         self.taking.stage == Stage::Idle
@@ -111,7 +114,7 @@ impl<S: Service> Replica<S> {
     /// Writes the next slice if one is due.
     pub(crate) fn write_snapshot_slice(&mut self, out: &mut Vec<Output<Self>>) {
         if self.raft.is_receiving_snapshot() {
-            // The incoming snapshot has replaced the local one.
+            // Abandon the local snapshot, because the one from the leader has replaced it.
             self.taking.stage = Stage::Idle;
         }
         if let Stage::Slice { offset } = self.taking.stage {
@@ -125,8 +128,8 @@ impl<S: Service> Replica<S> {
         self.raft.snapshot_file_busy = self.taking.is_busy();
     }
 
-    /// Handles a disk completion for the local snapshot. Raft receives it too, and compacts the log once the snapshot
-    /// is durable.
+    /// Handles a completed disk operation on the local snapshot. The Raft core receives the same
+    /// event, and compacts the log once the snapshot is durable.
     pub(crate) fn handle_own_snapshot(
         &mut self,
         news: &SnapshotInput,
@@ -142,7 +145,8 @@ impl<S: Service> Replica<S> {
                     out.push(Output::Snapshot(SnapshotOutput::Finish));
                 }
             }
-            // Retry once the log has grown by the usual amount. There may be free space by then.
+            // Try again when the next regular snapshot is due, because disk space may have been
+            // freed by then.
             (SnapshotInput::Cancelled { .. }, _) => {
                 self.taking.stage = Stage::Idle;
                 self.raft.let_go = LogIndex::ZERO;

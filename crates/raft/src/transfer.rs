@@ -1,10 +1,10 @@
-//! Leadership transfer (thesis, 3.10; RAFT-7). The leader stops accepting proposals, brings the target's log up to date
-//! and asks it to campaign immediately.
+//! Leadership transfer (thesis, 3.10; RAFT-7). The leader stops accepting proposals and brings the
+//! target's log up to date. It then asks the target to start an election immediately.
 //!
 //! The target skips the pre-vote, and voters vote for it even though the leader is alive. If the
-//! transfer does not finish within an election timeout, the leader resumes. It cannot use its lease
-//! for the rest of the term, because the target may still campaign. A transfer is dropped with the
-//! rest of the leader's state.
+//! transfer does not finish within an election timeout, the leader starts accepting proposals
+//! again. It cannot use its lease for the rest of the term, because the target may still campaign.
+//! When the leader steps down, any pending transfer is discarded along with the rest of its state.
 
 use quorate_contracts::{NodeId, Refusal, Room, Time};
 
@@ -48,9 +48,9 @@ pub enum TransferOutcome {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Refused: another transfer or a membership change is in progress.
+    /// Refused: another transfer is in progress.
     Busy,
-    /// Refused: the target is not another voter, or no other voter is reachable.
+    /// Refused: the target is this server or is not a voter, or no other voter is reachable.
     NoSuchVoter,
 }
 
@@ -102,7 +102,7 @@ impl Leader {
         Ok(())
     }
 
-    /// The voter with the longest log among those that responded recently.
+    /// Of the voters that responded recently, returns the one with the longest log.
     pub(crate) fn best_successor(&self, cx: &Context<'_>, now: Time) -> Option<NodeId> {
         let patience = cx.config.timing.election_min;
         let voters = &cx.memberships.current().voters;
@@ -137,8 +137,8 @@ impl Leader {
         }
     }
 
-    /// Asks a voter to campaign immediately. The message may arrive at any later time, so the leader gives up its
-    /// lease.
+    /// Asks a voter to campaign immediately. The leader gives up its lease, because the message
+    /// could be delayed and trigger an election at any later time.
     pub(crate) fn ask_to_campaign(&mut self, cx: &Context<'_>, to: NodeId, out: &mut Outputs) {
         self.lease_given_up = true;
         cx.send(out, to, Body::TimeoutNow);

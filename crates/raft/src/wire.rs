@@ -86,8 +86,8 @@ mod tag {
     pub(super) const AWAKE: u8 = 15;
     pub(super) const REVERTED: u8 = 16;
     pub(super) const FULL: u8 = 17;
-    /// Tags the sender's incarnation, which precedes the message kind unless the sender is a
-    /// founding member.
+    /// Introduces the sender's incarnation, which is encoded before the message kind. Founding
+    /// members omit both this tag and the incarnation.
     pub(super) const LIFE: u8 = 18;
 }
 

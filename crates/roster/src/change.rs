@@ -14,7 +14,8 @@ use crate::list::{
     List, Roster, RosterVersion, decode_list, decode_published, encode_list, encode_published,
 };
 
-/// The maximum cluster size. Every voter takes part in every write.
+/// The maximum number of members in a cluster. The size is limited because every voter takes part
+/// in every write.
 const MEMBERS_MAX: usize = 64;
 
 /// A requested roster change.
@@ -42,21 +43,22 @@ pub enum Edit {
     Publish {
         /// The member to update.
         member: NodeId,
-        /// The new text for each service. Other services' entries are kept.
+        /// The new text for each service. Services that are not listed keep their current text.
         published: BTreeMap<String, String>,
         /// Whether the update creates a new roster version.
         another: bool,
     },
-    /// Starts new Raft groups in an existing cluster. All members must support this edit and these groups.
+    /// Starts new Raft groups in an existing cluster. Every member must run a build that supports
+    /// both this kind of edit and the new groups.
     Bootstrap {
         /// The groups to start.
         groups: Vec<GroupId>,
-        /// Their initial membership, as encoded by `raft`.
+        /// The initial membership of these groups, as encoded by the `raft` crate.
         members: Bytes,
     },
 }
 
-/// The groups added after the cluster was created, with their initial members.
+/// The initial members of each group that was added after the cluster was created.
 pub type Younger = BTreeMap<GroupId, Bytes>;
 
 /// The reason why a roster change failed.
@@ -65,8 +67,8 @@ pub enum NotChanged {
     /// The roster does not have the expected version.
     #[error("the member list has changed in the meantime")]
     OtherVersion,
-    /// The change is invalid. Either the publishing member does not exist, or the new roster would
-    /// have too many members, a duplicate address or no voters.
+    /// The change is invalid. Either it publishes details for a member that does not exist, or the
+    /// new roster would have too many members, a duplicate address or no voters.
     #[error(
         "a cluster needs at least one voter, a distinct address for each member, and at most {MEMBERS_MAX} members"
     )]
@@ -85,18 +87,19 @@ pub enum NotChanged {
     Unknown,
 }
 
-/// A change as stored in the log. `by` and `nonce` identify duplicates.
+/// A change as stored in the log. The `by` and `nonce` fields are used to detect duplicates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Command {
     pub(crate) by: NodeId,
     pub(crate) nonce: RequestId,
-    /// The proposer's configured members, used as the initial roster.
+    /// The members listed in the proposing node's configuration. They are used as the initial
+    /// roster if none is stored yet.
     pub(crate) base: List,
     pub(crate) change: Change,
 }
 
-/// Encodes an entry that unconditionally replaces the members, to recover from a permanent loss of quorum. All other
-/// changes go through [`Registrar`](crate::Registrar).
+/// Encodes a log entry that unconditionally replaces all members. It is used to recover from a
+/// permanent loss of quorum. All other changes go through [`Registrar`](crate::Registrar).
 pub fn replacement(by: NodeId, nonce: RequestId, members: &List) -> Bytes {
     let change = Change { from: None, edit: Edit::Replace(members.clone()) };
     let command = Command { by, nonce, base: members.clone(), change };
@@ -168,11 +171,11 @@ impl Wire for Command {
     }
 }
 
-/// The replicated roster, empty until the first change.
+/// The state machine that stores the roster. It is empty until the first change is applied.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Registry {
     roster: Option<Roster>,
-    /// The origin of the last change, for duplicate detection.
+    /// The proposer and nonce of the last change, which are used to detect duplicates.
     last: Option<(NodeId, RequestId)>,
     younger: Younger,
     /// The content of the snapshot in progress.
@@ -288,7 +291,8 @@ impl StateMachine for Registry {
 
 impl Wire for Registry {
     fn encode(&self, out: &mut WireWriter) {
-        // Version 1 ends after the roster. Use it until a group is added, so that older builds can read the snapshot.
+        // The version 1 encoding ends after the roster. Keep using that version until a group is
+        // added, so that older builds can read the snapshot.
         out.u8(if self.younger.is_empty() { 1 } else { 2 });
         let (by, nonce) = self.last.unwrap_or_default();
         out.u64(by.0);
@@ -353,8 +357,8 @@ mod tests {
         Edit::Merge { joining: list(joining), leaving }
     }
 
-    /// ZK-18: changes start from the configured roster, and each creates a new version. A change for an outdated
-    /// version is refused.
+    /// ZK-18: the first change is applied to the configured roster, and each change creates a new
+    /// version. A change that expects an outdated version is refused.
     #[test]
     fn each_change_makes_a_version() {
         let mut registry = Registry::default();
@@ -371,7 +375,7 @@ mod tests {
         assert_eq!(expected.voters(), BTreeSet::from([NodeId(2)]));
     }
 
-    /// A repeated proposal takes effect once.
+    /// A proposal takes effect only once, even if it is repeated.
     #[test]
     fn the_same_change_twice_is_one() {
         let mut registry = Registry::default();
@@ -381,7 +385,8 @@ mod tests {
         assert_eq!(apply(&mut registry, (10, 2), None, join()), Ok(10));
     }
 
-    /// Published details are merged into a member's entry, with or without a new version. A non-member cannot publish.
+    /// Published details are merged into the member's entry, whether or not the edit creates a new
+    /// roster version. Details cannot be published for a non-member.
     #[test]
     fn a_member_tells_what_is_published_of_it() {
         let mut registry = Registry::default();
@@ -400,8 +405,8 @@ mod tests {
         assert_eq!(told, ["etcd at 4", "zookeeper at 4"]);
     }
 
-    /// RAFT-22: the first bootstrap with the current roster version sets a group's initial members. The roster is
-    /// unchanged.
+    /// RAFT-22: a group's initial members are set by the first bootstrap request that names the
+    /// current roster version. The request does not change the roster.
     #[test]
     fn a_younger_group_begins_once() {
         let mut registry = Registry::default();

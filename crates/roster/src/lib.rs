@@ -1,5 +1,5 @@
-//! Cluster membership, shared by all services. The small `system` group stores the list of members, the *roster*, and
-//! every group on every node follows it.
+//! Cluster membership, shared by all services. The small `system` group stores the list of members,
+//! which is called the *roster*. Every Raft group adjusts its own membership to match the roster.
 //!
 //! ```text
 //!  reconfig, member add ──Change──▶ system group ──▶ Roster, the same on every node
@@ -7,10 +7,12 @@
 //!  each group's leader: Raft's members ◀── next_act ─────┘   learners first, then joint consensus
 //! ```
 //!
-//! The system group also records the initial members of groups added to an existing cluster ([`Edit::Bootstrap`]).
+//! When a group is added to an existing cluster, the system group also records the new group's
+//! initial members ([`Edit::Bootstrap`]).
 //!
-//! Until the first change, the roster comes from the configuration and the group stores nothing. Changes resume after a
-//! crash, because each step is derived from the desired state (the roster) and the actual state (Raft's membership).
+//! Until the first change, the roster comes from the configuration and the system group stores
+//! nothing. A change that is interrupted by a crash resumes automatically, because each step is
+//! computed by comparing the desired state (the roster) with the actual state (Raft's membership).
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -19,7 +21,8 @@
 //! | `registrar` | the service that proposes changes and reports new rosters |
 //! | `plan` | a group leader's next step towards the roster |
 //!
-//! This crate contains no networking or Raft code, and treats published member details as opaque text.
+//! This crate contains no networking or Raft code. It treats the details that services publish
+//! about a member as opaque text.
 
 mod change;
 mod list;

@@ -5,13 +5,14 @@
 //!                                                                                                  one by one as they come
 //! ```
 //!
-//! New voters start as learners, so a quorum never waits for an empty server. The old voters stay until a majority of
-//! the new ones has caught up. One joint change then switches over, and lagging voters are promoted later.
+//! New voters join as learners, so that a quorum never depends on a server with an empty log. The
+//! old voters stay until a majority of the new voters have caught up. A single joint change then
+//! switches to the new voters. Any that are still lagging are promoted later.
 //!
-//! A departing leader transfers leadership first. That way, members are removed by a leader that
-//! stays in the group and can notify them. Members leave the system group only after all other
-//! groups are done, because a leader acts only on a roster that the system group has confirmed to
-//! it.
+//! If the leader itself is being removed, it transfers leadership first. That way, members are
+//! removed by a leader that stays in the group and can notify them. Members are removed from the
+//! system group last, because the leaders of the other groups need the system group to confirm the
+//! roster before they act on it.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ pub enum Standing {
     Unsettled,
     /// The members promoted so far do not yet form a majority of the desired voters.
     Waiting,
-    /// A majority of the desired voters has been promoted. Only the lagging ones remain.
+    /// A majority of the desired voters has been promoted. The others will be promoted when they
+    /// have caught up.
     Settled,
     /// The group matches the roster.
     Complete,
@@ -75,18 +77,19 @@ pub struct View<'a> {
     pub now: &'a Seats,
     /// The desired members.
     pub wanted: &'a Roster,
-    /// Whether members may leave the group yet.
+    /// Whether members may be removed from the group at this point.
     pub may_part: bool,
-    /// Whether the group is hibernating, so that its leader gets no responses.
+    /// Whether the group is hibernating. If so, its leader receives no responses from the
+    /// followers.
     pub asleep: bool,
 }
 
-/// The leader's next action, or `None` if it is done or must wait. `has_caught_up` reports whether another member is
-/// reachable and nearly up to date.
+/// Returns the leader's next action, or `None` if the leader has nothing left to do or must wait.
+/// `has_caught_up` reports whether another member is reachable and nearly up to date.
 pub fn next_act(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<Act> {
     let View { now, wanted, .. } = view;
     let act = step_towards(view, has_caught_up);
-    // Request the final membership early to wake a hibernating group.
+    // If the group is hibernating, wake it by requesting the final membership ahead of time.
     let wake = view.asleep && view.may_part && standing(now, wanted) != Standing::Complete;
     let all = || Act::Change(Seats { voters: wanted.voters(), learners: wanted.observers() });
     act.or_else(|| wake.then(all))
@@ -207,8 +210,8 @@ mod tests {
         ]);
     }
 
-    /// ZK-18, RAFT-22: a departing leader transfers leadership first. If no current voter stays, it promotes new voters
-    /// before that.
+    /// ZK-18, RAFT-22: a leader that is being removed transfers leadership first. If all current
+    /// voters are being removed, it promotes new voters before the transfer.
     #[test]
     fn a_leader_that_leaves_hands_over_first() {
         let replaced = || seats(&[1, 2, 3], &[4, 5, 6]);
@@ -266,7 +269,7 @@ mod tests {
         ]);
     }
 
-    /// ZK-18: while removals are not allowed, new members join and departing members stay.
+    /// ZK-18: until removals are allowed, new members are added but no member is removed.
     #[test]
     fn nobody_leaves_before_the_other_groups_are_through() {
         let now = || seats(&[1, 2, 3], &[4, 9]);

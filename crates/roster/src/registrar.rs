@@ -25,7 +25,8 @@ pub enum RegistrarRequest {
         /// What to change.
         change: Change,
     },
-    /// Read the roster linearizably. A leader that acted on a stale roster could undo a change.
+    /// Perform a linearizable read of the roster. Leaders need this because acting on a stale
+    /// roster could undo a change.
     Confirm,
 }
 
@@ -41,16 +42,18 @@ pub enum RegistrarReply {
     },
     /// The roster has changed.
     News(Roster),
-    /// A group was added. Lists all added groups, including those reported earlier.
+    /// A group was added. The value lists all groups added so far, including those that were
+    /// reported earlier.
     Younger(Younger),
-    /// The roster, including every change acknowledged before [`RegistrarRequest::Confirm`]. `None` before the first
-    /// change.
+    /// The reply to [`RegistrarRequest::Confirm`]. The roster reflects every change that was
+    /// acknowledged before that request. It is `None` if no change has been made yet.
     Confirmed(Option<Roster>),
 }
 
 /// The retry interval for an unanswered proposal.
 const AGAIN: Duration = Duration::from_millis(500);
-/// The timeout for a proposal. It may still take effect afterwards.
+/// How long to wait for the outcome of a proposal. A proposal that times out may still take effect
+/// later.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A change that was proposed.
@@ -62,7 +65,7 @@ struct Pending {
     until: Time,
 }
 
-/// An empty message type, because registrars exchange no messages.
+/// A message type with no values. Registrars never send messages to each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Silence {}
 
@@ -85,14 +88,15 @@ pub struct Registrar {
     next: RequestId,
     pending: BTreeMap<RequestId, Pending>,
     told: Option<Roster>,
-    /// The number of added groups already reported to the node.
+    /// How many of the added groups have already been reported to the node.
     told_younger: usize,
 }
 
 type Outputs = Vec<ServiceOutput<Registrar>>;
 
 impl Registrar {
-    /// `first` is the first request id. Its upper 32 bits are random.
+    /// Creates a registrar. `first` is the first request id to use, and its upper 32 bits must be
+    /// random.
     pub fn new(node: NodeId, base: List, first: RequestId) -> Self {
         Self { node, base, next: first, pending: BTreeMap::new(), told: None, told_younger: 0 }
     }
@@ -153,7 +157,7 @@ impl Registrar {
             let news = self.told.clone().map(RegistrarReply::News);
             out.extend(news.map(ServiceOutput::Reply));
         }
-        // Groups are never removed, so comparing the count is enough.
+        // Groups are never removed, so comparing the number of groups is enough to detect a change.
         if registry.younger().len() != self.told_younger {
             self.told_younger = registry.younger().len();
             let younger = RegistrarReply::Younger(registry.younger().clone());
@@ -269,7 +273,8 @@ mod tests {
         }
     }
 
-    /// The new roster is reported before the result. A lost proposal is retried and takes effect once.
+    /// The registrar reports the new roster before it reports the result of the change. A lost
+    /// proposal is retried and takes effect only once.
     #[test]
     fn a_change_is_told_when_it_is_in_force() {
         let mut scene = Scene::new();
@@ -287,7 +292,7 @@ mod tests {
         assert_eq!(scene.pass(PATIENCE), (vec![], vec![]));
     }
 
-    /// An unanswered change times out with an unknown outcome.
+    /// If a change gets no response, it times out and its outcome is reported as unknown.
     #[test]
     fn without_a_majority_the_outcome_is_unknown() {
         let mut scene = Scene::new();

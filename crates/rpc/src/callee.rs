@@ -1,5 +1,5 @@
-//! The callee runs each call once. It caches the answer until the caller acknowledges it, so that
-//! it can reply to duplicates.
+//! The receiving side of a call. The callee runs each call only once. To be able to reply to
+//! duplicates, it caches each answer until the caller has acknowledged it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,8 @@ use quorate_contracts::NodeId;
 use crate::message::{Answer, Call, CallerId, Life, Outcome, Sequence, Verdict};
 use crate::{BODY_BYTES_MAX, CALLS_MAX};
 
-/// The number of caller incarnations remembered per member, to recognize messages from before a restart.
+/// How many incarnations of each member the callee remembers. It uses them to recognize messages
+/// that were sent before the member restarted.
 const LIVES_MAX: usize = 16;
 
 /// A call that is being run.
@@ -38,9 +39,10 @@ pub enum Taken {
     Nothing,
 }
 
-/// The side of a process that receives calls.
+/// Handles the incoming calls of a process.
 ///
-/// Invariant: at most [`CALLS_MAX`] calls are tracked per member, even if it misbehaves.
+/// Invariant: the callee tracks at most [`CALLS_MAX`] calls per member, even if a member
+/// misbehaves.
 #[derive(Debug)]
 pub struct Callee {
     life: Life,
@@ -52,17 +54,18 @@ pub struct Callee {
 struct Known {
     /// The newest incarnation that has made a call.
     caller: CallerId,
-    /// The member's incarnations, in order of first contact.
+    /// The member's incarnations, in the order in which they first contacted this process.
     ///
-    /// A caller must contact this process to learn its `Life` before it can make a real call. A delayed call therefore
-    /// always comes from an incarnation listed before its successor. If the first contact itself arrives after the
-    /// caller has died, no call follows it.
+    /// A caller must contact this process and learn the process's `Life` before any of its calls
+    /// can run. An incarnation that sends a valid call is therefore always listed before its
+    /// successor, even if the call is delayed. The first contact may itself arrive after the caller
+    /// has died, but then no valid call can follow it.
     lives: VecDeque<CallerId>,
-    /// The caller is no longer waiting for any call before this one.
+    /// The lowest sequence number that the caller may still be waiting for.
     unacknowledged: Sequence,
     calls: BTreeMap<Sequence, Option<Outcome>>,
-    /// The last refused call. Unknown calls up to this one are refused too, so that a late copy of a refused call never
-    /// runs.
+    /// The sequence number of the last call that was refused. Any untracked call up to this number
+    /// is also refused, so that a delayed duplicate of a refused call never runs.
     refused: Sequence,
 }
 
@@ -130,7 +133,8 @@ impl Known {
         }
     }
 
-    /// Switches to `caller` if it is a newer incarnation. Returns whether it is the current one afterwards.
+    /// Makes `caller` the current incarnation if it is newer than the current one. Returns whether
+    /// `caller` is now the current incarnation.
     fn admit(&mut self, caller: CallerId) -> bool {
         if self.caller == caller {
             return true;

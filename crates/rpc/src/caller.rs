@@ -1,4 +1,5 @@
-//! The caller numbers calls and retransmits them until they are answered or time out.
+//! The sending side of a call. The caller gives each call a sequence number and retransmits the
+//! call until it is answered or times out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,11 +18,11 @@ const SEND_AGAIN: Duration = Duration::from_millis(250);
 pub struct CallId {
     /// The callee.
     pub to: NodeId,
-    /// The sequence number for that callee.
+    /// The call's sequence number. Each callee has a separate sequence.
     pub sequence: Sequence,
 }
 
-/// The retry policy for a call whose callee has restarted.
+/// Whether to retry a call if the callee restarts before answering.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Repeat {
     /// Do not retry, because the call may have run.
@@ -33,9 +34,10 @@ pub enum Repeat {
 /// The reason why a call failed (RPC-1).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// Refused locally because the call is too large or too many are pending. It did not run.
+    /// The call was refused locally, because it is too large or too many calls are pending. It did
+    /// not run.
     Refused(&'static str),
-    /// Refused by the callee because too many calls are pending. It did not run.
+    /// The callee refused the call because too many calls are pending. The call did not run.
     RefusedThere,
     /// The callee could not be reached in time. The call did not run.
     NotReached,
@@ -57,7 +59,7 @@ impl Failure {
 /// A completed call and its result.
 pub type Done = (CallId, Result<Bytes, Failure>);
 
-/// The calling side of a process.
+/// Manages the outgoing calls of a process.
 #[derive(Debug)]
 pub struct Caller {
     id: CallerId,
@@ -78,7 +80,8 @@ struct Waiting {
     repeat: Repeat,
     give_up_at: Time,
     send_again_at: Time,
-    /// The number of times the call was sent to a known incarnation.
+    /// How many times the call has been sent, not counting attempts made before the callee's
+    /// incarnation was known.
     sent: u32,
     /// Whether an earlier incarnation of the callee may have run the call.
     outlived: bool,
@@ -104,8 +107,8 @@ impl Caller {
         if body.len() > BODY_BYTES_MAX {
             return Err(Failure::Refused("the call is too large"));
         }
-        // The limit counts every sequence number from the oldest outstanding call onwards,
-        // including calls that have since completed.
+        // The limit applies to the whole range of sequence numbers since the oldest outstanding
+        // call, even if some calls in that range have completed.
         if member.next.0 - member.unacknowledged().0 >= CALLS_MAX as u64 {
             return Err(Failure::Refused("too many calls to that member are pending"));
         }
@@ -119,8 +122,8 @@ impl Caller {
         Ok(CallId { to, sequence })
     }
 
-    /// Records that a message was dropped because there was no connection. That attempt cannot have
-    /// run.
+    /// Records that a message was dropped because there was no connection. The callee cannot have
+    /// run the call as a result of that message.
     pub fn not_sent(&mut self, to: NodeId, call: &Call) {
         let member = self.members.get_mut(&to).filter(|_| call.life != Life::UNKNOWN);
         if let Some(waiting) = member.and_then(|member| member.waiting.get_mut(&call.sequence)) {
@@ -128,8 +131,8 @@ impl Caller {
         }
     }
 
-    /// Cancels a call. Its local state is freed immediately. The callee frees its state when the
-    /// next call arrives.
+    /// Cancels a call. The caller frees its state for the call immediately. The callee does so when
+    /// the next call arrives.
     pub fn cancel(&mut self, call: CallId) {
         if let Some(member) = self.members.get_mut(&call.to) {
             member.waiting.remove(&call.sequence);
@@ -142,7 +145,8 @@ impl Caller {
         waiting.map(|waiting| waiting.give_up_at.min(waiting.send_again_at)).min()
     }
 
-    /// Fails expired calls and retransmits unanswered ones.
+    /// Reports a failure for each call that has timed out, and retransmits calls that are still
+    /// unanswered.
     pub fn wake(&mut self, now: Time, out: &mut Vec<(NodeId, Message)>, done: &mut Vec<Done>) {
         for (to, member) in &mut self.members {
             let late = member.waiting.extract_if(.., |_, waiting| waiting.give_up_at <= now);
@@ -169,7 +173,8 @@ impl Caller {
         };
         let call = CallId { to: from, sequence: answer.sequence };
         match answer.verdict {
-            // An answer from an earlier incarnation is valid too, because the call ran once.
+            // Accept the answer even if it comes from an earlier incarnation of the callee, because
+            // the call did run there.
             Verdict::Run(outcome) => {
                 if member.waiting.remove(&answer.sequence).is_some() {
                     done.push((call, result(outcome)));
@@ -206,10 +211,11 @@ impl Member {
         self.waiting.first_key_value().map_or(self.next, |(first, _)| *first)
     }
 
-    /// Records the callee's new incarnation. The previous one may have run the calls sent to it.
+    /// Records the callee's new incarnation. Calls that were sent to the previous incarnation may
+    /// already have run.
     ///
-    /// A delayed message may name an old incarnation, which the next answer corrects. At worst, a call's outcome is
-    /// needlessly reported as unknown.
+    /// A delayed message may cause an old incarnation to be recorded, but the next answer corrects
+    /// this. At worst, a call's outcome is needlessly reported as unknown.
     fn set_life(&mut self, now: Time, node: NodeId, life: Life, done: &mut Vec<Done>) {
         if self.life == life {
             return;

@@ -1,6 +1,7 @@
-//! Sans-IO remote procedure calls between members, with a [`Caller`] and a [`Callee`]. Their messages may be lost,
-//! duplicated, delayed or reordered. A driver carries them over the members' connections, which are framed, checksummed
-//! and closed to non-members.
+//! Sans-IO remote procedure calls between members, with a [`Caller`] and a [`Callee`]. Their
+//! messages may be lost, duplicated, delayed or reordered. A driver sends the messages over the
+//! connections between members. Those connections provide framing and checksums, and reject
+//! non-members.
 //!
 //! | spec | here |
 //! | --- | --- |
@@ -8,12 +9,15 @@
 //! | RPC-2: at least once, for calls declared idempotent | `caller`, [`Repeat`] |
 //! | RPC-3: at most once, with cached replies | `callee` |
 //!
-//! **At most once, even across callee restarts.** A restarted callee forgets which calls it ran. Each call therefore
-//! names the incarnation ([`Life`]) that may run it, and any other incarnation refuses it. A caller that does not know
-//! the incarnation sends 0, which always gets refused. A call that was only sent with 0 has certainly not run.
+//! **At most once, even across callee restarts.** A restarted callee forgets which calls it ran.
+//! Each call therefore names the incarnation ([`Life`]) that may run it, and any other incarnation
+//! refuses it. If the caller does not know the callee's incarnation yet, it sends 0 instead, and
+//! the callee always refuses the call. A call that has only ever been sent with incarnation 0 is
+//! therefore guaranteed not to have run.
 //!
-//! Exactly-once delivery (RPC-4) needs a duplicate table in replicated state and is outside this crate, as are sockets,
-//! clocks and the meaning of calls.
+//! This crate does not provide exactly-once delivery (RPC-4), which requires a deduplication table
+//! in replicated state. It also uses no sockets or clocks, and does not interpret the content of
+//! calls.
 
 mod callee;
 mod caller;
@@ -25,5 +29,5 @@ pub use message::{Answer, Call, CallerId, Life, Message, Outcome, Sequence, Verd
 
 /// The maximum number of outstanding calls from one caller to one callee. Both sides enforce it.
 pub const CALLS_MAX: usize = 64;
-/// The largest body of a call or an answer, in bytes.
+/// The maximum size of the body of a call or an answer, in bytes.
 pub const BODY_BYTES_MAX: usize = 1 << 20;

@@ -27,12 +27,12 @@ pub struct Sequence(pub u64);
 pub struct Call {
     /// The caller's incarnation.
     pub caller: CallerId,
-    /// The callee incarnation that may run the call.
+    /// The only incarnation of the callee that is allowed to run this call.
     pub life: Life,
     /// The call's sequence number.
     pub sequence: Sequence,
-    /// The caller is no longer waiting for any call before this one, so the callee can discard
-    /// their answers.
+    /// The lowest sequence number that the caller is still waiting for. The callee can discard the
+    /// answers to all earlier calls.
     pub unacknowledged: Sequence,
     /// The caller's remaining timeout in milliseconds.
     pub patience_ms: u32,
@@ -56,7 +56,7 @@ pub struct Answer {
 pub enum Verdict {
     /// The call ran.
     Run(Outcome),
-    /// The call did not run because it named a different incarnation.
+    /// The call did not run, because it was addressed to a different incarnation of the callee.
     OtherLife(Life),
     /// The call will never run, because the caller has too many pending calls.
     Refused,

@@ -1,4 +1,4 @@
-//! The format of a batch, which holds the records of all groups in one write.
+//! The on-disk format of a batch. A batch combines the records of all groups into a single write.
 //!
 //! ```text
 //! header   magic 4 | meta bytes 4 | data bytes 8 | number 8 | durable 8 | all groups 1 | zeros 23 | CRC of meta 4 | CRC 4
@@ -7,14 +7,16 @@
 //! data     the entries' data, one after the other; zeros to a multiple of 64
 //! ```
 //!
-//! `durable` is the newest batch that was durable when this one was written. If that batch later
-//! turns out to be unreadable, the field proves that the cause is damage and not a torn write. A
-//! *mark*, a special header with every group's state, gives the same proof for the last batch of an
-//! idle log. The next batch overwrites the mark.
+//! The `durable` field holds the number of the newest batch that was already durable when this
+//! batch was written. If the earlier batch later turns out to be unreadable, the field proves that
+//! it was damaged afterwards and is not a torn write. The last batch of an idle log has no
+//! successor, so a *mark* provides this proof instead. A mark is a special header followed by every
+//! group's state. The next batch overwrites the mark.
 //!
-//! Each record repeats the term and vote and names the preceding entry. If a batch's headers are
-//! lost, a group's next record shows whether it lost anything. Idle groups write no records, so a
-//! batch periodically starts with every group's state (`all groups` is 1).
+//! Each record repeats its group's term and vote, and identifies the entry that precedes its own
+//! entries. If a batch's headers are lost, recovery can therefore tell from a group's next record
+//! whether that group lost anything. Because idle groups write no records, the state of every group
+//! is periodically written at the start of a batch. In such a batch, `all groups` is 1.
 //!
 //! Headers are aligned to 64 bytes, so they never span sectors. Entry headers and payloads have separate checksums, so
 //! an entry with a corrupt payload can still be identified. The payload checksum is computed once, when the entry is
@@ -26,7 +28,7 @@ use quorate_contracts::{
     WireWriter, WriteMark,
 };
 
-/// The header size and batch alignment.
+/// The size of a batch header. Batches are also aligned to this size.
 pub(crate) const HEADER_BYTES: usize = 64;
 const BATCH_MAGIC: u32 = 0x5142_4348;
 const MARK_MAGIC: u32 = 0x514d_524b;
@@ -47,8 +49,8 @@ pub(crate) struct GroupRecord {
     pub(crate) hard_state: HardState,
     /// The log's new base.
     pub(crate) base: Option<EntryId>,
-    /// Truncates the log after this entry before appending `entries`. If `None`, `entries` are repaired copies of
-    /// existing entries.
+    /// If set, the log is truncated after this entry before `entries` are appended. If `None`,
+    /// `entries` are intact copies that replace existing, damaged entries.
     pub(crate) after: Option<EntryId>,
     /// The highest index of any entry that may have been lost along with its header. `Some(None)`
     /// means that the loss is repaired.
@@ -68,9 +70,10 @@ impl GroupRecord {
 pub(crate) enum Kind {
     /// An ordinary batch of records.
     Batch,
-    /// Every group's state, followed by records.
+    /// A batch that contains every group's state, followed by ordinary records.
     Overview,
-    /// An idle marker with the last durable batch number and every group's state.
+    /// A marker that is written when the log is idle. It contains the number of the last durable
+    /// batch and every group's state.
     Mark,
 }
 
@@ -82,7 +85,7 @@ pub(crate) struct Header {
     data_bytes: u64,
     /// The batch number. A mark uses the number of the next batch.
     pub(crate) number: u64,
-    /// The newest batch that was durable when this was written.
+    /// The number of the newest batch that was durable when this header was written.
     pub(crate) durable: u64,
     meta_checksum: u32,
 }
@@ -134,12 +137,14 @@ pub(crate) fn padded(bytes: u64) -> u64 {
     bytes.checked_next_multiple_of(HEADER_BYTES as u64).unwrap_or(u64::MAX)
 }
 
-/// Checks the magic number, as a cheap test before the checksum.
+/// Whether `bytes` starts with a header's magic number. This is a cheap test to run before
+/// verifying the checksum.
 pub(crate) fn begins_like_one(bytes: &[u8]) -> bool {
     bytes.starts_with(&BATCH_MAGIC.to_be_bytes()) || bytes.starts_with(&MARK_MAGIC.to_be_bytes())
 }
 
-/// Encodes a batch, or a mark. All batches before `number` are durable when it is written.
+/// Encodes a batch or a mark. It must be written only after all batches before `number` are
+/// durable.
 pub(crate) fn encode(kind: Kind, records: &[GroupRecord], number: u64, seed: u32) -> Bytes {
     let mut meta = WireWriter::with_capacity(96 * records.len());
     records.iter().for_each(|record| encode_meta(record, &mut meta));
@@ -200,7 +205,7 @@ pub(crate) struct Decoded {
     pub(crate) bad_bodies: Vec<(GroupId, EntryId)>,
 }
 
-/// Decodes a batch whose header has been read, verifying every byte.
+/// Decodes the rest of a batch after its header has been read. Every byte is verified.
 pub(crate) fn decode(batch: &Bytes, header: &Header, seed: u32) -> Result<Decoded, Malformed> {
     if (batch.len() as u64) < header.batch_bytes() {
         return Err(Malformed("it is cut short"));
@@ -342,7 +347,8 @@ mod tests {
         assert_eq!(decoded.bad_bodies, [(GroupId(1), EntryId::new(LogIndex(7), Term(3)))]);
     }
 
-    /// Leftover data from another segment or directory incarnation is never accepted.
+    /// Data left over from another segment, or from another incarnation of the data directory, is
+    /// never accepted.
     #[test]
     fn a_batch_of_another_segment_is_not_read() {
         assert_eq!(Header::read(&encoded(), 78), None);

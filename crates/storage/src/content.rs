@@ -1,4 +1,4 @@
-//! A streaming reader for snapshot files, so that large ones need not fit in memory.
+//! Reads snapshot files as a stream, so that a large snapshot does not have to fit in memory.
 
 use std::io::{self, Read};
 
@@ -8,7 +8,8 @@ use quorate_contracts::{ClusterId, GroupId, Incarnation, NodeId, SnapshotMeta};
 use crate::Identity;
 use crate::snapshot::{PIECE_HEADER_BYTES, end_frame, read_header, read_piece};
 
-/// The size of the magic, cluster, group, index, term and membership length fields.
+/// The combined size of the fixed header fields: magic, cluster, group, index, term and membership
+/// length.
 const FIXED_HEADER_BYTES: usize = 44;
 /// The maximum size of an encoded membership.
 const MEMBERSHIP_BYTES_MAX: usize = 1 << 16;
@@ -21,7 +22,7 @@ const PIECE_BYTES_MAX: usize = 64 << 20;
 pub struct SnapshotContent<R> {
     file: R,
     piece: Bytes,
-    /// The content bytes read so far.
+    /// The number of content bytes read so far.
     total: u64,
     ended: bool,
 }

@@ -1,17 +1,18 @@
-//! The disk interface that storage uses.
+//! The interface through which the storage layer accesses the disk.
 
 use std::io::{self, Read};
 
 use bytes::Bytes;
 
-/// A directory of files. Recovery, tools and snapshot loading use blocking reads. All other operations are submitted
-/// and complete asynchronously.
+/// A directory of files. Recovery, tools and snapshot loading use blocking reads. All other
+/// operations are asynchronous.
 pub trait Disk {
     /// Lists all files, in no particular order. This call blocks.
     fn list(&self) -> io::Result<Vec<FileInfo>>;
 
-    /// Makes a file's visible content and all file names durable. After a process crash, the page
-    /// cache can show writes that were never synced or whose sync failed. This call blocks.
+    /// Syncs a file's current content and the directory's entries to disk. This is needed after a
+    /// process crash, because the page cache may still hold writes that were never synced
+    /// successfully. This call blocks.
     fn settle(&self, name: &str) -> io::Result<()>;
 
     /// The last known free space in bytes. Does not block.
@@ -24,7 +25,8 @@ pub trait Disk {
     /// removed. This call blocks.
     fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>>;
 
-    /// Starts an operation. Operations on the same file run in submission order, and others may be reordered.
+    /// Starts an operation. Operations on the same file run in the order in which they were
+    /// submitted. Operations on different files may be reordered.
     fn submit(&mut self, ticket: Ticket, operation: Operation);
 }
 
@@ -44,15 +46,16 @@ pub struct Ticket(pub u64);
 /// An asynchronous file operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// Creates or replaces a file. On failure, no file with this name remains. With a nonzero size, the name is made
-    /// durable, and an existing file keeps its space and possibly its content.
+    /// Creates or replaces a file. On failure, no file with this name remains. If `bytes` is
+    /// nonzero, the directory entry is also made durable. In that case, an existing file keeps its
+    /// allocated space and may keep its content.
     Create {
         /// The file.
         name: String,
         /// The size to preallocate.
         bytes: u64,
     },
-    /// Writes data. With `sync`, the write completes only after `fdatasync`.
+    /// Writes data. If `sync` is set, the write completes only after `fdatasync` has returned.
     Write {
         /// The file.
         name: String,
@@ -79,15 +82,16 @@ pub enum Operation {
         /// The new name.
         to: String,
     },
-    /// Truncates a file to free unused space. This is best effort and not durable, so a crash may undo it.
+    /// Truncates a file to free unused space. The truncation is best effort and is not synced, so a
+    /// crash may undo it.
     Trim {
         /// The file.
         name: String,
         /// The number of bytes to keep.
         bytes: u64,
     },
-    /// Removes a file if it exists. This is not durable, so a crash may undo it. A removed segment's name is never used
-    /// again.
+    /// Removes a file if it exists. The removal is not synced, so a crash may undo it. A removed
+    /// segment's name is never used again.
     Remove {
         /// The file.
         name: String,
@@ -95,7 +99,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The affected file, or the source of a rename.
+    /// The name of the file that the operation acts on. For a rename, this is the old name.
     pub fn file(&self) -> &str {
         let (Self::Create { name, .. }
         | Self::Write { name, .. }
@@ -106,8 +110,9 @@ impl Operation {
         name
     }
 
-    /// Whether the operation only releases space that the log no longer needs. That can be slow, so
-    /// a disk may run it in the background after earlier operations.
+    /// Whether the operation only releases space that the log no longer needs. Releasing space can
+    /// be slow, so the disk may run such an operation in the background once earlier operations
+    /// have completed.
     pub fn lets_go(&self) -> bool {
         match self {
             Self::Remove { .. } | Self::Trim { .. } => true,

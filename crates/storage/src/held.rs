@@ -1,16 +1,17 @@
-//! Tracks retained segments and the groups that pin them.
+//! Tracks which old segments are retained and which groups still need them.
 //!
-//! All groups share the segments, so one live entry pins everything written after it. A busy group frees segments
-//! through its regular snapshots, but a quiet group could pin the log forever. A group that pins too much is therefore
-//! asked to release its old entries ([`StorageEvent::LetGo`]).
+//! All groups share the same segments, so a single entry that is still needed pins its own segment
+//! and all later ones. A busy group releases segments by taking regular snapshots, but a group with
+//! few writes could pin them forever. If a group pins too many segments, it is therefore asked to
+//! release its old entries ([`StorageEvent::LetGo`]).
 //!
-//! The threshold is a few segments or the size of the group's snapshot, whichever is larger. This
+//! A group may pin a few segments, or as many bytes as its snapshot occupies if that is more. This
 //! way, traffic from other groups does not force a large, idle group to rewrite its snapshot
 //! constantly.
 //!
-//! Each restart starts a new segment, so frequent crashes leave mostly empty segments. Their
-//! unwritten tails are truncated. Written data is always kept, because a batch that looks torn
-//! might actually be a damaged one.
+//! Each restart starts a new segment, so frequent crashes leave mostly empty segments. The unused
+//! space at the end of these segments is freed by truncating them. Written data is always kept,
+//! because a batch that looks torn might actually be a damaged one.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ use crate::{Disk, Operation, Storage, StorageEvent, segment};
 
 /// The number of segments that any group may pin.
 const HELD_SEGMENTS: u64 = 4;
-/// A segment counts as at least `1 / SEGMENT_PART` of a full one, because each file must be opened and read at startup.
+/// Even a nearly empty segment is counted as `1 / SEGMENT_PART` of a full one, because every file
+/// must be opened and read at startup.
 const SEGMENT_PART: u64 = 16;
 
 /// A segment's disk usage.
@@ -59,8 +61,8 @@ impl Held {
             .collect()
     }
 
-    /// Returns the segments that are worth truncating, each with its new size. Records them as
-    /// truncated, so the caller must truncate the files.
+    /// Returns the segments that are worth truncating, each with its new size. The new sizes are
+    /// recorded immediately, so the caller must go on to truncate the files.
     pub(crate) fn trim(&mut self) -> Vec<(u64, u64)> {
         let mut longer = Vec::new();
         for (segment, footprint) in &mut self.footprints {
@@ -72,8 +74,8 @@ impl Held {
         longer
     }
 
-    /// The oldest segment that can be kept if the segments before `current` are limited to
-    /// `bytes_max` in total. Each segment counts as at least `least` bytes.
+    /// Returns the oldest segment that can be kept without the segments before `current` exceeding
+    /// `bytes_max` in total. A segment that is smaller than `least` bytes is counted as that size.
     fn oldest_within(&self, current: u64, bytes_max: u64, least: u64) -> u64 {
         let (mut held, mut oldest) = (0, current);
         for (segment, footprint) in self.footprints.iter().rev() {
@@ -99,7 +101,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Asks groups that pin too much of the log to release entries.
+    /// Asks each group to release its old entries if it pins too much of the log.
     pub(crate) fn tell_who_holds(&self, out: &mut Vec<StorageEvent>) {
         for (group, index) in self.groups() {
             if let Some(through) = self.holds_through(*group, index) {
@@ -108,7 +110,8 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// If a group pins too much of the log, returns the last entry it must release to get down to half its allowance.
+    /// If a group pins too much of the log, returns the index up to which it must release entries.
+    /// Releasing them reduces the pinned size to half of the group's limit.
     fn holds_through(&self, group: GroupId, index: &GroupIndex) -> Option<LogIndex> {
         let segment_bytes = self.options.segment_bytes;
         let within = |bytes_max| {

@@ -6,8 +6,9 @@
 //!  snapshot     not indexed
 //! ```
 //!
-//! Invariants: `base <= anchor <= last`, and `term_starts` covers every index in `(anchor, last]`. `base` and `anchor`
-//! differ only while recovery reads segments that start in the middle of a log.
+//! Invariants: `base <= anchor <= last`, and `term_starts` covers every index in `(anchor, last]`.
+//! `base` and `anchor` differ only during recovery, when the segments being read start in the
+//! middle of a group's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -38,7 +39,8 @@ pub(crate) struct GroupIndex {
     pub(crate) last: EntryId,
     /// The first entry of each term.
     pub(crate) term_starts: Vec<EntryId>,
-    /// Maps the first index of each run of entries to its last valid index and location.
+    /// The last valid index and the location of each run of consecutive entries, keyed by the run's
+    /// first index.
     runs: BTreeMap<LogIndex, (LogIndex, Location)>,
     /// Membership entries.
     pub(crate) memberships: BTreeMap<LogIndex, Bytes>,
@@ -49,15 +51,16 @@ pub(crate) struct GroupIndex {
 }
 
 impl GroupIndex {
-    /// Converts a Raft record to its on-disk form, adding the term, vote and preceding entry.
+    /// Converts a Raft record to its on-disk form, which also includes the term, the vote and the
+    /// id of the preceding entry.
     pub(crate) fn describe(&self, group: GroupId, mark: WriteMark, record: Record) -> GroupRecord {
         let Record { hard_state, base, truncate_from, entries, confirmed, lost } = record;
         let first = entries.first().map(|entry| entry.id.index);
         let appended = first.filter(|first| *first > self.last.index);
         let after = truncate_from.or(appended).map(|from| self.before(from, base));
         let hard_state = hard_state.unwrap_or(self.hard_state);
-        // Include the loss marker in every record. Otherwise a record that continues the shortened
-        // log would convince recovery that nothing is missing.
+        // Include the loss marker in every record. Otherwise, recovery could find a record that
+        // continues the shortened log and wrongly conclude that nothing is missing.
         let lost = if confirmed { Some(None) } else { self.lost.max(lost).map(Some) };
         GroupRecord { group, mark, hard_state, base, after, lost, entries }
     }
@@ -73,7 +76,8 @@ impl GroupIndex {
         }
     }
 
-    /// The group's state, as written in marks and at the start of a segment.
+    /// Returns a record of the group's state. Such records are written in idle marks and at the
+    /// start of each segment.
     pub(crate) fn state(&self, group: GroupId) -> GroupRecord {
         GroupRecord {
             group,
@@ -119,7 +123,8 @@ impl GroupIndex {
         record.after.is_some_and(|after| record.base == Some(after) || self.holds(after))
     }
 
-    /// Handles a record that follows a lost batch. Its entries cannot be linked to the log and count as lost.
+    /// Handles a record that follows a lost batch. The record's entries are treated as lost,
+    /// because there is a gap between them and the indexed log.
     pub(crate) fn fall_behind(&mut self, record: &GroupRecord) {
         self.take_state(record);
         if let Some(base) = record.base {
@@ -129,7 +134,8 @@ impl GroupIndex {
                 self.restart_after(base);
             }
         }
-        // Repaired copies do not show where the log ended.
+        // Ignore a record that only repairs existing entries, because it does not indicate where
+        // the log ended.
         let last = record.after.map(|after| record.entries.last().map_or(after, |entry| entry.id));
         self.lost = self.lost.max(last.map(|id| id.index));
     }
@@ -137,7 +143,7 @@ impl GroupIndex {
     fn take_entry(&mut self, entry: &Entry) {
         self.damaged.remove(&entry.id.index);
         if entry.kind == EntryKind::Membership {
-            // Copy the data so that it does not pin the whole read buffer.
+            // Copy the data so that it does not keep the whole read buffer alive.
             self.memberships.insert(entry.id.index, Bytes::copy_from_slice(&entry.data));
         }
         if entry.id.index > self.last.index {
@@ -177,7 +183,7 @@ impl GroupIndex {
         self.go_on_after(base);
     }
 
-    /// Forgets all entries and treats `anchor` as the last one.
+    /// Removes all entries from the index and treats `anchor` as the log's last entry.
     pub(crate) fn go_on_after(&mut self, anchor: EntryId) {
         self.runs.clear();
         self.term_starts.clear();
@@ -238,18 +244,20 @@ impl GroupIndex {
         self.damaged.is_empty() && self.lost.is_none()
     }
 
-    /// Whether `id` is in the log or is its base.
+    /// Whether `id` identifies an entry in the log or the log's base.
     pub(crate) fn holds(&self, id: EntryId) -> bool {
         self.id_at(id.index) == Some(id)
     }
 
-    /// The entry before the first indexed one. If it is later than the base, a segment is missing.
+    /// The entry that precedes the first indexed entry. If it is later than the base, a segment is
+    /// missing.
     pub(crate) fn anchor(&self) -> EntryId {
         self.anchor
     }
 
-    /// The batches from `index` onwards that fit in one read of `bytes_max`, each with its last valid index. Includes
-    /// at least one batch if the entry exists.
+    /// Finds the batches that hold the entries from `index` onwards, as far as they fit in a single
+    /// read of `bytes_max` bytes. Returns the last valid index and the location of each batch. If
+    /// the entry at `index` exists, at least one batch is returned.
     pub(crate) fn find(&self, index: LogIndex, bytes_max: u64) -> Vec<(LogIndex, Location)> {
         let run = self.runs.range(..=index).next_back().map(|(_, run)| *run);
         let Some(first) = run.filter(|(last, _)| *last >= index && index > self.base.index) else {
@@ -276,20 +284,21 @@ impl GroupIndex {
         Some(((*first).max(self.base.index.next()), *location))
     }
 
-    /// The last live entry stored in a segment before `segment`.
+    /// The index of the last entry that is still needed and is stored in a segment older than
+    /// `segment`.
     pub(crate) fn last_before(&self, segment: u64) -> Option<LogIndex> {
         let older = self.runs.values().filter(|(_, location)| location.segment < segment);
         older.map(|(last, _)| *last).max()
     }
 
-    /// The oldest segment that holds an entry still needed.
+    /// The oldest segment that this group still needs.
     pub(crate) fn oldest_segment(&self) -> Option<u64> {
         self.runs.values().map(|(_, location)| location.segment).min()
     }
 }
 
-/// The contiguous entries in `[from, to]`, limited to `bytes_max`. The first entry is returned even if it exceeds the
-/// limit.
+/// Returns the contiguous entries in `[from, to]`, up to a total size of `bytes_max`. The first
+/// entry is returned even if it exceeds the limit.
 pub(crate) fn select(
     entries: Vec<Entry>,
     from: LogIndex,
@@ -328,7 +337,8 @@ mod tests {
         index.describe(GROUP, WriteMark(1), record)
     }
 
-    /// RAFT-16: repaired copies after a lost batch do not show where the log ended.
+    /// RAFT-16: after a lost batch, a record that only repairs existing entries does not indicate
+    /// where the log ended.
     #[test]
     fn copies_do_not_tell_what_was_lost() {
         let mut index = GroupIndex::default();
@@ -343,8 +353,8 @@ mod tests {
         assert_eq!(index.lost, Some(LogIndex(12)));
     }
 
-    /// RAFT-16: every record carries the loss marker until a leader repairs the log, so any single
-    /// record is enough to preserve the marker across a crash.
+    /// RAFT-16: every record carries the loss marker until a leader repairs the log. The marker
+    /// therefore survives a crash as long as any one of those records does.
     #[test]
     fn what_is_lost_is_told_until_it_is_back() {
         let mut index = GroupIndex::default();

@@ -1,5 +1,5 @@
-//! Read-only inspection of a data directory, for operators. It reads every file and continues past damage where
-//! possible.
+//! Lets operators inspect a data directory without modifying it. The inspection reads every file
+//! and, where possible, continues after finding damage.
 
 use quorate_contracts::{EntryId, GroupId, HardState, LogIndex, WriteMark};
 
@@ -25,13 +25,14 @@ pub struct Inspection {
     pub start: Start,
 }
 
-/// The predicted result of starting a node from a directory.
+/// What would happen if a node were started from this directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Start {
     /// All acknowledged data is intact.
     #[default]
     Whole,
-    /// The node starts and repairs its data from other members. Without other members, it refuses to start.
+    /// The node starts and fetches the damaged data from other members. If there are no other
+    /// members, it refuses to start.
     Mends,
     /// The node refuses to start, for this reason.
     Refuses(String),
@@ -52,9 +53,10 @@ pub struct SegmentReport {
     pub entries: u64,
     /// The end offset of the last readable batch.
     pub used_bytes: u64,
-    /// The last durable batch according to an idle mark, if there is one.
+    /// If the segment has an idle mark, the number of the last batch that the mark confirms as
+    /// durable.
     pub durable_batch: Option<u64>,
-    /// A torn write at the end of the segment, which was never acknowledged.
+    /// The torn write at the end of the segment, if any. Such a write was never acknowledged.
     pub torn: Option<TornReport>,
 }
 
@@ -122,7 +124,8 @@ pub fn inspect<D: Disk>(disk: &D, identity: &Identity) -> Result<Inspection, Ope
     });
     let mut judged = scan.clone();
     found.start = start(disk, identity, &files, &walked, &mut judged);
-    // Damaged snapshots are reported below. Missing ones have no file, so report them here.
+    // Report missing snapshots here, because the check for damaged snapshots below only looks at
+    // files that exist.
     let missing = judged.damage.into_iter().filter(|damage| damage.file.ends_with(ANY_SNAPSHOT));
     found.problems.extend(missing.map(Problem::from));
     match walked {
@@ -135,7 +138,7 @@ pub fn inspect<D: Disk>(disk: &D, identity: &Identity) -> Result<Inspection, Ope
     Ok(found)
 }
 
-/// Predicts the result of recovery from the scan.
+/// Uses the scan results to predict whether recovery would succeed.
 fn start<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -179,7 +182,8 @@ impl Inspection {
                 segment.used_bytes = location.offset + location.bytes;
             }
             Step::Mark { durable, .. } => segment.durable_batch = Some(*durable),
-            // A torn write is reported only after the next segment or the end of the log confirms it.
+            // The scan reports a torn write only once the next segment, or the end of the log,
+            // shows that the write never became durable.
             Step::Torn { offset, what } => {
                 segment.torn = Some(TornReport { byte: *offset, what: what.clone() });
             }

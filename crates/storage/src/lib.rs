@@ -1,4 +1,5 @@
-//! Durable storage: one write-ahead log shared by all Raft groups of a node, and their snapshots.
+//! Durable storage for a node's Raft groups. It consists of one shared write-ahead log and each
+//! group's snapshots.
 //!
 //! ```text
 //!   persist ─▶ queue ─flush─▶ one batch ─▶ Disk: one write + one fdatasync ─▶ Persisted for all
@@ -9,13 +10,15 @@
 //! [`Storage`] is sans-IO: it submits [`Operation`]s to a [`Disk`] and receives their [`Completion`]s.
 //! `docs/storage.md` describes the disk format.
 //!
-//! Invariants: a batch starts only after the previous one is durable, and records that fact. An unreadable batch is
-//! damaged if a later write shows that it was durable, and is a torn tail otherwise. Each segment starts with every
-//! group's term, vote, base and last entry, so older segments are needed only for their entries. The log writes only to
-//! preallocated space and never retries a failed write. Each restart starts a new segment, although old files can be
-//! recycled.
+//! Invariants: a batch is written only after the previous one is durable, and its header records
+//! that fact. An unreadable batch is considered damaged if a later write shows that it was once
+//! durable. Otherwise it is considered a torn write. Each segment starts with every group's term,
+//! vote, base and last entry, so older segments are needed only for their entries. The log writes
+//! only to preallocated space and never retries a failed write. After a restart, writing always
+//! continues in a new segment, which may be a recycled file.
 //!
-//! This crate uses no files, threads or clocks directly. Repair from other members is in `raft`.
+//! This crate uses no files, threads or clocks directly. The `raft` crate is responsible for
+//! repairing damaged data with copies from other members.
 
 mod batch;
 mod content;

@@ -1,9 +1,10 @@
 //! Recovers each group's state from the log and snapshots in a data directory (RAFT-16, RAFT-17).
 //!
-//! Torn writes are discarded. Corrupt entries, lost entries and damaged or missing snapshots are reported, so that
-//! other members can restore them (protocol-aware recovery, FAST '18). Recovery fails, naming the file, offset and
-//! cause, if the damage affects data that no other member can restore: the directory's identity, a term and vote, or a
-//! membership that no snapshot covers.
+//! Torn writes are discarded. Corrupt entries, lost entries and damaged or missing snapshots are
+//! reported, so that other members can restore them (protocol-aware recovery, FAST '18). Some data
+//! cannot be restored by another member: the directory's identity, a term and vote, or a membership
+//! that no snapshot covers. If such data is damaged, recovery fails with an error that gives the
+//! file, the offset and the cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,7 +39,7 @@ pub enum OpenError {
         /// A description of the problem.
         what: &'static str,
     },
-    /// Data that was durable is unreadable.
+    /// Data that had been written durably can no longer be read.
     #[error("{file}, byte {byte}: {what}; later writes show that it was durable")]
     Damaged {
         /// The segment.
@@ -58,7 +59,8 @@ pub enum OpenError {
         /// A description of the problem.
         what: String,
     },
-    /// No snapshot covers the start of the log, and there is no other member to resend one.
+    /// The snapshot that should precede the log is missing, and there is no other member to resend
+    /// it.
     #[error("{file}: {what}")]
     MissingSnapshot {
         /// A pattern for the missing file's name.
@@ -129,12 +131,14 @@ pub(crate) struct Scan {
     pub(crate) damage: Vec<Damage>,
     /// Whether the headers of any batch were lost.
     headers_lost: bool,
-    /// Groups that may have lost entries. A later record can rule out the loss.
+    /// Groups that may have lost entries. A group is removed from this set if a later record shows
+    /// that it lost nothing.
     unsure: BTreeSet<GroupId>,
-    /// Groups whose term and vote may have been lost. A later record can supply them.
+    /// Groups that may have lost their term and vote. A group is removed from this set when a later
+    /// record provides those values.
     untold: BTreeSet<GroupId>,
-    /// Whether all groups are known. A lost batch may have introduced a group, so this stays false until a batch lists
-    /// every group.
+    /// Whether all groups are known. A lost batch may have contained the first record of a new
+    /// group, so after a loss this is false until a batch lists every group.
     all_named: bool,
 }
 
@@ -142,7 +146,8 @@ impl Scan {
     pub(crate) fn take(&mut self, step: Step) {
         match step {
             Step::Batch { location, decoded } | Step::Mark { location, decoded, .. } => {
-                // Older builds did not set the flag, but also listed all groups at the start of a segment.
+                // The first batch of a segment always lists all groups, even though older builds
+                // did not set the flag on it.
                 self.all_named |= decoded.all_groups || location.offset == segment::HEADER_BYTES;
                 self.take_batch(decoded, location);
             }
@@ -191,8 +196,8 @@ impl Scan {
         }
     }
 
-    /// Finishes the scan: rejects irreparable damage and reconciles the log with the snapshots. Also returns the
-    /// obsolete files.
+    /// Finishes the scan by reconciling the log with the snapshots, and fails if any damage cannot
+    /// be repaired. Returns the snapshots and the names of obsolete files.
     pub(crate) fn judge<D: Disk>(
         &mut self,
         disk: &D,
@@ -225,7 +230,7 @@ impl Scan {
         Ok((snapshots, unneeded))
     }
 
-    /// Treats every possible loss as an actual loss.
+    /// Assumes that a group has lost entries if the scan could not rule that out.
     fn finish(&mut self) {
         for group in &self.unsure {
             let index = self.groups.entry(*group).or_default();
@@ -233,7 +238,7 @@ impl Scan {
         }
     }
 
-    /// Fails on damage that only another member could repair.
+    /// Returns an error if there is damage that only another member could repair.
     fn refuse_without_others(&self) -> Result<(), OpenError> {
         let Some(Damage { file, byte, what, .. }) = self.damage.first() else { return Ok(()) };
         let what = format!("{what}; there is no other member to send it again");
@@ -247,7 +252,8 @@ impl Scan {
         })
     }
 
-    /// Fails if a vote may be lost, because the server could otherwise vote twice in a term.
+    /// Returns an error if a vote may have been lost, because the server could then vote twice in
+    /// the same term.
     fn refuse_lost_votes(&self) -> Result<(), OpenError> {
         let group = match self.untold.first() {
             Some(group) => format!("group {group}"),
@@ -287,8 +293,8 @@ impl Damage {
     }
 }
 
-/// Replaces a log that ends before its snapshot does. This happens after a crash between saving the
-/// snapshot and updating the log.
+/// If a group's snapshot is ahead of its log, restarts the log after the snapshot. This situation
+/// arises when a node crashes after saving a snapshot but before updating the log.
 fn adopt_snapshots(groups: &mut BTreeMap<GroupId, GroupIndex>, snapshots: &Snapshots) {
     for group in snapshots.groups() {
         let index = groups.entry(group).or_default();
@@ -317,16 +323,17 @@ fn missing_snapshot(group: GroupId, base: LogIndex, covered: LogIndex) -> Damage
     Damage { file, byte: 0, what, headers_lost: true }
 }
 
-/// Marks all entries after the snapshot at `covered` as lost, because the log cannot be applied across the gap. The
-/// server does not vote until a leader sends a snapshot. The files stay on disk until then.
+/// Marks all entries after `covered`, the end of the snapshot, as lost. They cannot be applied,
+/// because there is a gap between the snapshot and the log. The server does not vote until a leader
+/// sends a snapshot. The files stay on disk until then.
 fn lose_state(index: &mut GroupIndex, covered: EntryId) {
     let last = index.last.index;
     index.restart_after(covered);
     index.lost = index.lost.max(Some(last));
 }
 
-/// Tries to recover without a damaged snapshot. Returns whether an older snapshot and the log can
-/// fully replace it.
+/// Tries to recover a group without using its damaged snapshot. Returns whether an older snapshot
+/// and the log are enough to rebuild the state.
 fn do_without(index: &mut GroupIndex, damaged: &DamagedFile, snapshots: &Snapshots) -> bool {
     let older = snapshots.newest(damaged.group).map_or(EntryId::ZERO, |(meta, _)| meta.last);
     let last = index.last.index;
@@ -377,7 +384,7 @@ fn cost(entry: &Entry) -> usize {
     entry.data.len() + 64
 }
 
-/// Reads a group's newest contiguous entries, up to `bytes_max`.
+/// Reads a group's newest contiguous entries, up to a total size of `bytes_max`.
 fn read_tail<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -396,7 +403,7 @@ fn read_tail<D: Disk>(
             if bytes > bytes_max || entry.id.index != last || entry.id.index < first {
                 break 'runs;
             }
-            // Copy the data so that it does not pin the whole batch.
+            // Copy the data so that it does not keep the whole batch in memory.
             tail.push(Entry { data: Bytes::copy_from_slice(&entry.data), ..entry });
             last = last.prev().unwrap_or_default();
         }
@@ -425,7 +432,8 @@ fn read_run<D: Disk>(
     })
 }
 
-/// The intact entries of the group's last record in the batch that contains `index`. `None` if the batch is unreadable.
+/// Searches a batch for the group's last record that contains `index`, and returns that record's
+/// intact entries. Returns `None` if the batch is unreadable.
 pub(crate) fn entries_in(
     bytes: &Bytes,
     seed: u32,

@@ -1,15 +1,17 @@
 //! Recycles obsolete segment files.
 //!
-//! Overwriting an existing file changes no allocation metadata, so syncs are faster and the space is available even on
-//! a full disk. Deleting a segment can instead stall all syncs for 100 ms, because ext4 with `discard` reports each
-//! freed block to the device. All nodes would stall at about the same time.
+//! Overwriting an existing file does not change the file system's allocation metadata, so syncs are
+//! faster. The file's space also remains available when the disk is full. By contrast, deleting a
+//! segment can stall all syncs for 100 ms, because ext4 mounted with `discard` reports each freed
+//! block to the device. All nodes would stall at about the same time.
 //!
 //! A recycled file's old content never passes validation, because every checksum is seeded with the segment number
 //! ([`segment::seed`]).
 
 use crate::{Disk, Operation, Storage, segment};
 
-/// The maximum number of spare segments, roughly as many as a quiet group's snapshot frees at once.
+/// The maximum number of spare segments. This is roughly the number of segments that are freed when
+/// a mostly idle group takes a snapshot.
 const SPARES_MAX: usize = 4;
 /// A segment is truncated if more than `1 / SLACK_PART` of it is unused.
 const SLACK_PART: u64 = 16;

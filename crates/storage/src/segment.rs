@@ -14,13 +14,15 @@ pub(crate) fn name(number: u64) -> String {
     format!("{number:06}.log")
 }
 
-/// The name of a preallocated segment, such as `000013.prepared`. The file exists only after the previous segment was
-/// started, so it reveals the loss of the newest segment.
+/// The name of a preallocated segment, such as `000013.prepared`. This file is created only after
+/// the preceding segment has been started, so recovery can use it to detect that the newest segment
+/// is missing.
 pub(crate) fn prepared_name(number: u64) -> String {
     format!("{number:06}.prepared")
 }
 
-/// The sorted numbers of the files that match the naming function `name`.
+/// Returns the segment numbers of the files that follow the naming scheme `name`, in ascending
+/// order.
 pub(crate) fn numbers(files: &[FileInfo], name: impl Fn(u64) -> String) -> Vec<u64> {
     let number = |file: &FileInfo| {
         let number = file.name.split('.').next()?.parse().ok()?;
@@ -31,7 +33,8 @@ pub(crate) fn numbers(files: &[FileInfo], name: impl Fn(u64) -> String) -> Vec<u
     numbers
 }
 
-/// The seed for a segment's checksums. It invalidates leftover data from other segments and directory incarnations.
+/// The seed for a segment's checksums. Because of the seed, data left over from another segment or
+/// another incarnation of the directory fails its checksum.
 pub(crate) fn seed(identity: &Identity, number: u64) -> u32 {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&identity.incarnation.0.to_be_bytes());
@@ -44,7 +47,8 @@ pub(crate) fn seed(identity: &Identity, number: u64) -> u32 {
 pub(crate) enum BadHeader {
     /// The header is damaged or was never written.
     Unreadable(&'static str),
-    /// The header is intact but belongs elsewhere, so the file was copied or moved here.
+    /// The header is intact but does not belong in this file, which means that the file was copied
+    /// or moved here.
     Foreign(&'static str),
 }
 

@@ -33,13 +33,13 @@ const HEADER_BYTES_MAX: usize = 1 << 16;
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     finished: BTreeMap<GroupId, File>,
-    /// Damaged files, kept until their group has a replacement.
+    /// Damaged snapshot files. Each is kept until its group has a new snapshot.
     damaged: BTreeMap<GroupId, Vec<String>>,
     unfinished: BTreeMap<GroupId, File>,
     /// A counter that gives each unfinished file a unique name.
     begun: u64,
     pending: BTreeMap<Ticket, Pending>,
-    /// Write completions that are delayed to enforce the rate limit.
+    /// Completion events that are being held back to enforce the rate limit on writes.
     paced: VecDeque<(Time, StorageEvent)>,
     /// The earliest time to report the next completion.
     free_at: Time,
@@ -80,7 +80,7 @@ enum Pending {
     Ended { group: GroupId, file: File },
     /// The file is renamed, so report it as finished.
     Renamed { group: GroupId, file: File },
-    /// Deliver part of the chunk that was read for a member.
+    /// Deliver the requested part of the chunk, so that it can be sent to a member.
     Piece { group: GroupId, meta: SnapshotMeta, part: Part, to: NodeId },
     /// Verify a chunk of a snapshot that is about to be loaded.
     Checked { group: GroupId, name: String, piece: usize },
@@ -98,7 +98,7 @@ struct Part {
     total: u64,
 }
 
-/// The file name of a finished snapshot, made of its group, index and term:
+/// Returns the file name of a finished snapshot. The name contains the group, index and term, as in
 /// `snapshot-1-4711-3.snap`.
 pub fn finished_name(group: GroupId, last: EntryId) -> String {
     format!("snapshot-{}-{}-{}.snap", group.0, last.index, last.term)
@@ -129,8 +129,8 @@ impl Snapshots {
         self.paced.front().map(|(at, _)| *at)
     }
 
-    /// Finds and verifies each group's newest intact snapshot. Also returns newer damaged snapshots and the names of
-    /// older and unfinished files.
+    /// Finds and verifies each group's newest intact snapshot. Also returns any newer snapshots
+    /// that are damaged, and the names of the files that are outdated or unfinished.
     pub(crate) fn open<D: Disk>(
         disk: &D,
         identity: &Identity,
@@ -173,7 +173,7 @@ impl Snapshots {
     }
 
     /// Called when a chunk write fails. If the file's trailer is already being written, cancels the
-    /// rename that would follow. Returns whether there was such a file.
+    /// rename that would follow. Returns whether a rename was cancelled.
     fn stop_ending(&mut self, name: &str) -> bool {
         let ends = |pending: &&mut Pending| matches!(pending, Pending::Ended { file, .. } if file.name == name);
         let Some(pending) = self.pending.values_mut().find(ends) else { return false };
@@ -280,7 +280,8 @@ pub(crate) fn read_piece(frame: &Bytes) -> Option<Bytes> {
     (crc32c::crc32c(bytes) == checksum).then(|| frame.slice(8..8 + length))
 }
 
-/// Verifies a finished snapshot and returns its group, metadata and size. `None` for other files.
+/// Verifies a finished snapshot and returns its group, metadata and size. Returns `None` if `name`
+/// is not the name of a finished snapshot.
 pub(crate) fn inspect<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -334,7 +335,8 @@ impl<D: Disk> Storage<D> {
         bytes: &[u8],
         out: &mut Vec<StorageEvent>,
     ) {
-        // The snapshot may have been cancelled for lack of space, which was already reported.
+        // Ignore the write if the snapshot was cancelled because the disk is full. The cancellation
+        // has already been reported.
         let Some(file) = self.snapshots.unfinished.get_mut(&group) else { return };
         assert_eq!(offset, file.bytes, "the pieces of a snapshot come in order");
         if bytes.is_empty() {
@@ -351,7 +353,8 @@ impl<D: Disk> Storage<D> {
         self.then(write, Pending::Written { group, name, end, bytes: length as u32 });
     }
 
-    /// Writes the trailer. After this, a new `Begin` does not discard the file.
+    /// Writes the trailer. From this point on, the file is kept even if another snapshot is started
+    /// with `Begin`.
     fn finish_snapshot(&mut self, group: GroupId) {
         let Some(file) = self.snapshots.unfinished.remove(&group) else { return };
         let (name, offset) = (file.name.clone(), file.end);
@@ -376,7 +379,8 @@ impl<D: Disk> Storage<D> {
             let news = SnapshotInput::Piece { meta, offset: 0, bytes, last: true, to };
             return out.push(StorageEvent::Snapshot { group, news });
         };
-        // An offset past the end refers to an older snapshot, and the reader will start over.
+        // An offset past the end must have been meant for an older snapshot. The caller will notice
+        // the new snapshot and restart the transfer.
         let skipped =
             Some(offset - start).filter(|skipped| *skipped < u64::from(length)).unwrap_or(0);
         let (offset, skipped, total) = (start + skipped, skipped as usize, file.bytes);
@@ -460,7 +464,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Reports a written chunk as soon as the rate limit allows.
+    /// Reports that a chunk has been written. The report is delayed if the rate limit requires it.
     fn report_piece(
         &mut self,
         group: GroupId,
@@ -489,7 +493,8 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Handles a failed snapshot operation. A full disk cancels only the snapshot. Returns false if the error is fatal.
+    /// Handles a failed snapshot operation. If the disk is full, the snapshot is cancelled, but the
+    /// storage keeps running. Returns false if the error is fatal.
     pub(crate) fn handle_snapshot_error(
         &mut self,
         ticket: Ticket,
@@ -528,7 +533,8 @@ impl<D: Disk> Storage<D> {
         self.then(rename, Pending::Renamed { group, file });
     }
 
-    /// Deletes the previous and damaged snapshots once the new one is durable.
+    /// Deletes the group's previous snapshot and any damaged ones, now that the new snapshot is
+    /// durable.
     fn replace_snapshot(&mut self, group: GroupId, file: File) {
         let name = file.name.clone();
         for damaged in self.snapshots.damaged.remove(&group).unwrap_or_default() {

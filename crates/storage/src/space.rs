@@ -1,16 +1,20 @@
-//! Disk space management: preallocates the next segment and keeps a reserve in case that fails.
+//! Manages disk space. The next segment is preallocated, and a reserve file is kept in case
+//! preallocation fails.
 //!
 //! ```text
 //!   current segment            next, preallocated        reserve
 //!   [....written....|  left  ] [      all of it      ]   [ for term and vote ]
 //! ```
 //!
-//! A full disk is detected during preallocation, so it loses no data and is not fatal. Preallocation is retried with
-//! backoff. Until it succeeds, the remaining space determines what the server may do ([`Room`]).
+//! Running out of space is not fatal and causes no data loss, because it is detected during
+//! preallocation. Preallocation is retried with backoff. Until it succeeds, the remaining space
+//! determines what the server may do ([`Room`]).
 //!
-//! The reserve is a file that becomes the next segment as a last resort: after a restart, which always needs a new
-//! segment, or when votes have filled the current one. It is recreated as soon as there is space. It also lets a
-//! snapshot free space on a full disk, because only a new segment's header can release old segments.
+//! The reserve is a file that is used as the next segment when no other can be allocated. This can
+//! happen after a restart, which always needs a new segment, or when votes have filled the current
+//! segment. The reserve is recreated as soon as there is space. It is also needed to reclaim space
+//! after a snapshot on a full disk, because old segments can be released only by writing the header
+//! of a new segment.
 
 use std::io;
 use std::time::Duration;
@@ -30,7 +34,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 /// The segment after the current one.
 #[derive(Debug)]
 pub(crate) enum NextSegment {
-    /// Not allocated, possibly for lack of space.
+    /// The segment has not been allocated, possibly because the disk is full.
     Missing,
     /// Preallocation is in progress.
     Preparing { ticket: Ticket, bytes: u64 },
@@ -72,21 +76,23 @@ pub(crate) struct Space {
     lack: Option<String>,
     segment_patience: Patience,
     reserve_patience: Patience,
-    /// The lowest level reported since the last allocation. Only an allocation can raise the level.
-    /// A write that turns out smaller than estimated does not.
+    /// The lowest space level reported since the last successful allocation. The level rises only
+    /// after another allocation, and not merely because a write was smaller than estimated.
     least: Room,
-    /// The last reported level, and whether it came with an allocation error.
+    /// The space level that was last reported, and whether that report included an allocation
+    /// error.
     told: (Room, bool),
 }
 
 /// A disk space report for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SpaceReport {
-    /// The level that determines what the server may write.
+    /// The space level, which determines the kinds of writes that the server accepts.
     pub room: Room,
     /// The disk's free space in bytes, if known.
     pub free_bytes: Option<u64>,
-    /// Preallocated log space that is still unused, in bytes, excluding the reserve.
+    /// The number of bytes that are preallocated for the log and still unused. The reserve is not
+    /// included.
     pub log_bytes: u64,
 }
 
@@ -108,7 +114,7 @@ impl Space {
         options.reserve_bytes > 0 && matches!(self.reserve, Reserve::Missing)
     }
 
-    /// Whether to use the reserve for a next segment of `needed` bytes.
+    /// Whether the reserve should be used as the next segment, which must hold `needed` bytes.
     pub(crate) fn may_use_reserve(&self, needed: u64, options: &StorageOptions) -> bool {
         let there = matches!(self.reserve, Reserve::There);
         self.lack.is_some() && there && needed <= options.reserve_bytes
@@ -138,9 +144,9 @@ impl<D: Disk> Storage<D> {
         SpaceReport { room: self.room(), free_bytes, log_bytes: self.log_bytes_left() }
     }
 
-    /// Allocates the reserve and the next segment if they are missing, subject to backoff. Waits
-    /// until the current segment has been renamed, because recovery treats the next segment's file
-    /// as proof that the current segment exists.
+    /// Allocates the reserve and the next segment if they are missing and their retry delay has
+    /// passed. Does nothing while the current segment is still being renamed, because recovery
+    /// treats the next segment's file as proof that the current segment exists.
     pub(crate) fn look_for_room(&mut self) {
         if self.is_naming_segment() {
             return;
@@ -171,7 +177,7 @@ impl<D: Disk> Storage<D> {
         [segment, reserve].into_iter().flatten().min()
     }
 
-    /// Preallocates a next segment of at least `needed` bytes.
+    /// Preallocates the next segment with a size of at least `needed` bytes.
     pub(crate) fn prepare_segment(&mut self, needed: u64) {
         let name = segment::prepared_name(self.segment + 1);
         if let Some(Spare { number, bytes }) = self.take_spare(needed) {
@@ -194,8 +200,8 @@ impl<D: Disk> Storage<D> {
             || self.too_little_free(&next, self.options.segment_bytes).is_some()
     }
 
-    /// Returns an error message if a file of this size would violate `free_bytes_min`. Space that the file already
-    /// occupies counts as available.
+    /// Returns an error message if allocating a file of this size would leave less than
+    /// `free_bytes_min` free. Space that the file already occupies counts as available.
     fn too_little_free(&self, name: &str, bytes: u64) -> Option<String> {
         let least = self.options.free_bytes_min;
         let free = self.disk.free_bytes().ok().filter(|_| least > 0)?;
@@ -259,7 +265,8 @@ impl<D: Disk> Storage<D> {
         self.tell_room(out);
     }
 
-    /// Whether switching an idle log to the reserve would free at least one segment.
+    /// Whether an idle log could free at least one old segment by using the reserve as its next
+    /// segment.
     pub(crate) fn frees_by_moving_on(&self) -> bool {
         matches!(self.next_segment, NextSegment::Missing)
             && self.space.may_use_reserve(self.segment_bytes_needed(0), &self.options)

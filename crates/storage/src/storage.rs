@@ -33,24 +33,30 @@ pub struct Identity {
 /// Storage sizes, timeouts and rate limits.
 #[derive(Clone, Copy, Debug)]
 pub struct StorageOptions {
-    /// The segment size. A batch that does not fit starts the next segment, which is enlarged if necessary.
+    /// The segment size. If a batch does not fit in the current segment, it is written to the next
+    /// one, which is enlarged if necessary.
     pub segment_bytes: u64,
     /// The approximate maximum batch size. Further records wait for the next batch, and an
     /// oversized record gets a batch of its own.
     pub batch_bytes: usize,
-    /// The total size of the newest entries that [`Storage::open`] returns, across all groups.
+    /// [`Storage::open`] returns each group's newest entries. This option limits their total size
+    /// across all groups.
     pub tail_bytes: usize,
-    /// After this long without a write, the log records that its last batch was durable.
+    /// How long the log must be idle before it writes a mark to record that its last batch is
+    /// durable.
     pub idle: Duration,
-    /// The rate limit for snapshot writes, which leaves disk bandwidth for the log.
+    /// The maximum rate at which snapshots are written. The limit leaves disk bandwidth for the
+    /// log.
     pub snapshot_bytes_per_second: u64,
-    /// The size of the reserve file, used for terms, votes and other vital writes when no segment can be allocated. 0
-    /// disables it. A larger reserve makes the node stop accepting entries earlier.
+    /// The size of the reserve file, which holds terms, votes and other vital writes when no
+    /// segment can be allocated. A size of 0 disables the reserve. A larger reserve makes the node
+    /// stop accepting entries earlier.
     pub reserve_bytes: u64,
-    /// The free space that must remain after allocating a segment. Below it, the disk counts as full.
+    /// The free space that must remain after allocating a segment. If less would remain, the disk
+    /// is treated as full.
     pub free_bytes_min: u64,
-    /// Whether this node is the only member, so that no other can repair its log. A damaged log is
-    /// then rejected without modifying any file.
+    /// Whether this node is the cluster's only member. If so, a damaged log cannot be repaired, so
+    /// opening it fails and leaves all files unchanged.
     pub alone: bool,
 }
 
@@ -85,7 +91,8 @@ pub enum StorageEvent {
         group: GroupId,
         /// The first index requested.
         from: LogIndex,
-        /// The entries, or none if the first one has been removed from the log.
+        /// The entries that were read. Empty if the first requested entry has been removed from the
+        /// log.
         entries: Vec<Entry>,
     },
     /// A snapshot operation has completed.
@@ -95,7 +102,8 @@ pub enum StorageEvent {
         /// The operation's result.
         news: SnapshotInput,
     },
-    /// The available space has changed. While it is low, storage retries allocation with backoff.
+    /// The available space has changed. While space is low, the storage layer keeps retrying the
+    /// allocation with backoff.
     Room {
         /// The new level.
         room: Room,
@@ -103,7 +111,8 @@ pub enum StorageEvent {
         lack: Option<String>,
     },
     /// The group pins too many old segments and should release entries, taking a snapshot if
-    /// necessary. The event is repeated for each new segment until the group has released them.
+    /// necessary. This event is repeated whenever a new segment is started, until the group has
+    /// released the entries.
     LetGo {
         /// The group.
         group: GroupId,
@@ -146,13 +155,15 @@ pub struct Storage<D> {
     /// The first batch at or after this offset includes every group's state.
     overview_at: u64,
     pub(crate) segment_bytes: u64,
-    /// The end of the written data, including any mark after `offset`.
+    /// The offset at which the written data ends. It is greater than `offset` if an idle mark
+    /// extends past the last batch.
     written: u64,
     /// Earlier segments that are still needed.
     pub(crate) held: Held,
     /// Obsolete segments kept for reuse.
     pub(crate) spares: Vec<Spare>,
-    /// The oldest retained segment. It advances to `oldest_segment_needed` once the current header is durable.
+    /// The oldest retained segment. It advances to `oldest_segment_needed` once the current
+    /// segment's header is durable.
     oldest_segment: u64,
     oldest_segment_needed: u64,
     next_batch: u64,
@@ -172,11 +183,12 @@ pub struct Storage<D> {
     counters: Counters,
 }
 
-/// The log write in flight.
+/// The log write that is currently in progress.
 #[derive(Debug)]
 enum Writing {
     Nothing,
-    /// A batch and the marks it makes durable. If it starts a segment, its completion releases older segments.
+    /// A batch is being written, and `marks` become durable when the write completes. If this is
+    /// the first batch of a segment, obsolete segments are released at that point too.
     Batch {
         ticket: Ticket,
         marks: BTreeMap<GroupId, WriteMark>,
@@ -199,8 +211,8 @@ struct PendingRead {
 }
 
 impl<D: Disk> Storage<D> {
-    /// Creates the storage from recovered state. It starts a new segment instead of overwriting a torn tail, whose
-    /// remains could otherwise be mistaken for newer data.
+    /// Creates the storage from recovered state. Writing continues in a new segment. If a torn
+    /// write were overwritten instead, its remaining bytes could be mistaken for newer data.
     pub(crate) fn new(
         disk: D,
         identity: Identity,
@@ -242,7 +254,8 @@ impl<D: Disk> Storage<D> {
         for name in extent.leftovers.into_iter().filter(|name| *name != next) {
             storage.submit(Operation::Remove { name });
         }
-        // Prefer a segment that is already preallocated.
+        // Do this before collecting the spares, so that an already preallocated segment is used
+        // first.
         storage.look_for_room();
         extent.unneeded.into_iter().for_each(|spare| storage.put_away(spare));
         storage
@@ -253,8 +266,8 @@ impl<D: Disk> Storage<D> {
         self.queue.push_back((group, mark, record));
     }
 
-    /// Group commit: writes the queued records immediately, or after the write in flight. A record never waits for a
-    /// timer.
+    /// Writes all queued records together (group commit). If a write is already in flight, they are
+    /// written as soon as it completes. Records are never delayed by a timer.
     pub fn flush(&mut self, now: Time, out: &mut Vec<StorageEvent>) {
         self.now = self.now.max(now);
         if self.failed {
@@ -277,8 +290,8 @@ impl<D: Disk> Storage<D> {
         [self.room_deadline(), mark, self.snapshots.deadline()].into_iter().flatten().min()
     }
 
-    /// Reads entries from the log. The result arrives as [`StorageEvent::Read`], immediately if
-    /// there is nothing to read.
+    /// Reads entries from the log. The result is delivered as a [`StorageEvent::Read`]. If there is
+    /// nothing to read, the event is emitted immediately.
     pub fn read_log(
         &mut self,
         group: GroupId,
@@ -325,7 +338,8 @@ impl<D: Disk> Storage<D> {
         &mut self.disk
     }
 
-    /// The damage found at startup. Each group's `Recovered` describes the effect on that group.
+    /// The damage found at startup. Each group's `Recovered` value describes how the damage affects
+    /// that group.
     pub fn damage(&self) -> &[Damage] {
         &self.damage
     }
@@ -371,9 +385,9 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Puts the storage into a permanent failed state. After a failed sync the kernel may have
-    /// dropped the pages, so a retry could succeed without the data (ATC '20, "Can Applications
-    /// Recover from fsync Failures?").
+    /// Puts the storage into a permanent failed state. A failed sync is never retried, because the
+    /// kernel may have dropped the dirty pages, and a retry could then report success without
+    /// writing them (ATC '20, "Can Applications Recover from fsync Failures?").
     pub(crate) fn fail(&mut self, reason: String, out: &mut Vec<StorageEvent>) {
         self.failed = true;
         out.push(StorageEvent::Failed { reason });
@@ -409,7 +423,7 @@ impl<D: Disk> Storage<D> {
         self.write_batch(None, states);
     }
 
-    /// The number of queued records that fit in the next batch, given `room` bytes.
+    /// Returns how many of the queued records fit in the next batch if `room` bytes are available.
     fn batch_records(&self, room: u64) -> usize {
         let mut bytes = 0;
         let fit = self.queue.iter().take_while(|(_, _, record)| {
@@ -420,12 +434,13 @@ impl<D: Disk> Storage<D> {
         fit.count()
     }
 
-    /// Writes queued records as one batch, preceded by the segment header and group states if given.
+    /// Writes the queued records as one batch. If a segment header or group states are given, they
+    /// are written first.
     fn write_batch(&mut self, header: Option<Bytes>, states: Vec<GroupRecord>) {
         let begins_segment = header.is_some();
         let head = header.unwrap_or_default();
-        // More records may have been queued since this segment was chosen. Stay within it, because the disk may be
-        // full.
+        // More records may have been queued since this segment was chosen. Write only as many as
+        // fit in the segment, because the disk may be full.
         let left = self.segment_bytes.saturating_sub(self.offset + head.len() as u64);
         let room = (left / BLOCK * BLOCK).saturating_sub(batch_bytes_at_most(states.len(), 0));
         let count = self.batch_records(room);
@@ -473,7 +488,8 @@ impl<D: Disk> Storage<D> {
         self.submit(Operation::Write { name, offset, data, sync: true })
     }
 
-    /// Writes a mark once the log is idle, to record that the last batch was durable. The next batch overwrites it.
+    /// Writes a mark once the log is idle, to record that the last batch was durable. The next
+    /// batch overwrites the mark.
     fn write_mark(&mut self) {
         if self.mark_at.is_none_or(|at| at > self.now) {
             return;
@@ -483,7 +499,8 @@ impl<D: Disk> Storage<D> {
         let mark = batch::encode(Kind::Mark, &states, self.next_batch, seed);
         let offset = self.offset;
         if offset + mark.len() as u64 > self.segment_bytes {
-            // The next segment's header provides the same proof.
+            // The mark does not fit, so start a new segment. Its header also proves that the last
+            // batch was durable.
             return self.begin_segment(0);
         }
         self.write_at_end(mark);
@@ -525,8 +542,8 @@ impl<D: Disk> Storage<D> {
         self.writing = Writing::Segment { ticket };
     }
 
-    /// Starts a renamed segment with its header and every group's state, so that this state does not depend on older
-    /// segments.
+    /// Writes the header and every group's state to a segment that has just been renamed. Recovery
+    /// can then restore that state without the older segments.
     fn open_segment(&mut self) {
         self.offset = 0;
         let oldest = self.oldest_needed();
@@ -538,8 +555,8 @@ impl<D: Disk> Storage<D> {
         self.look_for_room();
     }
 
-    /// The oldest segment with a live entry. While any group has lost entries, all segments are kept for manual
-    /// recovery.
+    /// Returns the oldest segment that any group still needs. If a group has lost entries, all
+    /// segments are kept in case they are needed for manual recovery.
     fn oldest_needed(&self) -> u64 {
         if self.groups.values().any(|group| group.lost.is_some()) {
             return self.oldest_segment;
@@ -558,7 +575,7 @@ impl<D: Disk> Storage<D> {
         self.oldest_needed() > self.oldest_segment_needed
     }
 
-    /// The free space in the current segment after subtracting the queued records.
+    /// The space that will be left in the current segment once the queued records are written.
     pub(crate) fn segment_bytes_left(&self) -> u64 {
         let queued: usize = self.queue.iter().map(|(_, _, record)| bytes_at_most(record)).sum();
         self.segment_bytes.saturating_sub(self.offset).saturating_sub(queued as u64)
@@ -572,8 +589,9 @@ impl<D: Disk> Storage<D> {
         self.groups.iter().map(|(group, index)| index.state(*group)).collect()
     }
 
-    /// Releases the segments that the current, durable header marks as obsolete. If they survive a crash, recovery
-    /// ignores them because of that header.
+    /// Releases the segments that are obsolete according to the current segment's header, which is
+    /// durable by now. If a crash leaves their files behind, the header tells recovery to ignore
+    /// them.
     fn let_old_segments_go(&mut self) {
         let unneeded = self.held.remove_before(self.oldest_segment_needed);
         if !unneeded.is_empty() {
@@ -602,8 +620,8 @@ impl<D: Disk> Storage<D> {
                 break;
             }
         }
-        // A failed read is expected if the entry is known to be damaged or was rewritten meanwhile. The caller will
-        // retry.
+        // A failed read is not fatal if the entry is known to be damaged or was rewritten during
+        // the read. In those cases, the caller will retry.
         let known = self.groups.get(&group).is_some_and(|index| {
             let is_there = index.find(from, 0).first().is_some_and(|(_, at)| at == first);
             index.damaged.contains(&from) || !is_there
@@ -623,8 +641,8 @@ const RECORD_BYTES_MAX: usize = 128;
 /// The batch alignment.
 const BLOCK: u64 = batch::HEADER_BYTES as u64;
 
-/// The minimum distance between batches that include every group's state. Recovery can resume at such a batch after
-/// damage.
+/// The minimum number of bytes between two batches that include every group's state. When recovery
+/// encounters damage, it can resume at the next such batch.
 const OVERVIEW_EVERY_BYTES: u64 = 1 << 20;
 
 /// An upper bound on a record's size in a batch.

@@ -1,11 +1,13 @@
 //! Scans the log from its oldest segment and reports batches, torn writes and damage (RAFT-16). Recovery and `quorate
 //! log` both use it.
 //!
-//! A batch starts only after the previous one is durable. An unreadable batch is therefore a torn write, unless a later
-//! header, mark or segment proves that it was durable. In that case it is damaged and may have been acknowledged.
+//! A batch is written only after the previous one is durable. An unreadable batch is therefore a
+//! torn write, unless a later header, mark or segment proves that it was durable. If there is such
+//! proof, the batch was damaged afterwards, and its entries may have been acknowledged.
 //!
-//! Each segment starts with every group's state, so a missing segment or unreadable header is ordinary damage if a
-//! later segment exists. Only the newest segment shows where the log ends.
+//! A missing segment or an unreadable segment header is treated like any other damage if a later
+//! segment exists, because each segment starts with every group's state. The newest segment is
+//! indispensable, because no other segment shows where the log ends.
 //!
 //! The scan reads a few MiB at a time, regardless of the segment size.
 
@@ -34,13 +36,13 @@ pub(crate) enum Step {
     Batch { location: Location, decoded: Decoded },
     /// An idle mark, which shows that the preceding batches were durable.
     Mark { durable: u64, location: Location, decoded: Decoded },
-    /// Data that was durable is unreadable.
+    /// Data that had been written durably can no longer be read.
     Damage(Damage),
-    /// A torn write at the end of a segment, which was never acknowledged.
+    /// The segment ends with a torn write. Such a write was never acknowledged.
     Torn { offset: u64, what: String },
 }
 
-/// Data that was durable and has become unreadable.
+/// Describes data that had been written durably but can no longer be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     /// The name of the segment or snapshot file.
@@ -49,7 +51,7 @@ pub struct Damage {
     pub byte: u64,
     /// A description of the problem.
     pub what: String,
-    /// Whether entry headers were lost, in addition to payloads.
+    /// Whether the damage affects entry headers as well as payloads.
     pub headers_lost: bool,
 }
 
@@ -105,7 +107,8 @@ enum Segment {
     Missing,
 }
 
-/// Lists the required segments in order, including missing ones. The newest has a valid header.
+/// Lists the required segments in order, including missing ones. The newest segment in the list
+/// always has a valid header.
 fn needed<D: Disk>(
     disk: &D,
     identity: &Identity,
@@ -133,7 +136,8 @@ fn needed<D: Disk>(
     if let Some(newest) = numbers.last().copied()
         && is_unborn(disk, identity, newest)?
     {
-        // The node crashed between renaming the segment and writing to it. The next segment replaces it.
+        // The node crashed between renaming the segment and writing to it. The next segment to be
+        // started will replace this file.
         emit(Step::Unborn { number: newest });
         numbers.pop();
         // In that case the previous segment is the newest one, and it must exist.
@@ -187,8 +191,8 @@ pub(crate) fn read_at<D: Disk>(
     })
 }
 
-/// Whether a segment never held durable data. Its header and first batch are a single write, so this looks for proof
-/// that the write completed.
+/// Whether a segment never held durable data. The segment's header and first batch are written
+/// together, so this function looks for proof that this first write completed.
 fn is_unborn<D: Disk>(disk: &D, identity: &Identity, number: u64) -> Result<bool, OpenError> {
     let mut pages = Pages::new(disk, number);
     let head = pages.read(0, segment::HEADER_BYTES)?;
@@ -206,7 +210,8 @@ fn is_unborn<D: Disk>(disk: &D, identity: &Identity, number: u64) -> Result<bool
     Ok(pages.find_proof(from, durable, seed)?.is_none())
 }
 
-/// An unreadable batch for which nothing in its own segment proves that it was durable.
+/// An unreadable batch that may be either torn or damaged. Nothing in its own segment proves that
+/// it was ever durable.
 struct Suspect {
     location: Location,
     /// The error, or `None` if no batch starts here.
@@ -221,7 +226,8 @@ struct Walk<'a, D> {
     emit: &'a mut dyn FnMut(Step),
     next_batch: Option<u64>,
     suspect: Option<Suspect>,
-    /// Whether a segment was lost since the last batch, so that batch numbers may jump.
+    /// Whether a segment has been lost since the last batch. If so, a gap in the batch numbers is
+    /// expected.
     is_behind_loss: bool,
 }
 
@@ -243,8 +249,8 @@ impl<D: Disk> Walk<'_, D> {
         self.scan_batches(header.number, segment::HEADER_BYTES)
     }
 
-    /// Scans a segment with an unreadable header. If the first batch is intact, it supplies the batch number and
-    /// nothing is lost.
+    /// Scans a segment with an unreadable header. If the first batch is intact, nothing is lost,
+    /// because the batch number can be read from that batch.
     fn scan_headless(&mut self, number: u64, what: &str) -> Result<Footprint, OpenError> {
         let seed = segment::seed(self.identity, number);
         let mut pages = Pages::new(self.disk, number);
@@ -264,8 +270,8 @@ impl<D: Disk> Walk<'_, D> {
         self.scan_batches(number, at)
     }
 
-    /// Reports the loss of a segment or its beginning. Whether the previous segment ended in a torn write is then
-    /// irrelevant, because the log has a gap either way.
+    /// Reports that a segment, or the first part of it, has been lost. The log now has a gap, so it
+    /// no longer matters whether the previous segment ended with a torn write.
     fn lose(&mut self, number: u64, what: &str) {
         (self.suspect, self.is_behind_loss) = (None, true);
         (self.emit)(Step::Damage(damage(number, what, true)));
@@ -316,7 +322,8 @@ impl<D: Disk> Walk<'_, D> {
     fn scan_batches(&mut self, segment: u64, mut at: u64) -> Result<Footprint, OpenError> {
         let seed = segment::seed(self.identity, segment);
         let mut pages = Pages::new(self.disk, segment);
-        // Written data can end in zeros, from payload or padding.
+        // Track the end of the last batch separately, because its payload or padding can end in
+        // zeros that look like unwritten space.
         let mut written = at;
         while at < pages.end {
             let number = self.next_batch.unwrap_or(1);
@@ -334,7 +341,8 @@ impl<D: Disk> Walk<'_, D> {
                     continue;
                 }
                 Some((Kind::Mark, decoded)) if found.what.is_none() => {
-                    // Nothing follows a mark, unless the batch that was written over it is lost.
+                    // A mark is normally the last item in a segment. If more batches follow, the
+                    // batch that should have overwritten the mark was lost.
                     (self.emit)(Step::Mark { durable: number - 1, location, decoded });
                     self.suspect = Some(Suspect { location, what: None, decoded: None });
                 }
@@ -345,7 +353,8 @@ impl<D: Disk> Walk<'_, D> {
             }
             let Some((proof, next)) = pages.find_proof(after, number, seed)? else { break };
             let Some(Suspect { what, decoded, .. }) = self.suspect.take() else { break };
-            // With valid headers the batch's end is known, so scanning resumes there.
+            // If the batch's headers are valid, its length is known, so the scan resumes right
+            // after it.
             (self.next_batch, at) =
                 if decoded.is_some() { (Some(number + 1), after) } else { (Some(next), proof) };
             self.report_damage(number, location, what, decoded);
@@ -413,7 +422,8 @@ impl<'a, D: Disk> Pages<'a, D> {
     fn look(&mut self, at: u64, number: u64, seed: u32) -> Result<Found, OpenError> {
         const HEADER: u64 = batch::HEADER_BYTES as u64;
         let head = self.read(at, HEADER)?;
-        // Any other data here may be left over from an older segment in a recycled file.
+        // Data that is not a valid header is not an error, because a recycled file may still
+        // contain data from an older segment.
         let Some(header) = batch::Header::read(&head, seed) else {
             return Ok(Found { what: None, bytes: HEADER, decoded: None });
         };
@@ -436,15 +446,16 @@ impl<'a, D: Disk> Pages<'a, D> {
             }
             Err(what) => {
                 let what = Some(format!("batch {number}: {}", what.0));
-                // A valid header locates the next batch, unless it points past the end of the file.
+                // Use the length from the valid header to skip to the next batch, unless that would
+                // go past the end of the file.
                 let bytes = if (whole.len() as u64) < bytes { HEADER } else { bytes };
                 Found { what, bytes, decoded: None }
             }
         })
     }
 
-    /// Searches from `from` for a header that proves that batch `number` was durable. Returns the
-    /// offset and batch number of the first such header.
+    /// Searches the segment, starting at offset `from`, for a header proving that batch `number`
+    /// was durable. Returns the offset and batch number of the first such header.
     fn find_proof(
         &mut self,
         from: u64,

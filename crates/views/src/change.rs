@@ -14,17 +14,19 @@ use crate::view::{
     Epoch, Member, Role, View, decode_leaving, decode_members, encode_leaving, encode_members,
 };
 
-/// The maximum number of members in a view. Every update lists all of them.
+/// The maximum number of members in a view. The number is limited because every update lists all
+/// members.
 const MEMBERS_MAX: usize = 16;
 /// The maximum length of a name, in bytes.
 const NAME_BYTES_MAX: usize = 100;
-/// The maximum number of views. Every lease grant includes all of them.
+/// The maximum number of views. The number is limited because all views are sent with every lease
+/// grant.
 const VIEWS_MAX: usize = 1_000;
 /// The minimum encoded size of a name and its view.
 const VIEW_BYTES_MIN: usize = 4 + 8 + 4 + 4;
 
-/// Replaces a view's members. The change applies only if the view has the expected epoch, so duplicates and late
-/// arrivals are harmless.
+/// Replaces a view's members. The change is applied only if the view has the expected epoch, so a
+/// duplicate or delayed request is harmless.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
     /// The view's name.
@@ -51,8 +53,8 @@ pub enum NotChanged {
 pub(crate) enum Command {
     /// Changes a view's members.
     Change(Change),
-    /// Records that these nodes have left: since the given entries, each has acknowledged its removal or its lease has
-    /// expired.
+    /// Records that these nodes have stopped serving the view. Each node has either acknowledged
+    /// its removal or let its lease expire. `left` maps each node to the entry that removed it.
     Settle { name: String, left: BTreeMap<NodeId, LogIndex> },
 }
 
@@ -92,7 +94,8 @@ impl Views {
         Ok(epoch)
     }
 
-    /// Marks nodes as having left, unless a later entry has removed them again.
+    /// Records that the given nodes have stopped serving the view. A node is skipped if a later
+    /// entry has removed it again.
     fn settle(&mut self, at: LogIndex, name: &str, left: &BTreeMap<NodeId, LogIndex>) {
         let Some(view) = self.views.get_mut(name) else { return };
         let before = view.leaving.len();
@@ -104,7 +107,8 @@ impl Views {
 }
 
 impl View {
-    /// The next view, if this one has the epoch `from`. A system with leases must add the removed members to `leaving`.
+    /// Returns the next view, provided that this view's epoch equals `from`. If the caller uses
+    /// leases, it must add the removed members to `leaving`.
     pub fn compare_and_set(&self, from: Epoch, members: Vec<Member>) -> Result<Self, NotChanged> {
         if from != self.epoch {
             return Err(NotChanged::OtherEpoch(self.epoch));
@@ -272,7 +276,8 @@ mod tests {
         assert_eq!(views.as_of(), LogIndex(4));
     }
 
-    /// A removed member must leave even if it has been added back, because it may have missed both changes.
+    /// The view waits for a removed member to stop serving even if that member has been added back,
+    /// because the member may have missed both changes.
     #[test]
     fn a_view_is_settled_once_all_have_left_that_served() {
         let mut views = Views::default();

@@ -1,8 +1,9 @@
-//! The lease holder on each node. One renewal covers everything that the node serves.
+//! The lease holder, which runs on each node. A single lease covers all views that the node serves.
 //!
-//! The node must pass each update to all its systems before the holder renews, because an [`Ask`] promises that they
-//! act on the views it acknowledges. Drive the holder from the serving thread, so that renewals stop if that thread
-//! stalls.
+//! The node must deliver each update to all its systems before the holder renews the lease. This is
+//! required because an [`Ask`] tells the leader that those systems have adopted the updated views.
+//! Run the holder on the thread that serves requests, so that the lease is not renewed if that
+//! thread stalls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ const ASKED_MAX: usize = 8;
 pub struct Holder {
     terms: LeaseTerms,
     next: Nonce,
-    /// The send times of the most recent requests.
+    /// When each of the most recent lease requests was sent.
     asked: BTreeMap<Nonce, Time>,
     ask_at: Time,
     until: Time,
@@ -26,7 +27,8 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// Creates a holder without a lease. `first` is the first nonce; its upper 32 bits are random.
+    /// Creates a holder without a lease. `first` is the first nonce to use, and its upper 32 bits
+    /// must be random.
     pub fn new(terms: LeaseTerms, first: Nonce) -> Self {
         Self {
             terms,
@@ -43,7 +45,8 @@ impl Holder {
         self.ask_at
     }
 
-    /// When the lease expires. A reader must check the clock after reading the state.
+    /// When the lease expires. To serve a read, read the state first and then check that this time
+    /// has not passed.
     pub fn until(&self) -> Time {
         self.until
     }
@@ -63,7 +66,7 @@ impl Holder {
         self.ask_at = Time::ZERO;
     }
 
-    /// Returns a request for the leader, if one is due.
+    /// Returns a lease request to send to the leader, if one is due.
     pub fn wake(&mut self, now: Time) -> Option<Ask> {
         if now < self.ask_at {
             return None;
@@ -78,8 +81,9 @@ impl Holder {
         Some(Ask { nonce, seen: self.news.as_of })
     }
 
-    /// Applies an update from the leader, unless a newer one has already arrived. A view change is acknowledged
-    /// promptly, so that the leader need not wait for this node's lease to expire.
+    /// Applies an update from the leader, unless a newer one has already arrived. If a view has
+    /// changed, the holder acknowledges the change promptly, so that the leader does not have to
+    /// wait for this node's lease to expire.
     pub fn hear(&mut self, news: News) {
         // Measure the lease from the time of the request, because the reply may have been delayed.
         let asked = news.granted.and_then(|nonce| self.asked.remove(&nonce));
@@ -114,7 +118,8 @@ mod tests {
         News { granted, as_of: LogIndex(as_of), ..News::default() }
     }
 
-    /// However late the reply arrives, the holder's lease expires before the leader stops waiting for it.
+    /// The holder considers its lease expired before the leader does, no matter how late the reply
+    /// arrives.
     #[test]
     fn a_lease_counts_from_when_it_was_asked_for() {
         let mut holder = Holder::new(TERMS, Nonce(70));

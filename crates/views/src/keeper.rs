@@ -12,7 +12,7 @@ use crate::change::{Command, Views};
 use crate::lease::Leases;
 use crate::{Ask, Change, LeaseTerms, Message, News};
 
-/// The retry interval for proposals to settle a view.
+/// How long to wait before repeating a proposal to mark a view as settled.
 const AGAIN: Duration = Duration::from_millis(300);
 
 /// A request from a system on this node.
@@ -31,42 +31,45 @@ pub struct Keeper {
     terms: LeaseTerms,
     leader: Option<NodeId>,
     next: RequestId,
-    /// This node's newest request for a lease. A new leader is sent this request immediately,
-    /// before the old lease expires.
+    /// This node's newest request for a lease. When the leader changes, the request is resent
+    /// immediately, so that the lease can be renewed before it expires.
     last_ask: Option<Ask>,
-    /// Present only on the leader.
+    /// The leader's state, or `None` if this node is not the leader.
     reign: Option<Reign>,
 }
 
-/// The soft state of a leader.
+/// The state that the leader keeps in memory and does not replicate.
 #[derive(Debug)]
 struct Reign {
     leases: Leases,
-    /// Pending lease requests, keyed by the read barrier that confirms leadership.
+    /// The lease requests that are waiting for this node's leadership to be confirmed, keyed by the
+    /// id of their read barrier.
     asked: BTreeMap<RequestId, (NodeId, Ask)>,
-    /// Nodes that have to leave a view, by the view's name.
+    /// The nodes that must stop serving a view, keyed by view name and node id.
     leaving: BTreeMap<(String, NodeId), Leaving>,
     /// The state last announced to the nodes.
     told: (LogIndex, BTreeSet<NodeId>),
-    /// The next relevant lease expiry.
+    /// When the leader must next check for expired leases.
     wake_at: Option<Time>,
 }
 
-/// A node that lost its role, and may not know it.
+/// A node that has lost its role in a view but may not have learned of this yet.
 #[derive(Clone, Copy, Debug)]
 struct Leaving {
     /// The entry that revoked the role.
     since: LogIndex,
-    /// The time by which its lease is guaranteed to have expired.
+    /// The time by which the node's lease is guaranteed to have expired.
     end: Time,
-    /// The earliest time to propose that the node has left, or to retry that proposal.
+    /// The earliest time at which the leader may send or retry the proposal that records the node's
+    /// departure.
     propose_at: Time,
 }
 
 type Outputs = Vec<ServiceOutput<Keeper>>;
 
 impl Keeper {
-    /// Creates a keeper. `first` is the first request id; its upper 32 bits are random.
+    /// Creates a keeper. `first` is the first request id to use, and its upper 32 bits must be
+    /// random.
     pub fn new(node: NodeId, terms: LeaseTerms, first: RequestId) -> Self {
         Self { node, terms, leader: None, next: first, last_ask: None, reign: None }
     }
@@ -109,7 +112,8 @@ impl Keeper {
         });
     }
 
-    /// Grants a lease once a read barrier has confirmed that this node was still the leader after the request arrived.
+    /// Grants a lease. This is called once a read barrier has confirmed that this node was still
+    /// the leader after the request arrived.
     fn grant(&mut self, now: Time, id: RequestId, views: &Views, out: &mut Outputs) {
         let Some(reign) = &mut self.reign else { return };
         let Some((to, ask)) = reign.asked.remove(&id) else { return };
@@ -119,7 +123,8 @@ impl Keeper {
         self.go_on(now, views, out);
     }
 
-    /// Settles views where possible and announces changes.
+    /// Proposes to settle each view once its departing nodes have stopped serving, and announces
+    /// any changes to the lease holders.
     fn go_on(&mut self, now: Time, views: &Views, out: &mut Outputs) {
         let Some(reign) = &mut self.reign else { return };
         reign.watch(views);
@@ -148,7 +153,8 @@ impl Keeper {
 }
 
 impl Reign {
-    /// Tracks the nodes that must leave. Only their current leases matter, because later grants include the new view.
+    /// Tracks the nodes that must stop serving a view. The leader waits only for their current
+    /// leases to expire, because any later lease is sent together with the new view.
     fn watch(&mut self, views: &Views) {
         let all = views.all().iter().flat_map(|(name, view)| {
             view.leaving.iter().map(move |(node, since)| ((name.clone(), *node), *since))
@@ -161,7 +167,7 @@ impl Reign {
         }
     }
 
-    /// Returns the nodes that have definitely left, grouped by view.
+    /// Returns the departing nodes that are known to have stopped serving, grouped by view.
     fn take_left(&mut self, now: Time) -> BTreeMap<String, BTreeMap<NodeId, LogIndex>> {
         let mut left = BTreeMap::<String, BTreeMap<NodeId, LogIndex>>::new();
         for ((name, node), leaving) in &mut self.leaving {
@@ -180,7 +186,7 @@ impl Reign {
         members.map(|member| member.node).filter(|node| self.leases.end(*node) <= now).collect()
     }
 
-    /// The next lease expiry that lets a node leave or marks a member as silent.
+    /// Returns the next time at which the lease of a departing node or a current member expires.
     fn next_end(&self, now: Time, views: &Views) -> Option<Time> {
         let members = views.all().values().flat_map(|view| &view.members);
         let leases = members.map(|member| self.leases.end(member.node)).filter(|end| *end > now);
@@ -236,7 +242,7 @@ impl Service for Keeper {
             ServiceInput::Wake | ServiceInput::Applied { .. } | ServiceInput::Restored => {
                 self.go_on(now, views, out);
             }
-            // The node will retry.
+            // Drop the lease request. The node that sent it will retry.
             ServiceInput::ReadRefused { id, .. } => {
                 self.reign.iter_mut().for_each(|reign| _ = reign.asked.remove(&id));
             }
@@ -271,7 +277,8 @@ mod tests {
         assert_eq!((*to, message), (NodeId(2), &Message::Ask(ask)));
     }
 
-    /// A test fixture: n1's keeper, a single-server log, and the updates sent to other nodes.
+    /// A test fixture that runs n1's keeper on a single-server log and records the updates sent to
+    /// other nodes.
     struct Scene {
         keeper: Keeper,
         views: Views,
@@ -292,7 +299,8 @@ mod tests {
             self.step(ServiceInput::Leader { leader: Some(NodeId(node)), term: Term(1) });
         }
 
-        /// Processes an input to completion, confirming reads and applying proposals immediately.
+        /// Processes an input and all resulting outputs. Reads are confirmed and proposals are
+        /// applied immediately.
         fn step(&mut self, input: ServiceInput<'_, Keeper>) {
             let mut out = Vec::new();
             self.keeper.step(self.now, input, &self.views, &mut out);
@@ -350,8 +358,8 @@ mod tests {
         }
     }
 
-    /// CR-5: a view that removes a member is not settled until that member's lease expires. Leases granted later
-    /// include the new view, so they do not extend the wait.
+    /// CR-5: a view that removes a member is not settled until that member's lease expires. Later
+    /// leases do not extend the wait, because they are sent together with the new view.
     #[test]
     fn a_view_without_a_member_waits_for_its_lease() {
         let mut scene = Scene::new();
@@ -372,7 +380,8 @@ mod tests {
         assert!(scene.is_settled());
     }
 
-    /// The leader does not wait for a member that has acknowledged its removal.
+    /// If a member has acknowledged its removal, the leader does not wait for that member's lease
+    /// to expire.
     #[test]
     fn a_view_is_settled_at_once_if_the_old_member_agrees() {
         let mut scene = Scene::new();
@@ -399,7 +408,8 @@ mod tests {
         assert!(scene.is_settled());
     }
 
-    /// The other nodes are notified as soon as a member's lease has definitely expired.
+    /// The leader notifies the other nodes as soon as it is certain that a member's lease has
+    /// expired.
     #[test]
     fn nodes_hear_who_is_silent() {
         let mut scene = Scene::new();

@@ -1,4 +1,4 @@
-//! Lease durations. A lease expires for its holder before it expires for the leader.
+//! Lease durations. The holder always considers a lease expired before the leader does.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,15 +8,16 @@ use quorate_contracts::{LogIndex, NodeId, Time};
 /// Lease parameters, which must be the same on all nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaseTerms {
-    /// How long a holder may rely on a lease, measured on its own clock from the time of the request.
+    /// How long a holder may rely on a lease. The holder measures this on its own clock, starting
+    /// when it sent the request.
     pub length: Duration,
     /// The maximum clock drift in either direction, in parts per million.
     pub drift_ppm: u32,
 }
 
 impl Default for LeaseTerms {
-    /// The default lease lasts one second, so a member failure blocks writes for about that long. Real clocks drift by
-    /// less than 200 ppm.
+    /// The default lease lasts one second, so a member failure blocks writes for about that long.
+    /// The default drift bound is generous, since real clocks drift by less than 200 ppm.
     fn default() -> Self {
         Self { length: Duration::from_secs(1), drift_ppm: 1_000 }
     }
@@ -36,7 +37,7 @@ impl LeaseTerms {
     }
 }
 
-/// The leader's lease table. This is soft state: a new leader starts with an empty table.
+/// The leader's lease table. The table is not replicated, so a new leader starts with an empty one.
 #[derive(Debug)]
 pub(crate) struct Leases {
     terms: LeaseTerms,
@@ -74,7 +75,7 @@ impl Leases {
         self.holders.get(&node).is_some_and(|holding| holding.seen >= entry)
     }
 
-    /// All nodes that have been granted a lease, even if it has ended.
+    /// Returns all nodes that have been granted a lease, including those with an expired lease.
     pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> {
         self.holders.keys().copied()
     }
@@ -84,7 +85,8 @@ impl Leases {
 mod tests {
     use super::*;
 
-    /// For any drift within the bound, the leader waits at least as long as the holder relies on its lease.
+    /// As long as clock drift stays within the bound, the leader never considers a lease expired
+    /// while the holder still relies on it.
     #[test]
     fn the_leader_waits_longer_than_any_holder() {
         for drift_ppm in [0, 200, 50_000, 300_000] {

@@ -1,8 +1,8 @@
 //! The configuration service, which tracks the nodes that serve each chain, chunk or guest.
 //!
-//! A *view* is a named record with an epoch and an ordered list of members and their roles. It is changed through a
-//! replicated log, by compare-and-set on the epoch. A member may serve reads locally only while its node holds a
-//! *lease*.
+//! A *view* is a named record with an epoch and an ordered list of members and their roles. Changes
+//! to a view go through a replicated log and use compare-and-set on the epoch. A member may serve
+//! reads locally only while its node holds a *lease*.
 //!
 //! ```text
 //!   a node's Holder ──Ask──▶ Keeper of the leader ── read barrier ──▶ News: views, and a lease
@@ -12,17 +12,18 @@
 //!
 //! These rules make leases safe. Each is enforced in one place:
 //!
-//! 1. A view is *settled* once every member that lost its role has acknowledged the change or its lease has expired.
-//!    Until then, the new view may prepare, but must not commit anything that the old members would miss
-//!    ([`View::is_settled`]).
-//! 2. The holder measures a lease from the *request*. The leader measures it from the *grant* and adds a margin for
-//!    clock drift ([`LeaseTerms`]).
-//! 3. Leases are soft state on the leader. A new leader assumes that its predecessor has just granted a lease to every
-//!    node.
-//! 4. A lease is granted only after a majority has confirmed the leader since the request arrived.
+//! 1. A view is *settled* once every member that lost its role has either acknowledged the change
+//!    or let its lease expire. Until then, the new members may make preparations, but must not
+//!    commit anything that the old members would not see ([`View::is_settled`]).
+//! 2. The holder measures a lease from the time it sent the *request*. The leader measures the
+//!    lease from the time of the *grant* and adds a margin for clock drift ([`LeaseTerms`]).
+//! 3. Leases are recorded only in the leader's memory. A new leader therefore assumes that its
+//!    predecessor has just granted a lease to every node.
+//! 4. After receiving a request, the leader confirms its leadership with a majority before it
+//!    grants the lease.
 //! 5. Every grant includes the current views, so a member cannot renew its lease without learning of its removal.
-//! 6. A node ignores updates until its first grant, so its views never regress, even across a
-//!    restart.
+//! 6. A node ignores updates until it is granted its first lease, so it never goes back to older
+//!    views, even after a restart.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -33,9 +34,11 @@
 //! | `holder` | the node's side: renews the lease, knows the views |
 //! | `keeper` | the service in front of the state machine: grants leases, settles views |
 //!
-//! Clocks must keep running while a machine is suspended (`CLOCK_BOOTTIME`), and stay within the configured drift.
+//! Clocks must keep running while a machine is suspended (`CLOCK_BOOTTIME`), and their drift must
+//! stay within the configured bound.
 //!
-//! This crate does not choose members. Each system proposes its own changes; the rules for chains are in `chain`.
+//! This crate does not decide which nodes belong to a view. Each system that uses views proposes
+//! its own changes. For example, the rules for chains are in the `chain` crate.
 
 mod change;
 mod holder;

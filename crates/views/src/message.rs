@@ -8,7 +8,8 @@ use crate::Change;
 use crate::change::{decode_views, encode_views};
 use crate::view::View;
 
-/// Identifies a request across restarts, so that a node cannot mistake an old reply for a current one.
+/// Identifies a lease request. Nonces differ across restarts, so that a node cannot mistake an old
+/// reply for a current one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Nonce(pub u64);
 
@@ -17,14 +18,16 @@ pub struct Nonce(pub u64);
 pub struct Ask {
     /// Echoed in the reply.
     pub nonce: Nonce,
-    /// All systems on the node have adopted the views as of this entry, and have left any view that removed them.
+    /// The log index of the latest update that all systems on the node have adopted. They have
+    /// stopped serving any view that no longer included them at that index.
     pub seen: LogIndex,
 }
 
-/// The views as the leader knows them.
+/// An update that contains the leader's current copy of the views.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct News {
-    /// The request being granted; the lease starts when that request was sent. `None` for an unsolicited update.
+    /// The nonce of the request that this update grants, or `None` if the update is unsolicited.
+    /// The lease is measured from the time that request was sent.
     pub granted: Option<Nonce>,
     /// The index of the latest change.
     pub as_of: LogIndex,

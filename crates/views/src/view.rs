@@ -7,8 +7,9 @@ use quorate_contracts::{
     Incarnation, LogIndex, Malformed, NodeId, Term, Wire, WireReader, WireWriter,
 };
 
-/// A view's version number, starting at 1. Every message between members carries one. The receiver rejects a lower
-/// epoch, and fetches the current view when it sees a higher one.
+/// A view's version number, starting at 1. Every message between members carries an epoch. If that
+/// epoch is lower than the receiver's, the receiver rejects the message. If it is higher, the
+/// receiver fetches the current view.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u64);
 
@@ -46,13 +47,14 @@ pub enum Role {
     Joining,
 }
 
-/// A member of a view. Each system defines what the order of members means; a chain lists them from head to tail.
+/// A member of a view. The meaning of the members' order depends on the system that uses the view.
+/// For example, a chain lists its members from head to tail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// Identifies the node's data directory. A node that loses its disk returns with a new incarnation and is not a
-    /// member.
+    /// Identifies the node's data directory. If a node loses its disk, it restarts with a new
+    /// incarnation and no longer counts as a member.
     pub life: Incarnation,
     /// The member's role.
     pub role: Role,
@@ -65,7 +67,8 @@ pub struct View {
     pub epoch: Epoch,
     /// The members, in the order that the system specified.
     pub members: Vec<Member>,
-    /// Nodes that may not know yet that they have stopped serving, each with the entry that revoked its role.
+    /// The nodes that have lost their serving role but may not know it yet. Each node maps to the
+    /// index of the entry that revoked its role.
     pub leaving: BTreeMap<NodeId, LogIndex>,
 }
 
@@ -75,7 +78,7 @@ impl View {
         self.leaving.is_empty()
     }
 
-    /// The members that serve, in order.
+    /// Returns the members that have the `Serving` role, in order.
     pub fn serving(&self) -> impl DoubleEndedIterator<Item = &Member> {
         self.members.iter().filter(|member| member.role == Role::Serving)
     }
