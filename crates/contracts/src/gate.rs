@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 
 use crate::{When, WriteMark};
 
-/// A FIFO queue of outputs that wait for a write. Both drivers use it, so the same code enforces "durable before
-/// acknowledged" in the simulator and in production.
+/// A FIFO queue of outputs that are waiting for a disk write. The simulator and the production
+/// server both use this queue, so the same code ensures that a write is durable before it is
+/// acknowledged.
 ///
-/// Invariant: marks in the queue never decrease.
+/// Invariant: the write marks never decrease from the front of the queue to the back.
 #[derive(Debug)]
 pub struct Gate<T> {
     durable: WriteMark,

@@ -1,4 +1,4 @@
-//! Hexadecimal encoding, for display and for headers.
+//! Hexadecimal encoding of bytes, used in displayed text and in headers.
 
 /// Encodes each byte as two lower-case hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {

@@ -41,8 +41,8 @@ impl Histogram {
         self.sum_us
     }
 
-    /// An upper bound on the quantile `share` (0 to 1) in microseconds, accurate to within 25%.
-    /// Returns 0 if there are no samples.
+    /// Returns an upper bound on a quantile, in microseconds, or 0 if there are no samples. `share`
+    /// selects the quantile and ranges from 0 to 1. The result is accurate to within 25%.
     pub fn quantile_us(&self, share: f64) -> u64 {
         let wanted = ((self.count() as f64 * share).ceil() as u64).max(1);
         let mut seen = 0;
@@ -53,14 +53,16 @@ impl Histogram {
         reached.map_or(0, |(end, _)| end)
     }
 
-    /// The non-empty buckets in ascending order, as pairs of exclusive upper bound (in microseconds) and count.
+    /// Returns the non-empty buckets in ascending order. Each item holds the bucket's exclusive
+    /// upper bound in microseconds and its sample count.
     pub fn counts(&self) -> impl Iterator<Item = (u64, u64)> {
         let counted = self.counts.iter().enumerate().filter(|(_, count)| **count > 0);
         counted.map(|(bucket, count)| (end(bucket), *count))
     }
 }
 
-/// Below 4 us, each microsecond has its own bucket. Above that, the leading bit and the next two select the bucket.
+/// Returns the bucket index for a duration. Below 4 us, each microsecond has its own bucket. For
+/// longer durations, the three most significant bits select the bucket.
 fn bucket(us: u64) -> usize {
     if us < 4 {
         return us as usize;

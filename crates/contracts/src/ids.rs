@@ -1,4 +1,4 @@
-//! Newtypes for ids, each with a short display format that is used everywhere.
+//! Newtypes for ids. Each type has a short display format that is used throughout the project.
 
 use std::fmt;
 
@@ -33,17 +33,20 @@ id!(
     GroupId, "g"
 );
 id!(
-    /// Identifies a cluster. Generated when its first data directory is created.
+    /// Identifies a cluster. The id is generated when the cluster's first data directory is
+    /// created.
     ClusterId, "cluster-"
 );
 id!(
-    /// Identifies a data directory, and is generated when the directory is created. A node that returns with a
-    /// different incarnation has lost its log and must not count as the old member.
+    /// Identifies a data directory. The id is generated when the directory is created. If a node
+    /// rejoins with a different incarnation, it has lost its log and must not be treated as the
+    /// same member.
     Incarnation, "life-"
 );
 id!(
-    /// Identifies a server's proposal, so that the outcome can be routed to the waiting client. The upper 32 bits are
-    /// randomized at startup, so entries from before a restart match no current request.
+    /// Identifies a server's proposal, so that the outcome can be routed to the waiting client. The
+    /// upper 32 bits are randomized at startup, so that entries proposed before a restart are not
+    /// mistaken for current requests.
     RequestId, "r"
 );
 
@@ -60,8 +63,9 @@ impl GroupId {
     /// The key/value service (etcd).
     pub const KEY_VALUE: Self = Self(2);
 
-    /// Whether this group is created with the cluster and takes its initial members from the configuration. Other
-    /// groups can be created later; an entry in the system group lists their initial members.
+    /// Whether this group is created with the cluster and takes its initial members from the
+    /// configuration. Other groups can be created later, and their initial members are listed in a
+    /// log entry of the system group.
     pub fn begins_with_cluster(self) -> bool {
         self <= Self::KEY_VALUE
     }

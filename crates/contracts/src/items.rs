@@ -7,7 +7,8 @@ use crate::{BadSnapshot, Malformed, WireReader};
 /// The size of each read.
 const READ_BYTES: usize = 64 << 10;
 
-/// A buffer of bytes that have been read but not yet decoded. Every call must pass the same stream.
+/// A buffer of bytes that have been read but not yet decoded. The caller must pass the same stream
+/// to every call.
 #[derive(Debug, Default)]
 pub struct Items {
     /// The buffered bytes. Those before `at` have been consumed.
@@ -17,8 +18,8 @@ pub struct Items {
 }
 
 impl Items {
-    /// Decodes the next item. A decoding failure may mean that the item is incomplete, so this reads more and retries
-    /// until the stream ends.
+    /// Decodes the next item. If decoding fails, the item may just be incomplete, so this method
+    /// reads more input and retries until the stream ends.
     pub fn next<T>(
         &mut self,
         reader: &mut dyn Read,
@@ -53,7 +54,7 @@ impl Items {
         Ok(())
     }
 
-    /// Returns false at the end of the stream.
+    /// Reads more input into the buffer. Returns false at the end of the stream.
     fn read_more(&mut self, reader: &mut dyn Read) -> Result<bool, BadSnapshot> {
         self.bytes.drain(..std::mem::take(&mut self.at));
         // Double the buffer, so that a large item needs only a few decoding attempts.

@@ -1,4 +1,4 @@
-//! Types for the replicated log: indexes, terms, entries, and the record that a step persists.
+//! Types for the replicated log: indexes, terms, entries, and the records that are written to disk.
 
 use std::fmt;
 
@@ -14,13 +14,14 @@ pub struct Term(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogIndex(pub u64);
 
-/// A monotonically increasing sequence number for a group's disk writes. A log index would be ambiguous: after a
-/// truncation, the completion of an old write could mark a new entry as durable.
+/// A monotonically increasing sequence number for a group's disk writes. Log indexes cannot serve
+/// this purpose because they are reused after a truncation, so the completion of an old write could
+/// wrongly mark a new entry as durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WriteMark(pub u64);
 
-/// An entry's identity: two logs that hold the same id hold the same entry, and the same
-/// entries before it (Log Matching, Raft Figure 3). Prints as `17@3`: index 17, term 3.
+/// Identifies a log entry. If two logs contain the same id, they are identical up to and including
+/// that entry (Log Matching, Raft Figure 3). An id with index 17 and term 3 is displayed as `17@3`.
 ///
 /// Ids are ordered by term, then by index, so `>=` means "at least as up to date" (section 5.4.1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -110,7 +111,7 @@ pub struct Entry {
     pub id: EntryId,
     /// The entry's type.
     pub kind: EntryKind,
-    /// CRC-32C of `data`, computed once in [`Entry::new`] and then kept with the entry.
+    /// The CRC-32C of `data`. It is computed once, in [`Entry::new`], and stored with the entry.
     pub checksum: u32,
     /// The encoded command or membership. Empty for a no-op.
     pub data: Bytes,
@@ -134,28 +135,31 @@ impl Entry {
 pub struct HardState {
     /// Latest term the server has seen (`currentTerm`).
     pub term: Term,
-    /// Candidate that got this server's vote in `term` (`votedFor`).
+    /// The candidate that this server voted for in `term` (`votedFor`).
     pub voted_for: Option<NodeId>,
 }
 
-/// The changes that one step persists in a single atomic write. They apply in field order: hard state, new base,
-/// truncation, entries.
+/// The changes from one protocol step, which are persisted in a single atomic write. They are
+/// applied in this order: hard state, new base, truncation, entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Record {
     /// The new hard state, if it changed.
     pub hard_state: Option<HardState>,
-    /// The new base: the log starts after this entry, and a durable snapshot covers everything up to it. If the log did
-    /// not contain this exact entry, `truncate_from` removes the entries after it.
+    /// The new base of the log. The log starts after this entry, and a durable snapshot covers
+    /// everything up to and including it. If the log did not contain this exact entry,
+    /// `truncate_from` removes the entries after it.
     pub base: Option<EntryId>,
-    /// Entries from this index on are removed.
+    /// If set, all entries at or after this index are removed.
     pub truncate_from: Option<LogIndex>,
-    /// Contiguous entries to append after the last remaining entry. Alternatively, these are intact copies that replace
-    /// damaged entries, in which case nothing else changes.
+    /// Contiguous entries to append after the last remaining entry. During a repair, this field
+    /// instead holds intact copies of damaged entries, and nothing else changes.
     pub entries: Vec<Entry>,
-    /// The entries in [`Recovered::lost`] have been restored or replaced, so the log matches a leader's.
+    /// Whether the entries in [`Recovered::lost`] have been restored or replaced, so that the log
+    /// matches a leader's log again.
     pub confirmed: bool,
-    /// A leader revealed that entries up to this index are missing, although storage detected no loss. After a restart,
-    /// this is reported as [`Recovered::lost`].
+    /// Set when this server learns from a leader that it has lost entries up to this index, even
+    /// though storage detected no loss. After a restart, the index is reported as
+    /// [`Recovered::lost`].
     pub lost: Option<LogIndex>,
 }
 
@@ -171,13 +175,14 @@ impl Record {
     }
 }
 
-/// The disk space available for the log, ordered from least to most.
+/// How much disk space is available for the log. The variants are ordered from least to most space.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Room {
-    /// Only the reserve is left. The server can persist its term, vote and log base, but accepts no entries.
+    /// Only the reserved space is left. The server can persist its term, vote and log base, but
+    /// accepts no entries.
     Reserve,
-    /// Space is low. In-flight entries and essential ones, such as a leader's first entry, still fit. New client writes
-    /// must be rejected.
+    /// Space is low. There is still room for in-flight entries and for essential entries, such as a
+    /// new leader's first entry. New client writes must be rejected.
     Little,
     /// No shortage has been detected.
     #[default]
@@ -193,11 +198,11 @@ pub struct SnapshotMeta {
     pub membership: Bytes,
 }
 
-/// A group's state as recovered from storage, used to start its process.
+/// The state of a group as recovered from storage. The group's process starts from this state.
 ///
-/// Invariants: `base <= last`; if there is a snapshot, `base <= snapshot.last` and the log holds the
-/// entry `snapshot.last` or begins right after it; `tail` is contiguous, ends at `last` and holds nothing
-/// that is damaged.
+/// Invariants: `base <= last` always holds. If there is a snapshot, then `base <= snapshot.last`,
+/// and the log either contains the entry `snapshot.last` or begins right after it. `tail` is
+/// contiguous, ends at `last` and contains no damaged entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
     /// The latest hard state.
@@ -208,19 +213,20 @@ pub struct Recovered {
     pub snapshot: Option<(SnapshotMeta, u64)>,
     /// The log begins after this entry.
     pub base: EntryId,
-    /// The first entry of each term, in order. This determines the term of every entry in the log.
+    /// The first entry of each term, in order. The term of any entry in the log can be derived from
+    /// this list.
     pub term_starts: Vec<EntryId>,
-    /// The last entry of the log; `base` if it is empty.
+    /// The last entry of the log, or `base` if it is empty.
     pub last: EntryId,
     /// The most recent entries, up to the memory limit.
     pub tail: Vec<Entry>,
     /// All membership entries after `base` (index and data), oldest first.
     pub memberships: Vec<(LogIndex, Bytes)>,
-    /// The indexes of entries with damaged data, in ascending order. All come after the snapshot, and their terms are
-    /// known.
+    /// The indexes of entries with damaged data, in ascending order. All of these entries come
+    /// after the snapshot, and their terms are known.
     pub damaged: Vec<LogIndex>,
-    /// If set, entries after `last` were lost along with their metadata, and this is an upper bound on their indexes.
-    /// Some of them may have been acknowledged.
+    /// If set, entries after `last` were lost along with their metadata. The value is an upper
+    /// bound on their indexes. Some of the lost entries may have been acknowledged.
     pub lost: Option<LogIndex>,
 }
 

@@ -20,8 +20,8 @@ pub trait StateMachine: Default {
     /// A notification for watchers. Events are emitted in the order in which they occur.
     type Event;
 
-    /// Applies the command at log index `at`. Indexes increase, with gaps for no-op and membership entries. `command`
-    /// excludes the proposal's header.
+    /// Applies the command at log index `at`. The index increases with each call, but skips no-op
+    /// and membership entries. `command` excludes the proposal's header.
     fn apply(
         &mut self,
         at: LogIndex,
@@ -33,24 +33,26 @@ pub trait StateMachine: Default {
     /// regardless of how they were reached.
     fn digest(&self) -> u64;
 
-    /// Starts a snapshot of the current state, discarding any unfinished one. Until the last slice is taken, the first
-    /// change to each item saves its old value (copy-on-write).
+    /// Starts a snapshot of the current state, discarding any unfinished one. While the snapshot is
+    /// in progress, the state machine saves each item's old value before modifying it for the first
+    /// time (copy-on-write).
     fn begin_snapshot(&mut self);
 
     /// Appends roughly the next `bytes` bytes of the snapshot to `out`. The work per call is bounded, regardless of the
     /// state's size.
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress;
 
-    /// Restores roughly the next `bytes` bytes from `reader`, which supplies the whole snapshot. The work per call is
-    /// bounded, regardless of the state's size. Start from the default state, and do not use it until the last slice is
-    /// restored.
+    /// Restores roughly the next `bytes` bytes from `reader`, which supplies the whole snapshot.
+    /// The work per call is bounded, regardless of the state's size. The caller must start from the
+    /// default state, and must not use the state machine until the last slice has been restored.
     fn restore_slice(
         &mut self,
         reader: &mut dyn Read,
         bytes: usize,
     ) -> Result<Progress, BadSnapshot>;
 
-    /// An initial state to restore a snapshot into. It keeps this machine's local resources, such as scratch storage.
+    /// Creates an empty state machine into which a snapshot can be restored. The new machine uses
+    /// the same local resources as this one, such as scratch storage.
     #[must_use]
     fn blank(&self) -> Self {
         Self::default()
@@ -116,7 +118,7 @@ pub enum BadSnapshot {
     Version {
         /// The format of the file.
         found: u32,
-        /// The newest format this build reads.
+        /// The newest format version that this build can read.
         known: u32,
     },
     /// The content is malformed.

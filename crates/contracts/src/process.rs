@@ -4,9 +4,9 @@
 //!
 //! 1. Deliver all pending messages before firing a timer, and read `now` after draining the inbox. This prevents
 //!    spurious timeouts when a paused server resumes.
-//! 2. Drain the inbox, then step [`Input::Wake`] while [`Process::deadline`] is at or before `now`, then execute the
-//!    outputs. A process can thus batch work by setting a deadline that is already due. Each batch needs one log write
-//!    and one packet per member.
+//! 2. Drain the inbox first. Then deliver [`Input::Wake`] for as long as [`Process::deadline`] is
+//!    at or before `now`. Finally, execute the outputs. A process can thus batch work by setting a
+//!    deadline that is already due. Each batch needs one log write and one packet per member.
 //! 3. Hold outputs marked [`When::Durable`] until their mark is durable, then release them in order ([`crate::Gate`]).
 //!    Outputs marked [`When::Now`] never wait.
 //! 4. Deliver disk completions reliably and in order. Messages may be lost, duplicated, delayed or reordered.
@@ -18,7 +18,8 @@ use bytes::Bytes;
 
 use crate::{Entry, LogIndex, NodeId, Room, SnapshotMeta, Time, WriteMark};
 
-/// One participant of a protocol. Owns no socket, file, clock, thread or random source.
+/// A participant in a protocol. It does not own any sockets, files, clocks, threads or sources of
+/// randomness.
 pub trait Process: Sized {
     /// A message between members.
     type Message;
@@ -29,8 +30,9 @@ pub trait Process: Sized {
     /// The data persisted in one atomic write: [`crate::Record`] for Raft, or another protocol's equivalent.
     type Record;
 
-    /// When to call [`step`](Self::step) with [`Input::Wake`], and why. A deadline at or before `now` fires as soon as
-    /// the inbox is empty.
+    /// Returns the time at which the driver must call [`step`](Self::step) with [`Input::Wake`],
+    /// along with the reason for the wake-up. A deadline at or before `now` fires as soon as the
+    /// inbox is empty.
     fn deadline(&self) -> Option<(Time, &'static str)>;
 
     /// Handles one input and appends the resulting outputs to `out`, in order.
@@ -39,7 +41,7 @@ pub trait Process: Sized {
 
 /// An input to a process.
 pub enum Input<P: Process> {
-    /// The deadline is due. An overdue deadline fires once the inbox is empty.
+    /// The deadline has been reached. Even if it is overdue, the driver drains the inbox first.
     Wake,
     /// The wall-clock time, delivered at startup and about once a second. It can jump, so use it only for informational
     /// timestamps.
@@ -61,7 +63,7 @@ pub enum Input<P: Process> {
     },
     /// A client of this server sent a request.
     Requested(P::Request),
-    /// Everything up to this mark is durable.
+    /// All writes up to this mark are durable.
     Persisted {
         /// The newest durable mark.
         mark: WriteMark,
@@ -76,11 +78,11 @@ pub enum Input<P: Process> {
     },
     /// The result of a snapshot file operation.
     Snapshot(SnapshotInput),
-    /// The disk space available for the log has changed. Initially, assume that there is enough. A record that does not
-    /// fit may be delayed until space is freed.
+    /// The disk space available for the log has changed. At startup, the process should assume that
+    /// there is enough space. A record that does not fit may be delayed until space is freed.
     Room(Room),
-    /// This process's entries pin too many old segments on disk. It should compact its log up to `through`, taking a
-    /// snapshot first if necessary.
+    /// This process's log entries are preventing too many old segments from being deleted. The
+    /// process should compact its log up to `through`, taking a snapshot first if necessary.
     LetGo {
         /// The last entry to discard.
         through: LogIndex,
@@ -94,7 +96,7 @@ pub enum Input<P: Process> {
 
 /// An action for the driver to perform.
 pub enum Output<P: Process> {
-    /// Write this record; answer with [`Input::Persisted`] once it is durable.
+    /// Write this record to disk, and respond with [`Input::Persisted`] once it is durable.
     Persist {
         /// The write's mark, which is greater than all earlier marks.
         mark: WriteMark,
@@ -117,20 +119,21 @@ pub enum Output<P: Process> {
         /// The answer.
         reply: P::Reply,
     },
-    /// Read entries that are no longer in memory; answer with [`Input::Read`].
+    /// Read entries that are no longer in memory. The response is [`Input::Read`].
     ReadLog {
         /// The first index to read.
         from: LogIndex,
         /// The last index to read, inclusive.
         to: LogIndex,
-        /// Stop after the entry that exceeds this total size. At least one entry is read.
+        /// Reading stops once the total size of the entries exceeds this limit. At least one entry
+        /// is always read.
         bytes_max: usize,
     },
     /// Perform a snapshot file operation.
     Snapshot(SnapshotOutput),
 }
 
-/// When an output may leave the process.
+/// The point at which the driver may send an output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum When {
     /// The output may be sent immediately.
@@ -139,9 +142,10 @@ pub enum When {
     Durable(WriteMark),
 }
 
-/// An operation on a group's snapshot files. Only one file is written at a time, whether the snapshot is local or
-/// received. The latest finished file remains readable meanwhile. Offsets refer to the state machine's content and
-/// exclude the headers and checksums that storage adds.
+/// An operation on a group's snapshot files. Only one file is written at a time, whether the
+/// snapshot was taken locally or received from another member. The latest finished file remains
+/// readable during the write. Offsets refer to the state machine's content and exclude the headers
+/// and checksums that storage adds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SnapshotOutput {
     /// Start a new file, discarding any file for which `Finish` was not requested.
@@ -157,8 +161,9 @@ pub enum SnapshotOutput {
         /// The chunk's data.
         bytes: Bytes,
     },
-    /// Make the file durable under its final name, after which the previous snapshot can be deleted. The response is
-    /// [`SnapshotInput::Finished`] or, as for any write operation, [`SnapshotInput::Cancelled`].
+    /// Make the file durable under its final name. The previous snapshot can then be deleted. The
+    /// response is [`SnapshotInput::Finished`] on success. Like any other write operation, this one
+    /// can also end with [`SnapshotInput::Cancelled`].
     Finish,
     /// Read a chunk of the newest finished file. The response is [`SnapshotInput::Piece`].
     Read {
@@ -169,13 +174,13 @@ pub enum SnapshotOutput {
         /// The member that will receive the chunk. Echoed in the response.
         to: NodeId,
     },
-    /// Open the newest finished file; answered with [`SnapshotInput::Loaded`].
+    /// Open the newest finished file. The response is [`SnapshotInput::Loaded`].
     Load,
 }
 
 /// The result of an operation on a group's snapshot files.
 pub enum SnapshotInput {
-    /// The file holds everything before `end`.
+    /// All data before offset `end` has been written to the file.
     Written {
         /// The offset of the next chunk.
         end: u64,

@@ -1,7 +1,8 @@
 //! A seeded random number generator for reproducible runs.
 
-/// xoshiro256++ (Blackman and Vigna, 2019), seeded through splitmix64. A seed yields the same numbers on every machine
-/// and in every build. Do not use it for secrets, which must be passed in from the operating system's random source.
+/// xoshiro256++ (Blackman and Vigna, 2019), seeded through splitmix64. A seed yields the same
+/// numbers on every machine and in every build. Do not use this generator for secrets. Those must
+/// come from the operating system's random source.
 #[derive(Clone, Debug)]
 pub struct Random {
     state: [u64; 4],
@@ -14,8 +15,9 @@ impl Random {
         Self { state: std::array::from_fn(|_| splitmix64(&mut x)) }
     }
 
-    /// Derives an independent stream for the component `label`. Using it does not advance this generator, so adding a
-    /// component to a simulation does not affect the others.
+    /// Derives an independent generator for the component named `label`. Drawing numbers from the
+    /// new generator does not advance this one, so adding a component to a simulation does not
+    /// affect the other components.
     #[must_use]
     pub fn derive(&self, label: &str) -> Self {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
@@ -39,20 +41,20 @@ impl Random {
         result
     }
 
-    /// A number in `[0, bound)`; 0 if the bound is 0.
+    /// A number in `[0, bound)`, or 0 if the bound is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        // Multiply-shift (Lemire, 2019), without the rejection step: the bias is below 2^-32 for
-        // the small bounds drawn here.
+        // This is the multiply-shift method (Lemire, 2019). Its rejection step is omitted, because
+        // the bias is below 2^-32 for the small bounds used here.
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number in `[low, high)`; `low` if the range is empty.
+    /// A number in `[low, high)`, or `low` if the range is empty.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low))
     }
 
-    /// Returns true with the given probability, in parts per million. Integer arithmetic gives the same result on every
-    /// machine.
+    /// Returns true with the given probability, in parts per million. It uses integer arithmetic so
+    /// that the result is the same on every machine.
     pub fn chance_ppm(&mut self, millionths: u32) -> bool {
         self.below(1_000_000) < u64::from(millionths)
     }

@@ -6,8 +6,9 @@
 //!                └────────────── Applied (outcome, events) ◀──────────┘
 //! ```
 //!
-//! A service reads the state machine directly between applies, and changes it only through proposals. It is notified of
-//! each applied entry before the next is applied, so its reads and replies reflect exactly that index.
+//! A service reads the state machine directly, but changes it only through proposals. After each
+//! entry is applied, the service is notified before the next entry is applied. Its reads and
+//! replies therefore reflect the state at exactly that log index.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ pub trait Service: Sized {
     /// A reply to a client.
     type Reply;
 
-    /// Whether to accept this command even when disk space is low. Intended for small commands that clients need in
-    /// order to keep reading. Defaults to false.
+    /// Whether to accept this command even when disk space is low. This is intended for small
+    /// commands without which clients could not continue to read. Defaults to false.
     fn is_vital(_command: &[u8]) -> bool {
         false
     }
@@ -45,19 +46,19 @@ pub trait Service: Sized {
     }
 
     /// Calls `changed` for each object that a command changes, or with `None` if the command may
-    /// change any object. A chain replica answers reads of all other objects without asking the
-    /// tail.
+    /// change any object. A chain replica can serve reads of unaffected objects without contacting
+    /// the tail.
     fn changes(_command: &[u8], mut changed: impl FnMut(Option<Object>)) {
         changed(None);
     }
 
-    /// The requirements of the read waiting on this barrier. A protocol may ignore them and provide the strongest
-    /// guarantee.
+    /// Returns the consistency requirements of the read that is waiting on this barrier. A protocol
+    /// is free to ignore them and always provide the strongest guarantee.
     fn read_options(&self, _barrier: RequestId) -> ReadOptions {
         ReadOptions::default()
     }
 
-    /// The next time at which the service must be woken, and why.
+    /// Returns the next time at which the service must be woken, along with the reason.
     fn deadline(&self) -> Option<(Time, &'static str)>;
 
     /// Handles one input and appends the resulting outputs to `out`, in order.
@@ -75,19 +76,20 @@ pub trait Service: Sized {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Object(pub u64);
 
-/// The consistency requirements of a read. The default is the strongest: the read sees all acknowledged writes to all
-/// objects.
+/// The consistency requirements of a read. By default, a read gets the strongest guarantee and sees
+/// all acknowledged writes to all objects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReadOptions {
     /// The object being read, if there is only one.
     pub object: Option<Object>,
-    /// The read may miss writes acknowledged within this period. `Duration::MAX` allows unbounded staleness.
+    /// The read is allowed to miss writes that were acknowledged at most this long ago.
+    /// `Duration::MAX` allows unbounded staleness.
     pub staleness_max: Duration,
 }
 
 /// An input to a service.
 pub enum ServiceInput<'a, S: Service> {
-    /// The deadline is due.
+    /// The service's deadline has been reached.
     Wake,
     /// The time of day, in milliseconds since 1970. It may jump.
     WallClock {
@@ -100,16 +102,16 @@ pub enum ServiceInput<'a, S: Service> {
     Applied {
         /// The entry.
         at: EntryId,
-        /// The proposal's id, if this server proposed the entry. Ignore unknown ids, which may date from before a
-        /// restart.
+        /// The proposal's id, if this server proposed the entry. The service must ignore ids that
+        /// it does not recognize, because they may have been issued before a restart.
         id: Option<RequestId>,
         /// The command's result.
         outcome: <S::Machine as StateMachine>::Outcome,
         /// The events for watchers, in order.
         events: &'a [<S::Machine as StateMachine>::Event],
     },
-    /// The state machine was replaced by a snapshot. The skipped entries are not reported, and the snapshot may or may
-    /// not include in-flight proposals.
+    /// The state machine was replaced by a snapshot. The service is not notified of the individual
+    /// entries that the snapshot covers. The snapshot may or may not include in-flight proposals.
     Restored,
     /// A proposal was rejected before it reached any log. It has no effect unless it is proposed again.
     Refused {
@@ -139,7 +141,8 @@ pub enum ServiceInput<'a, S: Service> {
         /// The leader's term.
         term: Term,
     },
-    /// The group's applied membership, reported at startup and after each change.
+    /// The group's most recently applied membership. It is reported at startup and after each
+    /// change.
     Members {
         /// The index of the membership entry, or 0 for the initial membership.
         since: LogIndex,
@@ -168,8 +171,9 @@ pub enum Refusal {
     TooLarge,
     /// A leadership transfer is in progress. The next leader will be announced shortly.
     Transferring,
-    /// This server is the leader and its disk is full, so the proposal was never sent to another
-    /// server. A forwarded proposal is rejected with `Busy` instead.
+    /// This server is the leader and its disk is full. The proposal was never sent to another
+    /// server. In the same situation, a proposal that was forwarded to the leader is rejected with
+    /// `Busy` instead.
     NoRoom,
     /// A write cannot be accepted because too few replicas are serving.
     TooFewReplicas,
@@ -180,16 +184,19 @@ pub enum ServiceOutput<S: Service> {
     /// Append this command to the log. The response is `Applied` or `Refused`. There may be no response if the leader
     /// fails or a message is lost.
     Propose(Proposal),
-    /// Wait until the local state is recent enough for a linearizable read (Raft thesis, 6.4). The response is
-    /// `ReadRefused` if no leader replies within a few election timeouts. Otherwise it is `ReadReady`, once the
-    /// leader's read index is applied locally; a partition can delay this until it heals. Barriers do not survive a
-    /// restart. One barrier covers all reads that arrived before it, and barriers in the same batch share a round of
-    /// messages. A barrier does not wait for this server's pending proposals.
+    /// Wait until the local state is recent enough for a linearizable read (Raft thesis, 6.4). The
+    /// response is `ReadRefused` if no leader replies within a few election timeouts. Otherwise,
+    /// `ReadReady` is delivered once this server has applied the log up to the leader's read index.
+    /// During a network partition, this may not happen until the partition heals. Barriers do not
+    /// survive a restart. One barrier covers all reads that arrived before it, and barriers in the
+    /// same batch share a round of messages. A barrier does not wait for this server's pending
+    /// proposals.
     ReadBarrier {
         /// Echoed in the response.
         id: RequestId,
     },
-    /// Send a message to another server's service. It may be lost. A message to this server is delivered immediately.
+    /// Send a message to another server's service. The message may be lost. A message that a server
+    /// sends to itself is delivered immediately.
     Tell {
         /// The receiver.
         to: NodeId,
@@ -200,10 +207,12 @@ pub enum ServiceOutput<S: Service> {
     Reply(S::Reply),
 }
 
-/// The size of the header that precedes a command: the proposer's id and the request id.
+/// The size of the header that precedes a command. The header holds the proposer's id and the
+/// request id.
 pub const PROPOSAL_HEADER_BYTES: usize = 16;
 
-/// A proposed command and its origin, encoded in a single buffer that is never copied again.
+/// A proposed command and its origin. Both are encoded into a single buffer, which is then passed
+/// around without copying.
 ///
 /// ```text
 /// origin: u64 BE | request id: u64 BE | command

@@ -28,7 +28,8 @@ impl Time {
         self.0
     }
 
-    /// The next representable instant. Use it as a deadline to yield to all work that is already due.
+    /// The next representable instant. Using it as a deadline lets all work that is already due run
+    /// first.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }

@@ -135,8 +135,8 @@ impl WireWriter {
     pub fn finish(self) -> Bytes {
         self.out.freeze()
     }
-    /// Returns the encoded bytes for long-term storage. A large buffer with a lot of spare capacity is shrunk by
-    /// copying.
+    /// Returns the encoded bytes for long-term storage. If the buffer is large and has a lot of
+    /// spare capacity, the bytes are copied into a smaller one.
     pub fn finish_tight(self) -> Bytes {
         const LARGE: usize = 4 << 10;
         let spare = self.out.capacity() - self.out.len();
@@ -213,8 +213,8 @@ impl<'a> WireReader<'a> {
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
-    /// Reads an item count and checks that the input can hold that many items of at least `item_bytes_min` bytes. This
-    /// prevents a malicious count from causing a huge allocation.
+    /// Reads an item count and checks that the input can hold that many items of at least
+    /// `item_bytes_min` bytes each. This prevents a malicious count from causing a huge allocation.
     pub fn count(&mut self, item_bytes_min: usize) -> Result<usize, Malformed> {
         let count = self.u32()? as usize;
         if count.saturating_mul(item_bytes_min.max(1)) > self.input.len() {

@@ -66,7 +66,8 @@ pub(crate) async fn fetch(scope: &Scope, url: &Url, bytes_max: usize) -> io::Res
     timeout(REQUEST_TIMEOUT, exchange).await?.map_err(io::Error::other)
 }
 
-/// Dials the address that was checked, so that a second name lookup cannot return a different one.
+/// Resolves the URL's host, checks the address and connects to that exact address. A second DNS
+/// lookup could return a different, unchecked address.
 async fn connect(scope: &Scope, url: &Url) -> io::Result<Stream> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let tls = (url.scheme() == "https")
@@ -111,7 +112,8 @@ async fn read(
     })
 }
 
-/// Fetches a page, and returns its links to the same host. A redirect counts as a link.
+/// Fetches a page and returns the links that point to the same host. A redirect is treated as a
+/// link.
 ///
 /// This function blocks. It is meant for the lessons in `examples/crawler`, and does not read `robots.txt`.
 pub fn links_of(url: &Url) -> io::Result<Vec<Url>> {

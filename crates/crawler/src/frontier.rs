@@ -8,8 +8,8 @@
 //! | `claims/DEPTH-NUMBER` | ephemeral: a worker is visiting it |
 //! | `hosts/HASH` | when the host may get its next request |
 //!
-//! A worker loses a claim only when its session ends, and after that it cannot change this state.
-//! Every request is idempotent.
+//! A worker loses a claim only when its session ends, at which point the worker can no longer
+//! modify the shared state. Every request is idempotent.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -19,10 +19,10 @@ use quorate_client::{Acl, Cause, Client, ErrorCode, Failure, Multi, Refusal};
 use ring::digest::{SHA256, digest};
 use url::Url;
 
-/// The parent of all crawls.
+/// The parent znode of all crawls.
 const CRAWLS: &str = "/crawls";
 
-/// Identifies a record, so that a repeated append has no effect.
+/// Identifies a record, so that appending the same record twice stores it only once.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordId {
     /// The writer's random id.
@@ -31,11 +31,11 @@ pub struct RecordId {
     pub sequence: u64,
 }
 
-/// A place in the queue.
+/// The position of a URL in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) depth: u16,
-    /// How many URLs were queued earlier.
+    /// The number of URLs that were queued before this one.
     pub(crate) number: u32,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Visit {
     pub(crate) url: Url,
     /// The number of consecutive redirects that led to this URL.
     pub(crate) redirects: u8,
-    /// The id under which a worker has begun to store the page.
+    /// The id of the page's output record. It is set once a worker has started to store the page.
     pub(crate) record: Option<RecordId>,
 }
 
@@ -67,7 +67,7 @@ impl Visit {
     }
 }
 
-/// One worker's session with the shared state.
+/// A worker's handle to the shared state of the crawl.
 pub(crate) struct Frontier {
     client: Client,
     root: String,
@@ -79,7 +79,8 @@ impl Frontier {
         Self { client, root: format!("{CRAWLS}/{name}"), worker: worker.to_be_bytes() }
     }
 
-    /// Creates the crawl unless it exists. Returns the settings that it was created with.
+    /// Creates the crawl if it does not exist yet. Returns the settings with which the crawl was
+    /// originally created.
     pub(crate) async fn join(&self, settings: &str, start: &Url) -> Result<String, Failure> {
         let create = |multi: Multi, path: &str| multi.create(path, b"", Persistent, Acl::open());
         self.commit(|| create(Multi::new(), CRAWLS)).await?;
@@ -117,8 +118,8 @@ impl Frontier {
     }
 
     /// Returns the unclaimed queue entries at the lowest depth, or `None` if the crawl is finished.
-    /// One depth is finished before the next begins, so that the depth of a page does not depend on
-    /// timing.
+    /// Workers finish all URLs at one depth before they start on the next, so that the depth of a
+    /// page does not depend on timing.
     pub(crate) async fn unclaimed(&self) -> Result<Option<Vec<Place>>, Failure> {
         let (queue, claims) = (self.places("queue").await?, self.places("claims").await?);
         Ok(queue.first().map(|first| {
@@ -140,7 +141,8 @@ impl Frontier {
         let (queued, claim) = (self.path("queue", place), self.path("claims", place));
         let multi =
             || Multi::new().check(&queued, -1).create(&claim, &self.worker, Ephemeral, Acl::open());
-        // If a reply was lost, the conflicting claim may be this worker's own.
+        // Check who owns a conflicting claim. This worker may have created it in an earlier attempt
+        // whose reply was lost.
         if !self.commit(multi).await?
             && self.read(&claim).await?.is_none_or(|(owner, _)| owner != self.worker)
         {
@@ -150,7 +152,7 @@ impl Frontier {
         Visit::decode(&data).map(Some).ok_or(Failure::Unknown(Cause::MalformedAnswer))
     }
 
-    /// Saves the progress of a visit for a worker that may have to take it over.
+    /// Saves the progress of a visit, so that another worker can resume it if necessary.
     pub(crate) async fn save(&self, place: Place, visit: &Visit) -> Result<(), Failure> {
         let queued = self.path("queue", place);
         repeat(|| self.client.set_data(&queued, &visit.encode(), -1)).await.map(drop)
@@ -161,7 +163,7 @@ impl Frontier {
         self.commit(|| Multi::new().delete(&queued, -1).delete(&claim, -1)).await.map(drop)
     }
 
-    /// Reserves the host's next request slot, and sleeps until it is due.
+    /// Reserves the next time slot for a request to the host, and sleeps until that slot begins.
     pub(crate) async fn wait_for_turn(
         &self,
         host: &str,
@@ -186,7 +188,7 @@ impl Frontier {
         }
     }
 
-    /// A znode's data and version, if it exists.
+    /// Returns a znode's data and version, or `None` if the znode does not exist.
     async fn read(&self, path: &str) -> Result<Option<(Vec<u8>, i32)>, Failure> {
         match repeat(|| self.client.get_data(path)).await {
             Err(failure) if failure.is(ErrorCode::NoNode) => Ok(None),
@@ -194,8 +196,8 @@ impl Frontier {
         }
     }
 
-    /// Runs a transaction. Returns false on a conflict, which may be with an earlier attempt at the
-    /// same transaction.
+    /// Runs a transaction and returns false if there is a conflict. An earlier attempt at the same
+    /// transaction can also cause a conflict.
     async fn commit(&self, multi: impl Fn() -> Multi) -> Result<bool, Failure> {
         let Err(refused) = repeat(|| self.client.multi(multi())).await? else { return Ok(true) };
         let failure = Failure::Refused(Refusal::Answered(refused.error));
@@ -218,7 +220,7 @@ impl Frontier {
     }
 }
 
-/// Repeats a request until its outcome is known. The client gives up if it reaches no server.
+/// Retries a request until its outcome is known. The client gives up if it cannot reach any server.
 async fn repeat<T, F>(request: impl Fn() -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,

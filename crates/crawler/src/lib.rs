@@ -1,4 +1,5 @@
-//! The crawler behind `quorate crawl`. Any number of workers, on any machines, share one crawl.
+//! The web crawler that implements `quorate crawl`. Any number of workers can cooperate on one
+//! crawl, even from different machines.
 //!
 //! | file | what it does |
 //! | --- | --- |

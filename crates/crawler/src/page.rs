@@ -9,7 +9,7 @@ use url::Url;
 use crate::AGENT;
 use crate::scope::canonical;
 
-/// Tags that can appear inside a word. All others separate words.
+/// Tags that can appear inside a word. All other tags are treated as word boundaries.
 const INLINE: [&str; 11] =
     ["a", "b", "code", "em", "i", "mark", "small", "span", "strong", "u", "wbr"];
 
@@ -19,7 +19,7 @@ pub(crate) struct Page {
     pub(crate) title: String,
     pub(crate) text: String,
     pub(crate) links: BTreeSet<Url>,
-    /// The page asks crawlers not to store it.
+    /// Whether the page asks crawlers not to store it.
     pub(crate) no_index: bool,
 }
 
@@ -37,7 +37,7 @@ impl Page {
 
 #[derive(Default)]
 struct Reader {
-    /// The name of the last tag, if that was a start tag.
+    /// The name of the most recent tag, provided that it was a start tag.
     open: String,
     title: String,
     text: String,

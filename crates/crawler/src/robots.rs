@@ -18,7 +18,8 @@ pub(crate) struct Robots {
 }
 
 impl Robots {
-    /// Parses the groups that name this crawler or, if there are none, the groups for all crawlers.
+    /// Parses the rule groups that name this crawler. If there are none, falls back to the groups
+    /// that apply to all crawlers.
     pub(crate) fn parse(text: &str) -> Self {
         Self::for_agent(text, AGENT).or_else(|| Self::for_agent(text, "*")).unwrap_or_default()
     }
@@ -64,7 +65,8 @@ fn field(line: &str) -> Option<(String, &str)> {
     Some((key.trim().to_ascii_lowercase(), value.trim()))
 }
 
-/// A pattern matches a prefix of the path. `*` stands for any text, and a final `$` for the end.
+/// Whether the pattern matches a prefix of the path. `*` matches any text, and a trailing `$`
+/// matches the end of the path.
 fn matches(pattern: &str, path: &str) -> bool {
     let (pattern, path) = match pattern.strip_suffix('$').map(|it| it.rsplit_once('*').ok_or(it)) {
         None => (pattern, Some(path)),

@@ -1,10 +1,11 @@
-//! Decides which URLs belong to a crawl, and keeps links from leading it into a private network.
+//! Decides which URLs belong to a crawl, and prevents the crawler from following links into a
+//! private network.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use url::{Host, Url};
 
-/// Longer URLs are not followed.
+/// The crawler ignores URLs that are longer than this.
 const URL_BYTES_MAX: usize = 2048;
 
 /// The part of the web that a crawl may visit.
@@ -12,7 +13,7 @@ const URL_BYTES_MAX: usize = 2048;
 pub struct Scope {
     /// The first page.
     pub start: Url,
-    /// Further hosts that may be visited, on any port.
+    /// Additional hosts that the crawler may visit on any port.
     pub hosts: Vec<Host>,
     /// Whether every host with a public address may be visited.
     pub any_host: bool,
@@ -38,7 +39,8 @@ impl Scope {
         self.was_given(url) || is_public(address)
     }
 
-    /// The default ports of HTTP and HTTPS count as the same, because sites redirect from one to the other.
+    /// Whether the user explicitly specified this URL's host. The default HTTP and HTTPS ports are
+    /// treated as equivalent, because sites often redirect from one to the other.
     fn was_given(&self, url: &Url) -> bool {
         (url.host(), url.port()) == (self.start.host(), self.start.port())
             || url.host().is_some_and(|host| self.hosts.contains(&host.to_owned()))
@@ -54,7 +56,8 @@ pub(crate) fn canonical(mut url: Url) -> Url {
     url
 }
 
-/// Decodes needless percent escapes, and writes the others in capitals (RFC 3986, 6.2.2).
+/// Decodes unnecessary percent escapes and converts the remaining ones to upper case (RFC 3986,
+/// 6.2.2).
 pub(crate) fn normalize_escapes(text: &str) -> String {
     let digit = |at: usize| text.as_bytes().get(at).and_then(|it| char::from(*it).to_digit(16));
     let (mut normal, mut at) = (String::new(), 0);
@@ -83,7 +86,7 @@ fn is_public(address: IpAddr) -> bool {
     }
 }
 
-/// Follows IANA's registry of special-purpose addresses.
+/// Whether an IPv4 address is public, according to IANA's registry of special-purpose addresses.
 fn is_public_v4(address: Ipv4Addr) -> bool {
     let is_reserved = matches!(
         address.octets(),
@@ -94,7 +97,7 @@ fn is_public_v4(address: Ipv4Addr) -> bool {
 
 fn is_public_v6(address: Ipv6Addr) -> bool {
     match address.segments() {
-        // NAT64 leads to the IPv4 address in the last four bytes.
+        // A NAT64 address embeds an IPv4 address in its last four bytes, so check that address.
         [0x64, 0xff9b, 0, 0, 0, 0, ..] => is_public_v4(Ipv4Addr::from(address.to_bits() as u32)),
         // IPv4 tunnels and the range reserved for documentation.
         [0x2001, ..0x200 | 0xdb8, ..] | [0x2002, ..] => false,

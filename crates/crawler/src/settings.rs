@@ -7,13 +7,14 @@ use crate::Scope;
 /// The settings of a crawl. They must be identical for all workers.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where the crawl starts and where it may go.
+    /// The start URL and the hosts that the crawler may visit.
     pub scope: Scope,
-    /// The maximum number of links to follow from the start page. Redirects do not count.
+    /// The maximum distance from the start page, measured in links. Redirects do not add to the
+    /// distance.
     pub depth_max: u16,
     /// The maximum number of URLs to visit.
     pub urls_max: u32,
-    /// Larger pages are skipped.
+    /// Pages larger than this are skipped.
     pub page_bytes_max: usize,
     /// The minimum interval between two requests to one host, across all workers.
     pub interval: Duration,
@@ -22,7 +23,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Formats the settings that affect the result as a command line.
+    /// Formats the settings as a command line. Only settings that affect the crawl's result are
+    /// included.
     pub(crate) fn describe(&self) -> String {
         let Self { scope, depth_max, urls_max, page_bytes_max, .. } = self;
         let hosts: String = scope.hosts.iter().map(|host| format!(" --host {host}")).collect();

@@ -1,4 +1,5 @@
-//! The workers of one process. Each claims a URL, fetches it, stores the page and queues its links.
+//! The crawl workers that run in one process. Each worker claims a URL, fetches and stores the
+//! page, and queues the page's links.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,40 +23,42 @@ use crate::page::Page;
 use crate::robots::Robots;
 
 const REDIRECTS_MAX: u8 = 10;
-/// RFC 9309 asks crawlers to read at least this much.
+/// The size limit for `robots.txt`. RFC 9309 requires crawlers to read at least this much.
 const ROBOTS_BYTES_MAX: usize = 500 << 10;
-/// A request that fails, or finds the server unavailable, is repeated after each of these pauses.
+/// The delay before each retry when a request fails or the server is unavailable.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often an idle worker looks for work.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Where the results of a crawl go.
+/// The destination for the results of a crawl.
 pub trait Output: Send + Sync {
-    /// Appends a line durably, unless one with this id has been appended. It may block.
+    /// Appends a line durably, unless a line with the same id has already been appended. This
+    /// method may block.
     fn append(&self, id: RecordId, record: &[u8]) -> io::Result<()>;
 
-    /// Reports a URL that this process has finished.
+    /// Reports the outcome of a URL that this process has visited.
     fn report(&self, url: &Url, outcome: Outcome);
 }
 
 /// The result of a visit.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The page is in the output.
+    /// The page was written to the output.
     Stored,
     /// The URL redirects to another one, which has been queued.
     Redirected,
-    /// A rule or a limit excludes the page, for this reason.
+    /// The page was skipped because of a rule or a limit. The string gives the reason.
     Skipped(String),
-    /// The page could not be fetched, for this reason.
+    /// The page could not be fetched. The string gives the reason.
     Failed(String),
 }
 
-/// Why a process has left a crawl. The other processes continue, and this one can rejoin.
+/// An error that stops this process from crawling. The other processes continue, and this process
+/// can rejoin later.
 #[derive(Debug, Error)]
 pub enum CrawlError {
-    /// No coordination server answers.
+    /// None of the coordination servers could be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The shared state cannot be read or changed.
@@ -64,12 +67,13 @@ pub enum CrawlError {
     /// A page cannot be stored.
     #[error(transparent)]
     Output(#[from] io::Error),
-    /// The crawl already exists with different settings, which are given here.
+    /// The crawl already exists with different settings. The string describes the existing
+    /// settings.
     #[error("the crawl into this file was started as: {0}")]
     OtherSettings(String),
 }
 
-/// One process's part in a crawl.
+/// The parameters that a process needs to take part in a crawl.
 pub struct Crawl {
     /// The crawl's name, which must be a valid znode name. Processes that use the same name share
     /// the work.
@@ -86,7 +90,7 @@ pub struct Crawl {
 }
 
 impl Crawl {
-    /// Runs this many workers until the whole crawl is finished.
+    /// Runs the given number of workers until the whole crawl is finished.
     pub fn run(self, workers: usize) -> Result<(), CrawlError> {
         let shared =
             Rc::new(Shared { crawl: self, robots: RefCell::default(), queued: RefCell::default() });
@@ -104,18 +108,18 @@ impl Crawl {
     }
 }
 
-/// A site's rules, or the reason why they are unknown.
+/// A site's `robots.txt` rules, or the error that occurred while fetching them.
 type Rules = io::Result<Robots>;
 
 struct Shared {
     crawl: Crawl,
     /// Each site's rules, keyed by the URL of its `robots.txt`.
     robots: RefCell<BTreeMap<Url, Rc<OnceCell<Rules>>>>,
-    /// URLs that are known to have been queued. Most links lead to one of them.
+    /// A local cache of URLs that have already been queued. Most links point to one of these URLs.
     queued: RefCell<BTreeSet<Url>>,
 }
 
-/// Runs one worker. After its session expires, it starts again under a new id.
+/// Runs one worker. If the session expires, the worker restarts with a new id.
 async fn work(shared: Rc<Shared>) -> Result<(), CrawlError> {
     let Crawl { name, settings, servers, options, .. } = &shared.crawl;
     loop {
@@ -123,7 +127,7 @@ async fn work(shared: Rc<Shared>) -> Result<(), CrawlError> {
         let frontier = Frontier::new(client.clone(), name, writer);
         let last_record = RecordId { writer, sequence: 0 };
         let ended = Worker { shared: &shared, settings, frontier, last_record }.run().await;
-        // If closing fails, the session will expire instead.
+        // Ignore errors, because a session that is not closed eventually expires.
         let _ = client.close().await;
         if !matches!(
             ended,
@@ -199,8 +203,8 @@ impl Worker<'_> {
         Ok(Outcome::Stored)
     }
 
-    /// Saves the record's id before the append. A worker that takes over uses the same id, so only
-    /// one append takes effect.
+    /// Stores a page. The record id is saved before the record is appended. If another worker takes
+    /// over, it reuses that id, so the page is stored only once.
     async fn store(
         &mut self,
         place: Place,
@@ -217,7 +221,8 @@ impl Worker<'_> {
         Ok(appended.await.expect("an append does not panic")?)
     }
 
-    /// The target is queued like a link, so it is fetched once and under the same rules.
+    /// Handles a redirect by queueing its target like an ordinary link. The target is therefore
+    /// fetched only once, and the usual rules apply to it.
     async fn redirect(&self, place: Place, visit: &Visit, target: Url) -> Result<Outcome, Failure> {
         if !self.settings.scope.contains(&target) {
             return Ok(Outcome::Skipped(format!("redirects to {target}, outside the crawl")));
@@ -260,7 +265,8 @@ impl Worker<'_> {
         })
     }
 
-    /// A missing `robots.txt` allows everything, and one that cannot be reached allows nothing.
+    /// Fetches a site's `robots.txt`. If the file does not exist, all pages may be crawled. If it
+    /// is unreachable, no pages may be crawled.
     async fn get_rules(&self, mut url: Url) -> Result<Rules, Failure> {
         for _ in 0..REDIRECTS_MAX {
             url = match self.get(&url, ROBOTS_BYTES_MAX, Duration::ZERO).await? {
@@ -276,7 +282,7 @@ impl Worker<'_> {
         Ok(Ok(Robots::default()))
     }
 
-    /// Fetches a URL within the host's rate limit, and retries after temporary failures.
+    /// Fetches a URL, respecting the host's rate limit and retrying after temporary failures.
     async fn get(
         &self,
         url: &Url,
@@ -302,7 +308,7 @@ fn is_forbidden(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied
 }
 
-/// The reason not to store a response, if there is one.
+/// Returns the reason why a response must not be stored, or `None` if it can be stored.
 fn objection(Response { status, content_type, is_cut, .. }: &Response) -> Option<Outcome> {
     if !status.is_success() {
         Some(Outcome::Failed(status.to_string()))

@@ -30,8 +30,8 @@ pub trait Codec: Sized {
     }
 }
 
-/// Implements [`Codec`] from a list of fields, or of tags and variants. The list defines the
-/// format.
+/// Implements [`Codec`] for a struct from a list of its fields, or for an enum from a list of its
+/// tags and variants. The list determines the binary format.
 #[macro_export]
 macro_rules! codec {
     (struct $name:ident { $($field:tt),* $(,)? }) => {
@@ -71,7 +71,8 @@ macro_rules! codec {
     };
 }
 
-/// Implements [`Codec`] from a pair of expressions for each type.
+/// Implements [`Codec`] for each listed type, given one expression that encodes it and one that
+/// decodes it.
 macro_rules! primitives {
     ($($name:ty: |$value:ident, $out:ident| $put:expr, |$input:ident| $get:expr;)*) => {$(
         impl Codec for $name {

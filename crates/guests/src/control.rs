@@ -1,7 +1,8 @@
 //! Messages between a node and the two processes that it starts for each guest: the replica and the edge.
 //!
-//! They travel as packets on a Unix socket, which is the process's standard input. The node authenticates connections
-//! to other members and passes their descriptors on, so the processes hold no secrets.
+//! The messages are sent as packets over a Unix socket that serves as the process's standard input.
+//! The node authenticates connections to other members and then passes the file descriptors to the
+//! processes, so the processes do not need any secrets.
 
 use bytes::Bytes;
 use quorate_contracts::{Malformed, NodeId};
@@ -11,7 +12,7 @@ use crate::codec::Codec;
 use crate::record::{NAME_BYTES_MAX, Record};
 use crate::registry::Action;
 
-/// The version of these messages. A node passes it on the command line.
+/// The version of the control protocol. The node passes it to each process on the command line.
 pub const CONTROL_VERSION: u32 = 1;
 /// The maximum packet size.
 pub const CONTROL_BYTES_MAX: usize = 96 << 10;
@@ -19,7 +20,8 @@ pub const CONTROL_BYTES_MAX: usize = 96 << 10;
 /// A message from a node to a process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Order {
-    /// The guest's record and the cluster's members. This is the first order, and it is repeated after each change.
+    /// The guest's record and the cluster's members. The node sends this message first, and sends
+    /// it again after each change.
     Update(Box<Record>, Vec<NodeId>),
     /// A new connection. The packet carries its file descriptor.
     Link(Peer),
@@ -34,7 +36,7 @@ pub enum Peer {
     Dialled(NodeId),
     /// A process on the given member.
     Member(NodeId),
-    /// An edge outside the cluster. It has no more rights than a client.
+    /// An edge outside the cluster. It has only the privileges of an ordinary client.
     Remote,
 }
 
@@ -43,7 +45,8 @@ codec!(enum Peer { 1 => Dialled(node), 2 => Member(node), 3 => Remote });
 /// A message from a process to its node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Report {
-    /// Asks for a connection to the guest's replica on a node. There is no reply if dialling fails.
+    /// Asks for a connection to the guest's replica on a node. There is no reply if the connection
+    /// attempt fails.
     Dial(NodeId),
     /// Asks for a change to the record. The proposal may be lost.
     Propose(Action),
@@ -53,7 +56,7 @@ pub enum Report {
     Listening,
     /// The guest's standard output and error.
     Printed(Bytes),
-    /// Why the process cannot work.
+    /// Describes a problem that prevents the process from working.
     Problem(String),
 }
 
@@ -68,7 +71,7 @@ pub struct Figures {
     pub turns: u64,
     /// The number of connections that the guest has open.
     pub connections: u64,
-    /// How far the backup's execution is behind.
+    /// How far the backup's execution lags behind the primary's.
     pub lag_us: u64,
     /// The size of the output that is waiting for the backup's acknowledgement.
     pub gate_bytes: u64,
@@ -80,7 +83,7 @@ pub struct Figures {
 
 codec!(struct Figures { role, turns, connections, lag_us, gate_bytes, log_bytes, pause_us });
 
-/// The first bytes on a connection to a node, which state the connection's purpose.
+/// The first message on a connection to a node. It states the purpose of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Greeting {
     /// A link to the replica of the guest with this name.
@@ -92,12 +95,14 @@ pub enum Greeting {
 codec!(enum Greeting { 1 => Replica(name), 2 => Module(hash) });
 
 impl Greeting {
-    /// The size is fixed, so that the node reads nothing that is meant for the replica.
+    /// The size of an encoded greeting. It is fixed so that the node cannot accidentally consume
+    /// bytes that are meant for the replica.
     pub const BYTES: usize = NAME_BYTES_MAX + 16;
-    /// The last byte is the version of the protocol between replicas and edges.
+    /// The prefix of every greeting. The last byte is the version of the protocol between replicas
+    /// and edges.
     const MAGIC: &[u8] = b"QRTG\x01";
 
-    /// The bytes to send.
+    /// Encodes the greeting and pads it to its fixed size.
     pub fn to_padded(&self) -> Vec<u8> {
         let mut bytes = Vec::from(Self::MAGIC);
         self.put(&mut bytes);

@@ -1,4 +1,4 @@
-//! The node's side of fault-tolerant guests. The guests themselves run in `quorate-guest` (see
+//! Node-side support for fault-tolerant guests. The guests themselves run in `quorate-guest` (see
 //! `guest/`).
 //!
 //! | file | what it does |

@@ -1,4 +1,4 @@
-//! A guest's settings, and where it runs.
+//! A guest's settings and the placement of its replicas.
 
 use quorate_contracts::NodeId;
 use quorate_views::{Epoch, Member, View};
@@ -13,7 +13,7 @@ pub const EXITED_WELL: &str = "it exited with code 0";
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 const SPEC_BYTES_MAX: usize = 16 << 10;
 
-/// The settings that `quorate guest run` gives a guest.
+/// A guest's settings, as specified with `quorate guest run`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Spec {
     /// A random id chosen by the client. It makes retries idempotent.
@@ -70,7 +70,8 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
 pub struct Record {
     /// The guest's settings.
     pub spec: Spec,
-    /// The primary, then the backup. A member's `life` identifies one process, because replicas live in memory.
+    /// The guest's replicas, with the primary first and the backup second. A member's `life`
+    /// identifies a single process, because a replica keeps its state only in memory.
     pub view: View,
     /// The epoch in which the guest last started from scratch.
     pub run: Epoch,
@@ -78,9 +79,9 @@ pub struct Record {
     pub failovers: u64,
     /// The number of times all replicas were lost.
     pub restarts: u64,
-    /// The node that an operator wants to be the primary.
+    /// The node to which an operator has asked to move the primary.
     pub target: Option<NodeId>,
-    /// Why the guest has ended.
+    /// The reason why the guest ended, or `None` if it has not ended.
     pub ended: Option<String>,
 }
 
@@ -92,7 +93,8 @@ impl Record {
         self.view.members.first().copied()
     }
 
-    /// The replica that holds the log entries for all released output.
+    /// The backup replica. It has the log entries needed to reproduce all output that was released
+    /// to clients.
     pub fn backup(&self) -> Option<Member> {
         self.view.members.get(1).copied()
     }

@@ -1,4 +1,5 @@
-//! The service in front of the registry: proposes a node's commands, and tells the node of every change.
+//! The service through which a node accesses the registry. It proposes the node's commands and
+//! notifies the node of every change.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -9,13 +10,14 @@ use crate::codec::Codec;
 use crate::record::Record;
 use crate::registry::{Command, Registry, Rejection};
 
-/// A command to propose once. If no outcome follows, it may or may not take effect.
+/// A command that is proposed once, without retries. If no outcome is reported, the command may or
+/// may not take effect.
 pub type Request = (RequestId, Command);
 
 /// A notification from the service to its node.
 #[derive(Debug)]
 pub enum Notice {
-    /// All guests, after a change.
+    /// The records of all guests, sent after each change.
     Records(BTreeMap<String, Record>),
     /// The result of a request.
     Outcome(RequestId, Result<(), Rejection>),
@@ -31,7 +33,7 @@ impl Service for Registrar {
     type Request = Request;
     type Reply = Notice;
 
-    /// Failover must work on a nearly full disk.
+    /// All commands are vital, because failover must work even when the disk is nearly full.
     fn is_vital(_: &[u8]) -> bool {
         true
     }

@@ -1,6 +1,8 @@
-//! The replicated list of guests. A compare-and-set on a guest's view is the test-and-set of VM-FT (VM-5).
+//! The replicated list of guests. A compare-and-set on a guest's view plays the role of the atomic
+//! test-and-set in VM-FT (VM-5).
 //!
-//! Guests need no leases: a deposed primary gets no acknowledgements, so it releases no output.
+//! Guests do not need leases. A deposed primary stops receiving acknowledgements, so it cannot
+//! release any more output.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,7 +19,7 @@ use crate::record::{Record, Spec};
 const GUESTS_MAX: usize = 64;
 const SNAPSHOT_VERSION: u8 = 1;
 
-/// An entry of the log.
+/// A command in the registry's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
     /// The guest's name.
@@ -37,9 +39,9 @@ pub enum Action {
     Remove,
     /// Asks the primary to move to a node, or withdraws that request.
     Move(Option<NodeId>),
-    /// Replaces the replicas, if the view has this epoch.
+    /// Replaces the guest's replicas, provided that the given epoch is still current.
     Change(Epoch, Vec<Member>),
-    /// Records why the guest has ended, if the view has this epoch.
+    /// Records why the guest ended, provided that the given epoch is still current.
     End(Epoch, String),
 }
 
@@ -110,7 +112,8 @@ impl Registry {
         if let Some((owner, _)) = self.records.iter().find(|(_, record)| has_port(record)) {
             return Err(Rejection::PortTaken(owner.clone()));
         }
-        // Epochs start at the log index, which is above all epochs of an earlier guest with this name.
+        // Use the log index as the first epoch, because it is greater than any epoch used by an
+        // earlier guest with the same name.
         let view = View { epoch: Epoch(at.0), ..View::default() };
         self.records.insert(name, Record { spec, view, ..Record::default() });
         Ok(())

@@ -22,7 +22,8 @@ pub(crate) struct FileReply {
     pub(crate) body: Bytes,
 }
 
-/// Lets a process on this machine act as one user, until the grant is dropped.
+/// Allows a local process to access the file system as a particular user. The access ends when the
+/// grant is dropped.
 pub(crate) struct Grant {
     /// A loopback port that serves WebHDFS without TLS.
     pub(crate) address: SocketAddr,
@@ -45,7 +46,8 @@ impl FileSystem {
     }
 
     /// Makes a request as `user`, or as the superuser if `user` is empty. `target` is the encoded
-    /// path and query. There are no redirects. After an error the outcome is unknown.
+    /// path and query. The reply is never a redirect. If this method returns an error, the request
+    /// may or may not have taken effect.
     pub(crate) async fn call(
         &self,
         user: &str,

@@ -1,5 +1,5 @@
-//! The services of a node, one folder each. The rest of this crate uses them only through the list here and the traits
-//! in `service`.
+//! The services that a node provides, each in its own folder. The rest of this crate accesses them
+//! only through the service list in this module and the traits in `service`.
 
 pub(crate) mod etcd;
 pub(crate) mod file_system;
@@ -47,8 +47,8 @@ macro_rules! services {
     };
 }
 
-// Each line gives a name, used for both the folder and the configuration table, and then the
-// service. Attributes change the service's key in `/status`.
+// Each line maps a name to a service. The name is used for both the service's folder and its
+// configuration table. An attribute on a line changes the service's key in `/status`.
 services! {
     #[serde(flatten)]
     zookeeper: zookeeper::ZooKeeper,
@@ -85,7 +85,8 @@ impl Services {
         self.0.iter().for_each(|service| service.close());
     }
 
-    /// After `close`, waits until the requests that other threads have accepted reach the control thread.
+    /// Waits until all requests accepted by other threads have reached the control thread. Call
+    /// this after `close`.
     pub(crate) async fn quiesce(&self) {
         for service in &*self.0 {
             service.quiesce().await;
@@ -99,7 +100,8 @@ impl Services {
         }
     }
 
-    /// Waits until this node has applied every acknowledged write. Returns false if it could not.
+    /// Waits until this node has applied every acknowledged write. Returns false if the node could
+    /// not catch up.
     pub(crate) async fn catch_up(&self) -> bool {
         for service in &*self.0 {
             if !service.catch_up().await {
@@ -109,8 +111,8 @@ impl Services {
         true
     }
 
-    /// Snapshots of the state that services keep outside Raft groups. The most recently introduced
-    /// service comes first.
+    /// Takes snapshots of the state that services keep outside their Raft groups. The snapshots are
+    /// ordered by service, starting with the service that was added to Quorate most recently.
     pub(crate) async fn back_up(&self, status: &NodeStatus) -> io::Result<Vec<File>> {
         let mut files = Vec::new();
         for service in self.0.iter().rev() {

@@ -1,5 +1,5 @@
-//! Client addresses in the member list. Each member publishes one string per service, which is
-//! replicated to all nodes.
+//! Publishes the addresses for clients in the member list. Each member publishes one string per
+//! service, and these strings are replicated to all nodes.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ pub(crate) fn published(member: &MemberAddress) -> BTreeMap<String, String> {
     of_services.map(|(name, text)| (name.to_string(), text)).collect()
 }
 
-/// The address at which each service's clients reach a member. A published string is either the
-/// address itself, or ends with `;` followed by the address.
+/// Returns a member's client address for each service. A published string either consists of the
+/// address alone or ends with `;` followed by the address.
 pub(crate) fn client_addresses(member: &Member) -> BTreeMap<String, String> {
     let address = |name: &str| {
         let address = member.published.get(name)?.rsplit(';').next()?;
@@ -27,7 +27,8 @@ pub(crate) fn client_addresses(member: &Member) -> BTreeMap<String, String> {
     ALL.iter().filter_map(|service| address(service.name())).collect()
 }
 
-/// Returns the member with a new address, and its published strings updated to match.
+/// Returns a copy of the member with the new address. The member's published strings are updated to
+/// match.
 pub(crate) fn moved(member: &Member, address: &str) -> Member {
     let mut moved = Member { address: address.to_string(), ..member.clone() };
     for service in ALL {
@@ -38,8 +39,8 @@ pub(crate) fn moved(member: &Member, address: &str) -> Member {
     moved
 }
 
-/// Whether the service's clients can edit the published text. If so, nodes do not overwrite it, and each edit creates a
-/// new version of the list.
+/// Whether the service's clients can edit the published text. If so, nodes do not overwrite it, and
+/// each edit creates a new version of the member list.
 pub(crate) fn belongs_to_clients(name: &str) -> bool {
     ALL.iter().any(|service| service.name() == name && service.clients_edit_members())
 }

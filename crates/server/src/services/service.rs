@@ -38,8 +38,8 @@ pub(crate) trait Service: Sync {
     /// Resolves relative paths in the service's table against the configuration file's directory.
     fn resolve(&self, _: &mut ServicesConfig, _directory: &Path) {}
 
-    /// The service's client TLS settings, if any, with the certificate's label in status and
-    /// metrics.
+    /// Returns the service's client TLS settings, if any, along with the label that identifies the
+    /// certificate in the status and metrics.
     fn tls<'c>(&self, _: &'c ServicesConfig) -> Option<(&'static str, &'c ClientTls)> {
         None
     }
@@ -49,7 +49,7 @@ pub(crate) trait Service: Sync {
         &[]
     }
 
-    /// Keys whose values must not appear in messages.
+    /// Configuration keys whose values are secret and must not appear in messages.
     fn secret_keys(&self) -> &'static [&'static str] {
         &[]
     }
@@ -59,8 +59,8 @@ pub(crate) trait Service: Sync {
         &[]
     }
 
-    /// A command that `quorate recover` appends to this group's log, which may have lost its latest
-    /// entries.
+    /// Returns a command for `quorate recover` to append to this group's log. At that point, the
+    /// log may be missing its most recent entries.
     fn recovery_entry(&self, _: GroupId, _survivor: NodeId) -> Option<Bytes> {
         None
     }
@@ -84,11 +84,11 @@ pub(crate) trait Service: Sync {
         None
     }
 
-    /// Adds the service's figures to the overview.
+    /// Adds the service's statistics to the overview.
     fn add_figures(&self, _: &ServicesStatus, _: &mut Figures) {}
 
     /// The service's routes on the admin port. `may_back_up` says whether admins can download all
-    /// its data.
+    /// of the service's data.
     fn admin_routes(&self, _may_back_up: bool) -> Router<Administrators> {
         Router::new()
     }
@@ -108,8 +108,8 @@ pub(crate) trait Service: Sync {
 pub(crate) struct ServiceGroup {
     /// The group's id. It must never change, since logs, backups and messages contain it.
     pub(crate) id: GroupId,
-    /// The number of empty entries that `quorate recover` appends. Clients that remember log
-    /// positions may have seen positions beyond the end of the surviving member's log.
+    /// The number of empty entries that `quorate recover` appends. They advance the log index,
+    /// because clients may remember positions beyond the end of the surviving member's log.
     pub(crate) leap: u64,
 }
 
@@ -118,7 +118,8 @@ pub(crate) trait Running {
     /// Stops accepting connections, and tells connected clients that the node is shutting down.
     fn close(&self) {}
 
-    /// After `close`, waits until the requests that other threads have accepted reach the control thread.
+    /// Waits until all requests accepted by other threads have reached the control thread. This is
+    /// called after `close`.
     fn quiesce(&self) -> LocalFuture<'_, ()> {
         Box::pin(async {})
     }
@@ -128,13 +129,14 @@ pub(crate) trait Running {
         Box::pin(async {})
     }
 
-    /// Waits until this node has applied every acknowledged write, as a linearizable read does. Returns false if it
-    /// could not.
+    /// Waits until this node has applied every acknowledged write, as a linearizable read does.
+    /// Returns false if the node could not catch up.
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         Box::pin(async { true })
     }
 
-    /// An up-to-date snapshot of the state that the service keeps outside Raft groups, if it has any.
+    /// Takes an up-to-date snapshot of the state that the service keeps outside its Raft groups.
+    /// Returns `None` if there is no such state.
     fn back_up<'a>(&'a self, _: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
         Box::pin(async { Ok(None) })
     }

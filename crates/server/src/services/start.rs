@@ -1,5 +1,5 @@
-//! A service starts in two steps. All ports are opened before the log is read. A port conflict is
-//! therefore reported immediately, and clients that connect early simply wait.
+//! A service starts in two steps, so that all ports can be opened before the log is read. A port
+//! conflict is therefore reported immediately, and clients that connect early simply wait.
 
 use quorate_contracts::NodeId;
 
@@ -17,7 +17,8 @@ use crate::threads::ConnectionThread;
 use crate::tls::renewal::Renewal;
 use crate::views::ViewService;
 
-/// Starts a service whose ports are open: adds its groups to the node, and accepts clients once it is ready.
+/// A function that starts a service after its ports have been opened. It adds the service's groups
+/// to the node. The service accepts clients once it is ready.
 pub(crate) type Start = Box<dyn FnOnce(&mut Starting<'_>) -> Result<Box<dyn Running>, ServeError>>;
 
 /// The context that a service needs to open its ports (`ports::listen`).
@@ -37,18 +38,21 @@ pub(crate) struct Starting<'a> {
     pub(crate) groups: Restored<'a>,
     /// The event loop's inbox.
     pub(crate) inbox: &'a Inbox,
-    /// If there are none, connections run on the control thread.
+    /// The threads that serve client connections. If the list is empty, the control thread serves
+    /// them.
     pub(crate) threads: &'a [ConnectionThread],
     /// Reads and changes the member list.
     pub(crate) enrolment: &'a Enrolment,
-    /// Statistics of the log's disk.
+    /// Statistics for the disk that holds the log.
     pub(crate) disk: DiskGauge,
-    /// Views and leases, for a service that replicates without Raft.
+    /// Provides views and leases to services that replicate without Raft.
     pub(crate) views: ViewService,
-    /// Member connections and their security settings, for a service that replicates without Raft.
+    /// Connections to other members, and their security settings. They are used by services that
+    /// replicate without Raft.
     pub(crate) lanes: Lanes,
     pub(crate) trust: &'a Trust,
-    /// The file system, for the services that start after it. `None` if it is off.
+    /// A handle to the file system, available to services that start after the file service. It is
+    /// `None` if the file service is disabled.
     pub(crate) file_system: Option<FileSystem>,
 }
 

@@ -1,4 +1,5 @@
-//! Maintenance calls about this member: status, defragmentation, downgrade and leadership transfer.
+//! Maintenance calls that operate on this member: status, defragmentation, downgrade and leadership
+//! transfer.
 
 use std::time::Duration;
 
@@ -65,7 +66,8 @@ impl Api {
         Ok(pb::DefragmentResponse::default())
     }
 
-    /// Always fails: there is no older storage version, and no downgrade to cancel.
+    /// Always fails, because there is no older storage version to downgrade to, and thus never a
+    /// downgrade to cancel.
     pub(super) async fn downgrade(
         &self,
         context: &Context,
@@ -128,7 +130,8 @@ impl Api {
         waited.unwrap_or(Err(Refusal::TimeoutLeaderFailed.into()))
     }
 
-    /// The gRPC health check. Only the empty service name, which means the whole server, is known.
+    /// Answers the gRPC health check. The only supported service name is the empty string, which
+    /// refers to the whole server.
     pub(super) fn health(&self, service: &str) -> Result<HealthCheckResponse, Status> {
         if service.is_empty() {
             Ok(HealthCheckResponse { status: ServingStatus::Serving.into() })
@@ -144,7 +147,8 @@ pub(super) fn probe() -> pb::RangeRequest {
     pb::RangeRequest { key, limit: 1, keys_only: true, ..Default::default() }
 }
 
-/// The `errors` field of a status response, in etcd's order.
+/// Builds the `errors` field of a status response. The errors are listed in the same order as in
+/// etcd.
 fn errors(has_leader: bool, alarms: &[(u64, i32)]) -> Vec<String> {
     let no_leader = (!has_leader).then(|| Refusal::NoLeader.to_string());
     no_leader.into_iter().chain(alarms.iter().map(|(id, kind)| alarm_text(*id, *kind))).collect()
@@ -160,7 +164,8 @@ fn alarm_text(member: u64, alarm: i32) -> String {
 mod tests {
     use super::*;
 
-    /// KV-8: scripts read the first error that `endpoint status` prints.
+    /// KV-8: the order of errors matters, because scripts read the first one that `endpoint status`
+    /// prints.
     #[test]
     fn a_missing_leader_is_told_before_alarms() {
         let alarms = [(2, pb::AlarmType::Nospace.into())];

@@ -1,4 +1,5 @@
-//! The state that all request handlers share. `unary`, `about` and `cluster` add the calls to it.
+//! The state shared by all request handlers. The handlers themselves are defined in `unary`,
+//! `about` and `cluster`.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -23,8 +24,8 @@ use crate::threads::Remote;
 /// The memory budget for requests in flight. When it is used up, new requests wait.
 const ROOM_KIB: usize = 128 << 10;
 
-/// The maximum number of concurrent snapshots. Each needs two files as large as the store, so
-/// further requests wait.
+/// The maximum number of concurrent snapshots. Further requests wait. The limit is low because each
+/// snapshot needs two files as large as the store.
 const SNAPSHOTS_MAX: usize = 2;
 
 /// State shared by the request handlers of one thread.
@@ -44,7 +45,7 @@ pub(crate) struct Api {
     pub(super) parting: Parting,
 }
 
-/// The limits and the connection count, which cover all threads.
+/// The limits and the connection count that are shared by all threads.
 #[derive(Clone)]
 pub(super) struct Shared {
     room: Arc<Semaphore>,
@@ -60,7 +61,7 @@ impl Default for Shared {
     }
 }
 
-/// The handles that stay on the control thread.
+/// Handles that are used only on the control thread.
 pub(super) struct Control {
     pub(super) inbox: Inbox,
     pub(super) enrolment: Enrolment,
@@ -92,7 +93,7 @@ impl Api {
         self.about.control.ask(task).await.map_err(|_| Refusal::Stopped)
     }
 
-    /// Starts a graceful shutdown: clients will send new calls to other nodes.
+    /// Starts a graceful shutdown by telling clients to send new calls to other nodes.
     pub(crate) fn send_goaway(&self) {
         self.parting.send_goaway();
     }
@@ -103,7 +104,7 @@ impl Api {
     }
 }
 
-/// A request's share of the memory budget.
+/// Returns the number of KiB to charge against the memory budget for a request of this size.
 pub(super) fn kib(bytes: usize) -> u32 {
     u32::try_from(bytes / 1024).unwrap_or(u32::MAX).saturating_add(1)
 }

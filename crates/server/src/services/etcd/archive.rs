@@ -1,7 +1,8 @@
 //! Keeps old versions of keys in unnamed temporary files.
 //!
-//! A background thread writes and deletes the files. They are never synced, because a restarted node rebuilds them from
-//! its snapshot and log. If the disk is slow or nearly full, pages stay in memory.
+//! A background thread writes and deletes the files. The files are never synced, because a
+//! restarted node rebuilds them from its snapshot and log. If the disk is slow or nearly full,
+//! pages stay in memory.
 
 use std::fs::File;
 use std::io;
@@ -19,14 +20,18 @@ use rustix::fs::{Advice, fadvise, statvfs};
 
 use crate::disk::{create_unlinked, shrink};
 
-/// Watches and paginated lists mostly read recent history.
+/// The amount of recent history to keep in memory, since watches and paginated lists mostly read
+/// recent versions.
 const RECENT_BYTES: usize = 4 << 20;
-/// Below the size at which the allocator maps and unmaps each buffer.
+/// The page size. It is small enough that the allocator does not map and unmap memory for each
+/// buffer.
 const PAGE_BYTES: usize = 96 << 10;
 const FILE_BYTES: u64 = 32 << 20;
-/// The archive leaves this much disk space to the log, in addition to twice its own size for snapshots.
+/// The disk space that the archive leaves free for the log. The archive also leaves twice its own
+/// size free for snapshots.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-/// Write-back starts in portions of this size, so that no burst delays the log's syncs.
+/// Write-back is started each time this many bytes have been written, so that a large burst of
+/// writes cannot delay the log's syncs.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 const READ_AHEAD_BYTES: usize = 16 << 10;
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
@@ -43,7 +48,7 @@ enum Content {
     Disk(Arc<Segment>, Range<u64>),
 }
 
-/// One file, shared by its pages.
+/// An archive file, shared by all the pages that are stored in it.
 #[derive(Debug)]
 struct Segment {
     file: File,
@@ -88,7 +93,8 @@ impl Page for FilePage {
 }
 
 impl Segment {
-    /// Reads ahead, but not beyond `end`, if this read is close behind the last one.
+    /// Reads `length` bytes at `offset`. If the access pattern looks sequential, also reads ahead,
+    /// but never beyond `end`.
     fn read(&self, offset: u64, length: usize, end: u64) -> io::Result<Vec<u8>> {
         let (start, window) = &mut *lock(&self.window);
         let skip = offset.checked_sub(*start).map(|skip| skip as usize);
@@ -111,7 +117,7 @@ struct Writer {
     directory: PathBuf,
     free_bytes_min: u64,
     segments: Vec<Arc<Segment>>,
-    /// The file that takes the next page, and its size.
+    /// The file to which the next page will be appended, and that file's current size.
     open: Option<(Arc<Segment>, u64)>,
 }
 
@@ -138,7 +144,8 @@ impl Writer {
         }
     }
 
-    /// Holds no lock during the write, so readers never wait for it.
+    /// Moves a page from memory to disk. The lock is released during the write, so the write never
+    /// blocks readers.
     fn move_to_disk(&mut self, content: &Mutex<Content>) -> io::Result<()> {
         let page = match &*lock(content) {
             Content::Memory(page) => page.clone(),
@@ -152,7 +159,8 @@ impl Writer {
         let end = start + page.len() as u64;
         let [from, to] = [start, end].map(|offset| offset - offset % WRITE_BACK_BYTES);
         if from < to {
-            // For dirty pages, Linux starts the write-back and keeps them in the cache.
+            // On Linux, `DontNeed` starts the write-back of dirty pages without evicting them from
+            // the page cache.
             _ = fadvise(&segment.file, from, NonZero::new(to - from), Advice::DontNeed);
         }
         self.open = (end < FILE_BYTES).then(|| (segment.clone(), end));

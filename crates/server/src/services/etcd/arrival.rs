@@ -1,4 +1,4 @@
-//! The messages between connections and the group's front.
+//! Messages exchanged between client connections and the front end of the key/value group.
 
 use std::rc::Rc;
 
@@ -16,9 +16,10 @@ use crate::inbox::Door;
 
 /// A message from a connection to the group.
 pub(crate) enum Arrival<C = Caller, L = Listener> {
-    /// A call, and the destination of its answer.
+    /// A unary call. Its reply is sent to `caller`.
     Call { context: Context, request: Box<Request>, caller: C },
-    /// A new stream, and the destination of its responses. Watch streams carry the client's credentials.
+    /// A newly opened stream. Its responses are sent to `listener`. For a watch stream, `watcher`
+    /// holds the client's credentials.
     Opened { stream: StreamId, watcher: Option<Context>, listener: L },
     /// A request that is passed on to the service.
     Asked(ClientRequest),
@@ -26,15 +27,15 @@ pub(crate) enum Arrival<C = Caller, L = Listener> {
 
 /// The destination of a call's answer.
 pub(crate) enum Caller {
-    /// A task.
+    /// A task that is waiting for the reply.
     Task(oneshot::Sender<Answer>),
-    /// The connection itself (fast path).
+    /// The reply is written directly to the connection (the fast path).
     Direct(Direct),
-    /// A connection thread, and the call's ticket there.
+    /// The reply is relayed to a connection thread. The number identifies the call on that thread.
     Relay(Rc<Door<Relayed>>, u64),
 }
 
-/// A message from the front to a connection thread.
+/// A message from the group's front end to a connection thread.
 pub(crate) enum Relayed {
     Answer(u64, Answer),
     Told(StreamId, Told),
@@ -52,11 +53,11 @@ impl Caller {
 
 /// The destination of a stream's responses.
 pub(crate) enum Listener {
-    /// A task.
+    /// A task receives the responses through a channel.
     Task(mpsc::UnboundedSender<Told>),
-    /// The connection itself (gRPC watches).
+    /// The responses are written directly to the connection. This is used for gRPC watches.
     Direct(Rc<Watcher>),
-    /// A connection thread.
+    /// The responses are relayed to a connection thread.
     Relay(Rc<Door<Relayed>>, StreamId),
 }
 
@@ -74,7 +75,8 @@ impl Listener {
     }
 }
 
-/// Caches the last encoded watch response. During fan-out, consecutive watchers often get the same one.
+/// Caches the last encoded watch response, because consecutive watchers often receive the same
+/// response during fan-out.
 #[derive(Default)]
 pub(super) struct Packed(Option<(Box<pb::WatchResponse>, Bytes)>);
 
@@ -89,10 +91,12 @@ impl Packed {
     }
 }
 
-/// A response on a stream. The backlog is bounded: the service limits unsent watch bytes, and the stream's task limits
-/// outstanding keep-alives.
+/// A response on a stream. The queue of responses cannot grow without bound, because the service
+/// limits the amount of unsent watch data and the stream's task limits the number of outstanding
+/// keep-alives.
 pub(crate) enum Told {
-    /// A watch response, and the byte count to report once it is sent.
+    /// A watch response and its size in bytes. The size is reported to the service once the
+    /// response has been sent.
     Watch(Box<pb::WatchResponse>, usize),
     /// A keep-alive response.
     KeepAlive(pb::LeaseKeepAliveResponse),

@@ -1,4 +1,5 @@
-//! Response bodies: a complete text, or a stream of messages as gRPC or JSON lines.
+//! Response bodies. A body is either a complete text or a stream of messages, which are encoded as
+//! gRPC frames or JSON lines.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -15,8 +16,8 @@ use tokio::sync::mpsc;
 use super::outgoing::Outgoing;
 use super::wire::Gone;
 
-/// A text body is passed to the transport in chunks of this size, so the transport never copies all
-/// of it.
+/// A text body is passed to the transport in chunks of this size, so that the transport never has
+/// to copy the whole body at once.
 const PIECE_BYTES: usize = 256 << 10;
 /// How many messages a stream can buffer before its producer must wait.
 const MESSAGES_AHEAD: usize = 1;
@@ -24,7 +25,7 @@ const MESSAGES_AHEAD: usize = 1;
 /// A stream of messages that may end with an error.
 pub(super) type Messages = mpsc::Receiver<Result<Bytes, Status>>;
 
-/// The sending half of a response stream, with backpressure from the client.
+/// The sending half of a response stream. A slow client applies backpressure to the sender.
 pub(super) enum Sender {
     /// Sends messages as JSON lines.
     Lines(mpsc::Sender<Result<Bytes, Status>>),
@@ -53,7 +54,8 @@ impl Sender {
         }
     }
 
-    /// Sends the response headers early: some clients wait for them before they send requests.
+    /// Sends the response headers early, because some clients wait for them before they send
+    /// requests.
     pub(super) fn begin(&self) {
         if let Self::Grpc(out) = self {
             out.begin();
@@ -85,8 +87,8 @@ pub(super) enum Body {
 
 /// A stream of encoded messages.
 pub(super) struct Written {
-    /// The first message. It is read in advance, because the call can still fail with an HTTP
-    /// status until that message arrives.
+    /// The first message. It is read before the headers are sent, so that an early failure can
+    /// still be reported as an HTTP error status.
     first: Option<Bytes>,
     messages: Messages,
     encoding: Box<dyn Encoding>,

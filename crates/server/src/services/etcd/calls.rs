@@ -1,7 +1,8 @@
 //! Dispatches the requests of one HTTP/2 connection.
 //!
-//! Small KV calls that arrive complete take the fast path: they go to the group at once, and the reply is written
-//! directly to the connection (`direct`). Every other request gets its own task.
+//! A small KV call takes the fast path if its whole request arrives at once. The call is submitted
+//! to the group immediately, and the reply is written directly to the connection (see `direct`).
+//! Every other request is handled by a separate task.
 
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -31,14 +32,15 @@ use super::{grpc, pages};
 
 /// The path prefix of the KV service.
 const KEYS: &str = "/etcdserverpb.KV/";
-/// How many bytes of replies may be blocked by flow control on one connection. Above this, new
-/// streams are refused and clients retry.
+/// The maximum amount of reply data that flow control may hold back on one connection. Above this
+/// limit, the server refuses new streams, and clients retry them.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
-/// Limit on calls in flight per connection. The stream limit is not enough: a cancelled call frees its stream at once,
-/// but the group still processes it.
+/// The maximum number of in-flight calls per connection. The HTTP/2 stream limit does not bound
+/// this number, because a cancelled call frees its stream immediately while the group is still
+/// processing it.
 const UNDER_WAY_MAX: usize = 20_000;
 
-/// The requests of a connection.
+/// Dispatches the requests that arrive on one connection.
 pub(super) struct Calls {
     api: Rc<Api>,
     wire: Rc<Wire>,
@@ -48,7 +50,8 @@ pub(super) struct Calls {
     arriving: Rc<Bodies>,
     /// A call whose headers have arrived. Its body usually follows in the same read.
     begun: Option<(StreamId, Arc<Fields>)>,
-    /// The parsed headers of the last KV call. The next call usually repeats them.
+    /// The parsed headers of the last KV call. They are cached because the next call usually has
+    /// the same headers.
     known: Option<Known>,
 }
 
@@ -76,7 +79,7 @@ impl Calls {
         &self.client
     }
 
-    /// The counters of the whole port.
+    /// The counters shared by all etcd connections on this thread.
     pub(super) fn counts(&self) -> &Counts {
         &self.api.counts
     }
@@ -150,7 +153,8 @@ impl Calls {
         }
     }
 
-    /// Submits a small KV call without spawning a task. Returns false if the call needs one.
+    /// Submits a small KV call without spawning a task. Returns false if the call is not eligible
+    /// for this fast path.
     fn try_fast_path(&mut self, stream: StreamId, fields: &Arc<Fields>, data: &Bytes) -> bool {
         if self.known.as_ref().is_none_or(|known| known.fields.as_ptr() != Arc::as_ptr(fields)) {
             self.known = self.parse_kv_headers(fields);
@@ -158,9 +162,10 @@ impl Calls {
         let (Some(known), Some(message)) = (&self.known, only_message(data)) else { return false };
         let kib = kib(message.len());
         let request = match decode_request(known.method.path, message) {
-            // A large range is sent in chunks.
+            // A multi-key range needs a task, because its reply may have to be sent in chunks.
             Some(Ok(Request::Range(range))) if !range.range_end.is_empty() => return false,
-            // A large reply must wait for a permit.
+            // A call with a potentially large reply needs a task, because it must wait for a
+            // permit.
             Some(Ok(request)) if may_be_large(&request) => return false,
             Some(Ok(request)) => request,
             _ => return false, // the task reports the decoding error
@@ -289,7 +294,8 @@ async fn send(
     Ok(())
 }
 
-/// The common name in the client's certificate. It identifies the user of calls without a token.
+/// The common name in the client's certificate. It is used as the user name for calls that carry no
+/// token.
 #[derive(Clone)]
 pub(super) struct CertifiedUser(pub(super) Arc<str>);
 
@@ -307,7 +313,8 @@ mod tests {
     use super::super::wire::tests::carry;
     use super::*;
 
-    /// ZK-20, on etcd's port: cancelled calls keep running, so they count against the connection's limit.
+    /// ZK-20 (applied to etcd): cancelled calls keep running, so they count against the
+    /// connection's limit.
     #[test]
     fn calls_that_were_given_up_count_until_they_are_done() {
         let (api, door) = api();

@@ -1,10 +1,11 @@
-//! etcd's Cluster service, with etcd's preconditions and error messages. All services of a node share one member list,
-//! which changes through [`Enrolment`].
+//! Implements etcd's Cluster service, with the same preconditions and error messages as etcd. All
+//! services on a node share one member list, which is modified through [`Enrolment`].
 //!
-//! A new member is listed without a name until it has started. It votes only after it has caught up, whereas etcd
-//! counts it towards the quorum at once.
+//! A new member is listed without a name until it has started. It votes only after it has caught
+//! up, whereas etcd counts a new member towards the quorum immediately.
 //!
-//! Ids are small, because operators type them into configurations. A new member gets the highest id plus one.
+//! Member ids are kept small, because operators have to type them into configuration files. A new
+//! member's id is one greater than the highest existing id.
 //!
 //! [`Enrolment`]: crate::registry::Enrolment
 
@@ -95,7 +96,8 @@ impl Facts<'_> {
         Ok(())
     }
 
-    /// Validates a change. Returns the roster edit and the stage to wait for.
+    /// Validates a membership change. Returns the edit to apply to the roster, and the stage that
+    /// the change must reach before the call returns.
     fn judge(&self, requested: &MemberChange) -> Result<(Edit, Goal), Refusal> {
         match requested {
             MemberChange::Add { address, learner } => {
@@ -195,7 +197,8 @@ impl Api {
     ) -> Result<pb::MemberListResponse, Status> {
         self.desk.call(context, Request::Known).await?;
         if request.linearizable {
-            // Any linearizable read proves that this member is not partitioned.
+            // Perform an arbitrary linearizable read to confirm that this member is not cut off
+            // from the cluster.
             self.desk.call(context, Request::AuthStatus(pb::AuthStatusRequest {})).await?;
         }
         let header = self.cluster_header().await?;
@@ -261,7 +264,7 @@ impl Api {
         Ok(pb::MemberPromoteResponse { header: self.cluster_header().await?, members })
     }
 
-    /// Replies about the cluster carry no revision.
+    /// Builds the header for a Cluster service response. These headers do not include a revision.
     async fn cluster_header(&self) -> Result<Option<pb::ResponseHeader>, Status> {
         let (_, group) = self.node_status().await?;
         Ok(self.about.header(group.term, 0))
@@ -311,7 +314,8 @@ impl Api {
 mod tests {
     use super::*;
 
-    /// Parses a member list: `v` is a voter, `l` a learner, and a trailing `-` means not started.
+    /// Parses a member list: `v` is a voter, `l` a learner, and a trailing `-` marks a member that
+    /// has not started.
     fn members(text: &str) -> List {
         let member = |(i, word): (usize, &str)| {
             let (id, address) = (NodeId(i as u64 + 1), format!("h{}:1", i + 1));
@@ -334,8 +338,8 @@ mod tests {
         MemberChange::Add { address: format!("h{host}:1"), learner }
     }
 
-    /// KV-9: invalid changes and changes that would lose the quorum are refused, as in etcd's
-    /// strict check.
+    /// KV-9: a change is refused if it is invalid or would cause a loss of quorum, as in etcd's
+    /// strict reconfiguration check.
     #[test]
     fn changes_are_refused_as_etcd_refuses_them() {
         let move_to =

@@ -9,7 +9,8 @@ use crate::config::ConfigError;
 use crate::config::units::{self, KIB, bytes, ms};
 use crate::tls::ClientTls;
 
-/// A request becomes one log entry, and entries are not split for replication.
+/// The upper bound for the `request_bytes_max` setting. It is needed because each request becomes a
+/// single log entry, which cannot be split for replication.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 /// Settings and limits of the etcd service.
@@ -18,29 +19,31 @@ const REQUEST_BYTES_MAX: usize = 16 << 20;
 pub struct Config {
     /// The maximum size of a request.
     pub request_bytes_max: usize,
-    /// The maximum size of the store. Above it, writes fail and the NOSPACE alarm is raised.
+    /// The maximum size of the store. If the store grows beyond this size, writes fail and the
+    /// NOSPACE alarm is raised.
     pub quota_bytes: u64,
-    /// The interval of progress notifications on idle watches that request them.
+    /// How often to send progress notifications to idle watches that have requested them.
     pub progress_notify_ms: u64,
-    /// A client that sends sequence numbers is removed from the deduplication table after being
-    /// idle for this long.
+    /// How long a client may be idle before it is removed from the deduplication table. This
+    /// applies only to clients that send sequence numbers.
     pub client_idle_ms: u64,
     /// Revisions older than this are compacted; 0 disables automatic compaction.
     pub history_ms: u64,
     /// The maximum number of learners that MemberAdd allows.
     pub learners_max: usize,
-    /// TLS on the members' `etcd` addresses. If client certificates are required, a call without a token is
-    /// authenticated by the certificate's common name.
+    /// The TLS settings for the members' `etcd` addresses. If client certificates are required, a
+    /// call without a token is authenticated by the certificate's common name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
     /// Whether the same port also accepts connections without TLS.
     pub also_plain: bool,
-    /// Use signed tokens (JWT) instead of random tokens stored by the members.
+    /// If set, the server issues signed tokens (JWT) instead of random tokens that the members have
+    /// to store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<EtcdJwt>,
 }
 
-/// Top-level aliases, and the keys of this table that they map to.
+/// Maps each top-level configuration alias to the corresponding key in this table.
 pub(super) const OUTSIDE: [(&str, &str); 8] = [
     ("kv_request_bytes_max", "request_bytes_max"),
     ("kv_quota_bytes", "quota_bytes"),

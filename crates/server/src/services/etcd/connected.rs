@@ -1,4 +1,4 @@
-//! Per-connection statistics of the etcd port, for the dashboard.
+//! Per-connection statistics for the etcd port, which are shown on the dashboard.
 //!
 //! Recording a call costs a few memory writes. The clock is read once per socket read, not once per call.
 
@@ -47,11 +47,11 @@ pub(crate) struct CallerView {
     pub(crate) idle: Duration,
     /// Total calls received.
     pub(crate) asked: u64,
-    /// Calls that are not answered yet.
+    /// The number of calls that have not been answered yet.
     pub(crate) outstanding: usize,
     /// The number of open streams, such as watches and keep-alives.
     pub(crate) streams: usize,
-    /// The last method that the client called; empty if it has made no calls.
+    /// The last method that the client called, or empty if it has made no calls.
     pub(crate) last: &'static str,
     /// The client's credentials, not yet verified.
     pub(crate) context: Context,
@@ -100,7 +100,8 @@ impl Drop for Connection {
 }
 
 impl Client {
-    /// Calls and streams in flight, including cancelled ones that are still running.
+    /// The number of calls and streams in flight, including those that were cancelled but are still
+    /// running.
     pub(super) fn under_way(&self) -> usize {
         self.outstanding.get() + self.streams.get()
     }

@@ -21,7 +21,8 @@ const GRPC_ONLY: [&str; 4] = [
 
 /// Totals since the node started.
 pub(super) struct Counts {
-    /// Keyed by path. Unknown methods are not counted, so clients cannot grow this map.
+    /// The counters for each method, keyed by path. Unknown methods are not counted, so clients
+    /// cannot grow this map.
     methods: BTreeMap<&'static str, Rc<Method>>,
     /// Bytes received over HTTP/2.
     pub(super) received: Cell<u64>,
@@ -37,7 +38,7 @@ pub(super) struct Method {
     name: &'static str,
     is_stream: bool,
     started: Cell<u64>,
-    /// Finished calls by status code; `None` is OK.
+    /// The number of finished calls for each status code. `None` stands for the OK status.
     handled: RefCell<Vec<(Option<Code>, u64)>>,
 }
 
@@ -113,7 +114,7 @@ impl Counts {
         Counted::begin(self.method(path))
     }
 
-    /// The counters in Prometheus format, under the names that Go's gRPC servers use.
+    /// Formats the counters for Prometheus, using the same metric names as Go's gRPC servers.
     pub(super) fn text(&self) -> String {
         let mut started = "# TYPE grpc_server_started_total counter\n".to_string();
         let mut handled = "# TYPE grpc_server_handled_total counter\n".to_string();
@@ -139,7 +140,7 @@ impl Counts {
 /// A call in flight. If it is dropped without an outcome, it counts as cancelled.
 pub(super) struct Counted {
     method: Cell<Option<Rc<Method>>>,
-    /// Keeps the call in its client's in-flight count.
+    /// A guard that counts the call as in flight in the client's statistics.
     under_way: Option<UnderWay>,
 }
 
@@ -152,7 +153,7 @@ impl Counted {
         Self { method: Cell::new(method), under_way: None }
     }
 
-    /// Also records the call in a client's statistics.
+    /// Adds the call to the given client's statistics.
     pub(super) fn attach_to(mut self, client: &Rc<Client>) -> Self {
         let method = self.method.get_mut();
         let (name, is_stream) = method.as_ref().map_or(("", false), |m| (m.name, m.is_stream));
@@ -160,7 +161,7 @@ impl Counted {
         self
     }
 
-    /// Records the outcome. Only the first outcome counts.
+    /// Records the call's outcome, unless an outcome has already been recorded.
     pub(super) fn finish(&self, code: Option<Code>) {
         if let Some(method) = self.method.take() {
             method.count_outcome(code, 1);
@@ -178,7 +179,8 @@ impl Drop for Counted {
 mod tests {
     use super::*;
 
-    /// KV-8: alerts written for etcd depend on the status codes.
+    /// KV-8: each call is counted under exactly one status code, because alerts written for etcd
+    /// rely on these counts.
     #[test]
     fn only_the_first_outcome_of_a_call_counts() {
         let counts = Counts::default();

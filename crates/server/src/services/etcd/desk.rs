@@ -25,14 +25,14 @@ impl Desk {
         Self { door }
     }
 
-    /// Queues a call at once and returns the receiver for its answer.
+    /// Queues a call immediately and returns a channel that will receive the reply.
     pub(crate) fn send(&self, context: &Context, request: Request) -> oneshot::Receiver<Answer> {
         let (answer, answered) = oneshot::channel();
         self.submit(context.clone(), request, Caller::Task(answer));
         answered
     }
 
-    /// Queues a call whose answer goes to `caller`.
+    /// Queues a call. The reply will be sent to `caller`.
     pub(super) fn submit(&self, context: Context, request: Request, caller: Caller) {
         self.door.push(Arrival::Call { context, request: Box::new(request), caller });
     }
@@ -83,7 +83,7 @@ impl Desk {
     }
 }
 
-/// A client's side of a stream; the stream ends when it is dropped.
+/// The client's side of a stream. Dropping this handle ends the stream.
 pub(crate) struct Asking {
     stream: StreamId,
     door: Door<Arrival>,
@@ -113,7 +113,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// Receives the next response; `None` when the node stops. Cancel safe.
+    /// Receives the next response. Returns `None` when the node stops. This method is cancel safe.
     pub(crate) async fn receive(&mut self) -> Option<Told> {
         self.told.recv().await
     }
@@ -129,7 +129,7 @@ impl Stream {
         self.asking.ask(ClientRequest::KeepAlive { stream, context, request });
     }
 
-    /// Reports bytes sent to the client, so that the service can send more events.
+    /// Tells the service how many bytes were sent to the client, so that it can send more events.
     pub(crate) fn report_sent(&self, bytes: usize) {
         self.asking.ask(ClientRequest::WatchSent { stream: self.asking.stream, bytes });
     }

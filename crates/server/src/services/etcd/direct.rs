@@ -1,4 +1,4 @@
-//! Replies on the fast path, which are written directly to the connection without spawning a task.
+//! The fast path for replies, which writes them directly to the connection without spawning a task.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Direct {
 }
 
 impl Direct {
-    /// Takes over `kib` permits that the caller has removed from `room`.
+    /// Takes ownership of `kib` permits, which the caller must already have acquired from `room`.
     pub(super) fn new(
         room: Arc<Semaphore>,
         kib: u32,

@@ -1,4 +1,5 @@
-//! The key/value group's front: passes requests to `quorate_etcd` and routes its replies to connections.
+//! The front end of the key/value group. It passes requests to `quorate_etcd` and routes the
+//! replies back to the client connections.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -25,7 +26,7 @@ use crate::group::{Front, Inspect};
 use crate::inbox::{Door, Incoming};
 use crate::threads::ask_all;
 
-/// The front of the key/value group.
+/// The front end of the key/value group.
 pub(super) struct EtcdFront {
     door: Door<Arrival>,
     /// The JWT verifier, if one is configured.
@@ -40,7 +41,8 @@ pub(super) struct EtcdFront {
     /// Call latencies.
     answers: Histogram,
     streams: BTreeMap<StreamId, Listener>,
-    /// Stream responses, deferred until Raft messages are sent: one write can fan out to thousands of streams.
+    /// Stream responses that are waiting to be delivered. Raft messages are sent first, because a
+    /// single write can fan out to thousands of streams.
     told: Vec<(StreamId, Told)>,
     /// Set during graceful shutdown, when new calls are refused.
     draining: bool,
@@ -68,7 +70,7 @@ impl EtcdFront {
         }
     }
 
-    /// Records where the reply must go, and returns the request for the service.
+    /// Records where to send the reply, and returns the request that must be passed to the service.
     fn admit(&mut self, now: Instant, arrival: Arrival) -> Option<ClientRequest> {
         match arrival {
             Arrival::Call { caller, .. } if self.draining => {
@@ -109,7 +111,8 @@ impl EtcdFront {
         self.control.connections.load(Ordering::Relaxed)
     }
 
-    /// Collects the clients of all threads, and submits the query again with them attached.
+    /// Collects the client lists from all threads, then resubmits the dashboard query with the
+    /// combined list attached.
     fn collect_clients(&self, mut looking: Looking) {
         let control = self.control.clone();
         tokio::task::spawn_local(async move {

@@ -1,5 +1,5 @@
-//! The JSON gateway: the gRPC API over plain HTTP, in protobuf's JSON mapping. A streaming response has one line of
-//! JSON per message.
+//! The JSON gateway, which exposes the gRPC API over plain HTTP using protobuf's JSON mapping. A
+//! streaming response has one line of JSON per message.
 //!
 //! ```text
 //! POST /v3/kv/put {"key":"Zm9v","value":"YmFy"}   is   /etcdserverpb.KV/Put
@@ -25,15 +25,18 @@ use super::methods::{Kind, ROUTES};
 use super::streams;
 use super::upload::{JsonMessages, Requests, Upload};
 
-/// `Grpc-Metadata-hasleader: true` makes a call require a leader, as `hasleader` does over gRPC.
+/// The prefix of HTTP headers that carry gRPC metadata. For example,
+/// `Grpc-Metadata-hasleader: true` corresponds to gRPC's `hasleader`, which makes a call require a
+/// leader.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
-/// Strips the version prefix; `None` if the path has none.
+/// Strips the version prefix. Returns `None` if the path has none.
 fn route(path: &str) -> Option<&str> {
     ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|version| path.strip_prefix(version))
 }
 
-/// Whether a path is under the gateway's prefix. The method need not exist.
+/// Whether a path starts with the gateway's prefix, regardless of whether it names an existing
+/// method.
 pub(super) fn is_call(path: &str) -> bool {
     route(path).is_some()
 }
@@ -90,7 +93,8 @@ async fn call(
     Ok(reply(StatusCode::OK, Body::text(in_place(text.into(), done.place))))
 }
 
-/// Delays the response headers until the first message, so that a refused call gets an HTTP error status.
+/// Answers a streaming call. The response headers are delayed until the first message is ready, so
+/// that a refused call can get an HTTP error status.
 async fn stream(
     api: Rc<Api>,
     kind: Kind,
@@ -106,7 +110,8 @@ async fn stream(
     Ok(reply(StatusCode::OK, Body::Stream(written)))
 }
 
-/// The size limit of a JSON request. It allows for base64 expansion and field names.
+/// The size limit of a JSON request. It leaves room for the overhead of base64 encoding and field
+/// names.
 pub(super) fn text_bytes_max(api: &Api) -> usize {
     2 * api.about.request_bytes_max
 }
@@ -143,7 +148,8 @@ impl Encoding for Lines {
     }
 }
 
-/// The error line that ends a stream. etcd 3.6 and later use `code`; older versions use the other fields.
+/// Formats the final line of a stream that has failed. etcd 3.6 and later use `code`; older
+/// versions use the other fields.
 fn error(status: &Status) -> Bytes {
     let code = http_code(status.code);
     let line = json!({ "error": {
@@ -203,7 +209,8 @@ mod tests {
         assert_eq!(context.token, Some(Token::Secret("secret".to_string())));
     }
 
-    /// KV-8: a stream error has the fields of both old and new etcd gateways.
+    /// KV-8: a stream error includes the fields used by both old and new versions of etcd's
+    /// gateway.
     #[test]
     fn the_end_of_a_stream_has_a_code() {
         let line = error(&Refusal::NoLeader.into());

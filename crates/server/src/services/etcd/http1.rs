@@ -1,7 +1,8 @@
-//! One HTTP/1.1 connection, which can be upgraded to a WebSocket.
+//! Serves an HTTP/1.1 connection, which may be upgraded to a WebSocket.
 //!
-//! A client that half-closes after its request, as `nc -N` does, still gets the response. Calls that can wait
-//! indefinitely (watches, locks, campaigns) are cancelled instead, because the client has probably gone.
+//! If a client half-closes the connection after sending its request, as `nc -N` does, it still gets
+//! the response. However, a half-close cancels calls that can wait indefinitely (watches, locks and
+//! campaigns), because the client has probably disconnected.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -37,7 +38,8 @@ where
     let (answering, upgrade) = (Rc::<Answering>::default(), RefCell::<Option<Upgrade>>::default());
     let socket = Socket { first, stream, answering: answering.clone(), has_ended: false };
     let service = service_fn(|request: Request<Incoming>| {
-        // This must happen before the next read, which may see EOF.
+        // Mark the response as in progress now, because the next read from the socket may already
+        // return EOF.
         let has_length = request.body().size_hint().exact().is_some();
         let may_wait = gateway::may_wait(request.uri().path(), has_length);
         let answered = (!may_wait).then(|| answering.begin());
@@ -101,9 +103,9 @@ async fn respond(
 #[derive(Default)]
 struct Answering {
     is_under_way: Cell<bool>,
-    /// The response is complete, and the next flush sends it.
+    /// Whether the response is complete and will be sent by the next flush.
     is_leaving: Cell<bool>,
-    /// Wakes the reader whose EOF was delayed.
+    /// Wakes the reader once a delayed EOF can be delivered.
     reader: RefCell<Option<Waker>>,
     /// Notified when the client half-closes.
     ended: Notify,
@@ -115,7 +117,7 @@ impl Answering {
         Answered(self.clone())
     }
 
-    /// Releases a delayed EOF if this flush completed the response.
+    /// Delivers any delayed EOF to the reader if this flush completed the response.
     fn record_flush(&self) {
         if self.is_leaving.take() {
             self.is_under_way.set(false);
@@ -171,7 +173,8 @@ impl http_body::Body for Answer {
     }
 }
 
-/// Wraps the client's stream: replays the bytes already read, and delays EOF while a response is in progress.
+/// A wrapper around the client's stream. It replays the bytes that were already read, and delays
+/// EOF while a response is in progress.
 struct Socket<S> {
     first: Bytes,
     stream: S,
@@ -193,7 +196,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         if !self.has_ended {
             let before = buffer.filled().len();
             match ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
-                // Many TLS clients omit close_notify. HTTP's framing still detects a truncated request.
+                // Treat this as a normal EOF, because many TLS clients close without sending
+                // close_notify. HTTP's framing still detects a truncated request.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
                 read => read?,
             }
@@ -236,7 +240,7 @@ mod tests {
     use super::super::large::tests::api;
     use super::*;
 
-    /// The ways in which a half-close reaches the reader.
+    /// The different ways in which a client can half-close a connection.
     #[derive(Clone, Copy, Debug)]
     enum HalfClose {
         Tcp,
@@ -256,7 +260,7 @@ mod tests {
         }
     }
 
-    /// The response to a call whose client half-closes before the store reacts.
+    /// Makes a call, half-closes the connection before the store replies, and returns the response.
     async fn response(path: &str, end: HalfClose) -> String {
         let (api, door) = api();
         let connection = api.connected.register("10.0.0.7:4711".parse().unwrap());

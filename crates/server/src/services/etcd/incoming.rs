@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::wire::{Gone, Wire};
 
-/// A connection's incomplete request bodies that still have a handler.
+/// The request bodies that are still arriving on a connection and are still needed by a handler.
 pub(super) type Bodies = RefCell<BTreeMap<StreamId, Rc<Arriving>>>;
 
 /// The connection's side of a request body.
@@ -44,7 +44,8 @@ impl Arriving {
     }
 }
 
-/// The handler's side of a request body. Reading reopens the stream's window, so the window bounds the buffer.
+/// The handler's side of a request body. The stream's flow-control window is replenished only as
+/// the handler reads, which limits the amount of buffered data.
 pub(super) struct RequestBody {
     wire: Rc<Wire>,
     stream: StreamId,
@@ -69,7 +70,7 @@ impl RequestBody {
         Self { wire, stream, arriving, bodies }
     }
 
-    /// Reads the next chunk; `None` at the end of the body. Cancel safe.
+    /// Reads the next chunk. Returns `None` at the end of the body. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Gone>> {
         loop {
             {
@@ -103,7 +104,8 @@ mod tests {
 
     use super::*;
 
-    /// ZK-20, on etcd's port: answering a call before its body is complete leaks no memory.
+    /// ZK-20 (applied to etcd): no memory is leaked if a call is answered before its whole body has
+    /// arrived.
     #[test]
     fn an_abandoned_body_is_discarded() {
         let (wire, bodies) = (Wire::new(Duration::MAX), Rc::<Bodies>::default());

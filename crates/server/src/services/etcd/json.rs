@@ -28,8 +28,8 @@ pub(super) fn describe(method: &str) -> Result<MethodDescriptor, Status> {
     found.ok_or_else(|| super::methods::unknown(method))
 }
 
-/// Converts the first JSON value to protobuf. As in etcd, empty input is an empty message and trailing input is
-/// ignored.
+/// Converts the first JSON value to protobuf. As in etcd, empty input is treated as an empty
+/// message, and trailing input is ignored.
 pub(super) fn parse(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, Status> {
     if text.trim_ascii().is_empty() {
         return Ok(Bytes::new());
@@ -39,7 +39,7 @@ pub(super) fn parse(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, S
 
 fn read(text: &[u8], message: &MessageDescriptor) -> Result<Bytes, serde_json::Error> {
     let text = without_line_breaks(text, message)?;
-    // Ignore fields that only newer servers know.
+    // Ignore unknown fields, since they may be meant for newer servers.
     let known = DeserializeOptions::new().deny_unknown_fields(false);
     let mut values = Deserializer::from_slice(&text);
     let read = DynamicMessage::deserialize_with_options(message.clone(), &mut values, &known)?;
@@ -51,7 +51,7 @@ fn without_line_breaks<'a>(
     text: &'a [u8],
     message: &MessageDescriptor,
 ) -> Result<Cow<'a, [u8]>, serde_json::Error> {
-    // A JSON string can contain a line break only as an escape sequence.
+    // Line breaks in JSON strings are always escaped, so text without a backslash needs no changes.
     if !text.contains(&b'\\') {
         return Ok(text.into());
     }
@@ -79,7 +79,8 @@ fn join_lines(value: &mut Value, kind: &Kind) {
     }
 }
 
-/// Converts a message to JSON, with protobuf field names and without default values.
+/// Converts a message to JSON. The output uses protobuf field names and omits fields that have
+/// default values.
 pub(super) fn write(message: &MessageDescriptor, bytes: Bytes) -> Result<String, Status> {
     let internal = |error: &dyn std::fmt::Display| Status::new(Code::Internal, error.to_string());
     let message =
@@ -98,13 +99,14 @@ mod tests {
         describe(method).expect("it is in the API").input()
     }
 
-    /// Parses JSON and writes it back.
+    /// Parses a JSON message and serializes it again.
     fn again(method: &str, text: &str) -> String {
         let message = request(method);
         write(&message, parse(text.as_bytes(), &message).expect(text)).expect(text)
     }
 
-    /// KV-8: bytes are base64, 64-bit numbers are strings, enums are names, and defaults are omitted.
+    /// KV-8: bytes are encoded in base64, 64-bit numbers as strings, and enums by name. Default
+    /// values are omitted.
     #[test]
     fn a_message_is_written_as_protobufs_json() {
         let text = r#"{"key":"Zm9v","limit":"3","sort_order":"DESCEND","serializable":true}"#;
@@ -125,7 +127,8 @@ mod tests {
         assert_eq!(again("/etcdserverpb.Auth/UserAdd", user), user);
     }
 
-    /// KV-8: as in etcd, a unary call reads only one JSON value, and an empty body is an empty message.
+    /// KV-8: as in etcd, a unary call reads only one JSON value, and an empty body is treated as an
+    /// empty message.
     #[test]
     fn only_the_first_value_counts() {
         let range = request("/etcdserverpb.KV/Range");

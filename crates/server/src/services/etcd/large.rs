@@ -1,8 +1,10 @@
-//! Limits the number of large replies in memory, across all transports. Each one needs a permit (`Place`).
+//! Limits the number of large replies in memory, across all transports. Each large reply needs a
+//! permit (`Place`).
 //!
 //! A permit is held until the reply is sent or the client times out (`wire::READ_TIMEOUT`). That
-//! can take a long time, so a call must hold no other resource while it waits for a permit. `unary`
-//! reserves request memory afterwards, and `ranges` drops its first chunk and reads it again.
+//! can take a long time, so a call must hold no other resource while it waits for a permit. For
+//! this reason, `unary` reserves request memory only after it has the permit. Similarly, `ranges`
+//! drops its first chunk before waiting and reads it again afterwards.
 
 use std::sync::Arc;
 
@@ -12,10 +14,11 @@ use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The maximum number of concurrent large replies. Each holds two chunks in memory, or the whole
-/// reply if it cannot be split.
+/// The maximum number of concurrent large replies. A chunked reply keeps two chunks in memory. A
+/// reply that cannot be split is kept in memory in full.
 const REPLIES_MAX: usize = 64;
-/// Replies with at most this many keys need no permit. Elections often read the first key of a large range.
+/// Replies with at most this many keys do not need a permit. This exempts elections, which often
+/// read only the first key of a large range.
 const FEW_KEYS: i64 = 16;
 
 /// The pool of permits.
@@ -48,7 +51,8 @@ impl Places {
     }
 }
 
-/// Attaches a permit to a buffer. It is released when the last slice is dropped.
+/// Attaches a permit to a buffer. The permit is released when the last slice of the buffer is
+/// dropped.
 pub(super) fn in_place(bytes: Bytes, place: Option<Place>) -> Bytes {
     match place {
         Some(place) => Bytes::from_owner(InPlace { bytes, _place: place }),
@@ -138,7 +142,8 @@ pub(super) mod tests {
     use crate::inbox::{Door, Inbox};
     use crate::threads::Remote;
 
-    /// An `Api` without a store, and the queue that receives its calls.
+    /// Creates an `Api` that has no store behind it. Also returns the queue that receives its
+    /// calls.
     pub(in crate::services::etcd) fn api() -> (Rc<Api>, Door<Arrival>) {
         let inbox = Inbox::new(Arc::new(Notify::new()));
         let about = About {
@@ -170,7 +175,8 @@ pub(super) mod tests {
         }
     }
 
-    /// Asserts that a call waits for a permit before it reaches the store, and releases it with the reply.
+    /// Asserts that a call waits for a permit before it reaches the store, and that the permit is
+    /// released together with the reply.
     fn takes_a_place<T>(
         api: &Api,
         door: &Door<Arrival>,
@@ -217,7 +223,8 @@ pub(super) mod tests {
         takes_a_place(&api, &door, asked, Response::Txn(response));
     }
 
-    /// ZK-20, on etcd's port: a large range drops its first chunk while it waits for a permit, then reads it again.
+    /// ZK-20 (applied to etcd): a large range read drops its first chunk while waiting for a
+    /// permit, and reads the chunk again afterwards.
     #[test]
     fn a_range_holds_no_chunk_while_it_waits_for_a_permit() {
         let (api, door) = api();
@@ -235,7 +242,8 @@ pub(super) mod tests {
         assert_eq!(places.available_permits(), 0);
     }
 
-    /// ZK-20, on etcd's port: a stalled reader loses its HTTP/2 stream or HTTP/1.1 connection, which frees the permit.
+    /// ZK-20 (applied to etcd): if a client stops reading, the server closes its HTTP/2 stream or
+    /// HTTP/1.1 connection and releases the permit.
     #[tokio::test]
     async fn a_stalled_reader_loses_its_permit() {
         let (api, door) = api();
@@ -258,7 +266,7 @@ pub(super) mod tests {
         let head = format!("POST /v3/kv/range HTTP/1.1\r\nContent-Length: {}\r\n", text.len());
         let request = format!("{head}\r\n{text}");
         client.write_all(request.as_bytes()).await.expect("it is connected");
-        // The value is larger than the socket buffers.
+        // Use a value that is too large to fit in the socket buffers.
         let large = KeyValue { value: vec![b'x'; 16 << 20].into(), ..Default::default() };
         let range = pb::RangeResponse { kvs: vec![large], ..Default::default() };
         let answered = async {

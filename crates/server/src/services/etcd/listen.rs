@@ -1,4 +1,5 @@
-//! Accepts connections on the etcd port. The first bytes distinguish TLS, HTTP/2 and HTTP/1.1.
+//! Accepts connections on the etcd port. The protocol (TLS, HTTP/2 or HTTP/1.1) is detected from
+//! the first bytes that the client sends.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,7 +26,7 @@ use crate::tls::renewal::{Renewal, Renewed};
 use crate::tls::unsecured::Unsecured;
 use crate::tls::{ClientCertificate, TlsError, common_name, handshakes};
 
-/// Enough bytes to distinguish the HTTP/2 preface from any HTTP/1.1 method.
+/// The number of bytes needed to distinguish the HTTP/2 preface from any HTTP/1.1 method.
 const METHOD_BYTES: usize = 3;
 /// The buffer size for the first read.
 const FIRST_BYTES: usize = 4096;
@@ -33,21 +34,23 @@ const FIRST_BYTES: usize = 4096;
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 /// The first byte of a TLS connection (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
-/// The delay after `accept` fails, usually because file descriptors ran out.
+/// How long to wait before retrying a failed `accept`. The usual cause of failure is running out of
+/// file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The TLS settings of this port.
 #[derive(Clone)]
 pub(crate) struct Security {
     server: Renewed<ServerConfig>,
-    /// Connections without TLS are accepted too.
+    /// Whether connections without TLS are also accepted.
     also_plain: bool,
-    /// Client certificates are required, so the common name identifies the user.
+    /// Whether client certificates are required. If so, the certificate's common name identifies
+    /// the user.
     names_users: bool,
 }
 
 impl Security {
-    /// Loads the TLS settings; `None` if TLS is off.
+    /// Loads the TLS settings. Returns `None` if TLS is off.
     pub(crate) fn new(config: &Config, renewal: &mut Renewal) -> Result<Option<Self>, TlsError> {
         let Some(tls) = &config.tls else { return Ok(None) };
         let adapt = |server: &mut ServerConfig| {
@@ -146,7 +149,7 @@ fn certified_user(stream: &TlsStream<TcpStream>) -> Option<CertifiedUser> {
     Some(CertifiedUser(name.into()))
 }
 
-/// Serves HTTP/2 if the connection starts with its preface, and HTTP/1.1 otherwise.
+/// Serves HTTP/2 if the connection starts with the HTTP/2 preface, and HTTP/1.1 otherwise.
 pub(super) async fn serve<S>(
     api: Rc<Api>,
     mut stream: S,
@@ -158,7 +161,8 @@ pub(super) async fn serve<S>(
     let connection = api.connected.register(peer);
     let client = connection.client();
     let mut first = BytesMut::with_capacity(FIRST_BYTES);
-    // No timeout: Go's client may pool a connection before it sends the first request.
+    // Wait without a timeout, because Go's client may keep a new connection in its pool before
+    // sending the first request.
     match first_bytes(&mut stream, &mut first).await {
         Ok(()) if PREFACE.starts_with(&first[..METHOD_BYTES]) => {
             let calls = |wire| {

@@ -17,14 +17,15 @@ use super::body::Sender;
 use super::methods::unknown;
 use super::turns;
 
-/// Answers a Lock or Election call. It can wait indefinitely.
+/// Answers a Lock or Election call. The call may block indefinitely.
 pub(super) async fn answer(
     api: &Api,
     method: &str,
     context: &Context,
     message: Bytes,
 ) -> Result<Vec<u8>, Status> {
-    // A sequence number identifies one write, but these calls make several.
+    // Drop the sequence number, because it identifies a single write and these calls perform
+    // several writes.
     let context = &Context { tag: None, ..context.clone() };
     Ok(match method {
         "/v3lockpb.Lock/Lock" => take_lock(api, context, decode(message)?).await?.encode_to_vec(),
@@ -158,7 +159,7 @@ async fn observe_until(
         let end = Bytes::from(prefix_end(&prefix));
         let from = header.revision + 1;
         let mut watch = turns::watch(&api.desk, context, prefix.clone(), end, from, false);
-        // Any event under the prefix can change the leader or its value.
+        // Wait for any event under the prefix, since each one may change the leader or its value.
         while turns::next_events(&mut watch).await?.is_some_and(|events| events.is_empty()) {}
     }
 }

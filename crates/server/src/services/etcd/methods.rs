@@ -1,9 +1,10 @@
-//! The API's methods: their gateway paths, and which of them are streams.
+//! The table of API methods. It gives each method's gateway path and identifies the streaming
+//! methods.
 
 use quorate_etcd::Code;
 use quorate_etcd::grpc::Status;
 
-/// Gateway paths without the version prefix, and their gRPC methods.
+/// Maps each gateway path, without its version prefix, to a gRPC method.
 pub(super) const ROUTES: [(&str, &str); 51] = [
     ("kv/range", "/etcdserverpb.KV/Range"),
     ("kv/put", "/etcdserverpb.KV/Put"),
@@ -70,7 +71,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The kind of a method; `None` if it is not a stream.
+    /// Returns the kind of a streaming method, or `None` for any other method.
     pub(super) fn of(method: &str) -> Option<Self> {
         Some(match method {
             "/etcdserverpb.KV/RangeStream" => Self::Range,
@@ -108,7 +109,7 @@ pub(super) fn unknown(method: &str) -> Status {
 mod tests {
     use super::*;
 
-    /// KV-9: unknown methods and unknown services get gRPC's two distinct messages.
+    /// KV-9: as in gRPC, an unknown method and an unknown service produce different error messages.
     #[test]
     fn what_is_not_offered_is_named() {
         let text = |method| unknown(method).message.into_owned();

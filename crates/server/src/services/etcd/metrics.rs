@@ -1,7 +1,8 @@
-//! Prometheus metrics under etcd's names, for existing dashboards and alerts. The admin port has the node's own
-//! metrics.
+//! Exports Prometheus metrics under the names that etcd uses, so that existing dashboards and
+//! alerts keep working. Quorate's native metrics are served on the admin port.
 //!
-//! Peer round-trip times and backend commit durations are omitted, because Quorate has no such measurements.
+//! Peer round-trip times and backend commit durations are omitted, because Quorate does not measure
+//! them.
 
 use std::fmt::Write;
 use std::future::ready;
@@ -62,7 +63,8 @@ fn numbers(api: &Api, counts: &Counts, status: &NodeStatus, group: &GroupStatus)
     numbers.into_iter().map(line).collect()
 }
 
-/// The log's `fdatasync` durations in etcd's buckets, which start at 1 ms and double.
+/// Formats the log's `fdatasync` durations as a histogram. As in etcd, the bucket bounds start at 1
+/// ms and double with each bucket.
 fn syncs(counted: &[(u64, u64)], sum_us: u64) -> String {
     let name = "etcd_disk_wal_fsync_duration_seconds";
     let within = |limit_us: u64| -> u64 {
@@ -80,7 +82,8 @@ fn syncs(counted: &[(u64, u64)], sum_us: u64) -> String {
     )
 }
 
-/// Traffic to and from each member, labelled with hexadecimal ids as in etcd.
+/// Formats the traffic counters for each member. As in etcd, members are labelled with hexadecimal
+/// ids.
 fn peers(members: &[MemberTraffic]) -> String {
     type Value = fn(&MemberTraffic) -> u64;
     let counters: [(&str, &str, Value); 3] = [

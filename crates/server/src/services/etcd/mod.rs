@@ -7,7 +7,8 @@
 //!                                     └─ streams ────────────────┘
 //! ```
 //!
-//! The modules form layers: each imports only from its own row and the rows below it.
+//! The modules are layered. Each module imports only from modules in the same row of this table or
+//! in lower rows.
 //!
 //! | modules | purpose |
 //! | --- | --- |
@@ -84,7 +85,8 @@ pub use passwords::hash_password;
 pub(crate) use service::Etcd;
 pub use status::Status;
 
-/// The etcd version that this server reports. Clients use it to select features.
+/// The etcd version that this server reports. Clients use it to decide which features are
+/// available.
 pub(crate) const ETCD_VERSION: &str = "3.7.3";
 /// The reported cluster and storage version.
 const ETCD_MINOR: &str = "3.7.0";

@@ -87,12 +87,13 @@ impl Outgoing {
         }
     }
 
-    /// Sends a message, waiting for flow control.
+    /// Sends a message, waiting until flow control allows it to be sent.
     pub(super) async fn send(&self, message: &[u8]) -> Result<(), Gone> {
         self.send_piece(frame(message)).await
     }
 
-    /// Queues a framed message without waiting. Returns false if flow control holds it back.
+    /// Queues a framed message without waiting. Returns false if flow control prevents it from
+    /// being sent immediately.
     pub(super) fn put(&self, framed: Bytes) -> bool {
         self.begin();
         let mut http = self.wire.output();
@@ -100,7 +101,7 @@ impl Outgoing {
         http.has_room(self.stream)
     }
 
-    /// Whether the stream has no data held back.
+    /// Whether none of the stream's data is blocked by flow control.
     pub(super) fn has_room(&self) -> bool {
         self.wire.state().has_room(self.stream)
     }
@@ -153,7 +154,8 @@ impl Drop for Outgoing {
     }
 }
 
-/// The reply to a unary call. For a duplicate call whose reply was too large to cache, `left` says which part remains.
+/// The reply to a unary call. If the call is a duplicate and the original reply was too large to
+/// cache in full, `left` indicates which part was kept.
 #[derive(Debug)]
 pub(super) struct Reply {
     /// The message, including its frame prefix.

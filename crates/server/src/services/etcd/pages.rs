@@ -26,7 +26,8 @@ pub(super) async fn answer(api: Rc<Api>, request: Request<Upload>) -> Response<B
     }
 }
 
-/// Handles the cases that come before routing: cross-site requests, OPTIONS and non-canonical paths.
+/// Handles requests that are answered before routing: cross-site requests, OPTIONS requests and
+/// requests with non-canonical paths.
 pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
     let (headers, uri) = (request.headers(), request.uri());
     if let Some(cause) = admin::other_site(headers, &api.about.names)
@@ -34,7 +35,7 @@ pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Bod
     {
         return Some(plain(StatusCode::FORBIDDEN, cause));
     }
-    // HAProxy's default health check sends OPTIONS, on any path.
+    // Accept OPTIONS on any path, because HAProxy uses it for its default health check.
     if request.method() == Method::OPTIONS {
         return Some(Response::new(Body::Whole(None)));
     }
@@ -42,7 +43,8 @@ pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Bod
     (clean != uri.path()).then(|| redirect(&clean, uri.query()))
 }
 
-/// Removes empty segments and resolves `.` and `..`, stopping at the root.
+/// Normalizes a path by removing empty segments and resolving `.` and `..`. The result never goes
+/// above the root.
 fn clean(path: &str) -> String {
     let mut kept = Vec::new();
     for segment in path.split('/') {
@@ -56,7 +58,7 @@ fn clean(path: &str) -> String {
     format!("/{}{end}", kept.join("/"))
 }
 
-/// Redirects with status 307, which preserves the method and body, as etcd does.
+/// Builds a redirect. As in etcd, the status is 307, so the client keeps the same method and body.
 fn redirect(path: &str, query: Option<&str>) -> Response<Body> {
     let query = query.map_or(String::new(), |query| format!("?{query}"));
     let mut response = plain(StatusCode::TEMPORARY_REDIRECT, "");
@@ -66,7 +68,7 @@ fn redirect(path: &str, query: Option<&str>) -> Response<Body> {
     response
 }
 
-/// Answers a request by its path.
+/// Dispatches a request to the handler for its path.
 pub(super) async fn route(api: Rc<Api>, request: Request<Upload>) -> Response<Body> {
     let path = unescape(request.uri().path());
     let refused = |code, text| gateway::refused(&Status::new(code, text));
@@ -116,7 +118,7 @@ fn version() -> Response<Body> {
 mod tests {
     use super::*;
 
-    /// KV-8: a base URL with a trailing slash still leads to the right path.
+    /// KV-8: requests are routed correctly even if the client's base URL has a trailing slash.
     #[test]
     fn paths_are_cleaned() {
         for (path, expected) in [

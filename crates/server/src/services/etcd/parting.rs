@@ -1,5 +1,6 @@
-//! Graceful shutdown with HTTP/2 GOAWAY. Earlier calls are answered, and later ones are ignored. Clients can safely
-//! retry those on another node, whereas an error would leave the outcome unknown.
+//! Graceful shutdown using HTTP/2 GOAWAY. The server answers calls that arrived before the GOAWAY
+//! and ignores later ones. A client can safely retry an ignored call on another node, whereas an
+//! error response would not tell it whether the call took effect.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -10,10 +11,11 @@ use super::wire::Wire;
 /// The time limit for the final flush. A slow reader may lose the last messages.
 const TIMEOUT: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(5);
-/// Closed connections are pruned when the list has doubled and has at least this many entries.
+/// Closed connections are pruned when the list has doubled in size and has at least this many
+/// entries.
 const FEW: usize = 64;
 
-/// The HTTP/2 connections of a node.
+/// The HTTP/2 connections that one thread serves.
 #[derive(Default)]
 pub(super) struct Parting {
     open: RefCell<Vec<Weak<Wire>>>,

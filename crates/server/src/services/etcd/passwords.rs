@@ -18,11 +18,12 @@ use super::jwt::Signer;
 use crate::data_dir::random_u64;
 use crate::inbox::Door;
 
-/// etcd's default: 2^10 rounds, about 50 ms.
+/// The bcrypt cost, which matches etcd's default. Its 2^10 rounds take about 50 ms.
 const COST: u32 = 10;
-/// The highest cost accepted in a stored hash: 2^14 rounds take about a second.
+/// The highest cost that is accepted in a stored hash. At this cost (2^14 rounds), verification
+/// takes about a second.
 const COST_MAX: u32 = 14;
-/// The longest password that bcrypt takes.
+/// The longest password that bcrypt accepts.
 const BCRYPT_BYTES_MAX: usize = 71;
 const NAME: &str = "pbkdf2-sha256";
 const ROUNDS: u32 = 100_000;
@@ -38,7 +39,8 @@ pub(super) fn hash(door: Door<Arrival>, call: CallId, password: String) {
     });
 }
 
-/// Verifies a password and sends the group a new token: a JWT if there is a signer, otherwise a random secret.
+/// Verifies a password and sends a new token to the group. The token is a JWT if a signer is
+/// configured, and a random secret otherwise.
 pub(super) fn check(
     door: Door<Arrival>,
     call: CallId,
@@ -85,7 +87,8 @@ fn hashed(password: &str, salt: &[u8; 16]) -> String {
     format!("${NAME}${ROUNDS}${}${}", hex(salt), hex(&hash))
 }
 
-/// A user without a password has an empty hash, which nothing matches.
+/// Whether a password matches a hash. A user without a password has an empty hash, which never
+/// matches.
 fn matches(password: &str, hash: &str) -> bool {
     if hash.starts_with("$2") {
         let cost = hash.get(4..6).and_then(|cost| cost.parse().ok());
@@ -112,7 +115,8 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// KV-8: both bcrypt hashes, as imported from etcd, and PBKDF2 hashes are verified.
+    /// KV-8: passwords can be verified against PBKDF2 hashes and against bcrypt hashes imported
+    /// from etcd.
     #[test]
     fn a_password_matches_its_own_hash_and_no_other() {
         let long = "x".repeat(BCRYPT_BYTES_MAX + 1);

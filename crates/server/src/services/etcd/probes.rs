@@ -15,7 +15,7 @@ fn asked<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value)
 }
 
-/// Answers `/health`. The node is healthy if no alarm is active, it has a leader, and a read
+/// Answers `/health`. The node is healthy if it has a leader, no alarm is active, and a read
 /// succeeds.
 pub(super) async fn health(api: &Api, query: &str) -> Response<Body> {
     let reason = match unhealthy(api, query).await {
@@ -38,7 +38,8 @@ async fn unhealthy(api: &Api, query: &str) -> Option<String> {
     read_error(api, has("serializable", "true")).await
 }
 
-/// Tries an unauthenticated read and returns the reason if it fails. An election only delays the result.
+/// Tries an unauthenticated read and returns the reason if it fails. A leader election delays the
+/// read but does not make it fail.
 async fn read_error(api: &Api, serializable: bool) -> Option<String> {
     let request = Call::Range(pb::RangeRequest { serializable, ..probe() });
     let context = Context { requires_leader: !serializable, ..Context::default() };
@@ -48,7 +49,8 @@ async fn read_error(api: &Api, serializable: bool) -> Option<String> {
         Err(refusal) if refusal.code() == quorate_etcd::Code::Unavailable => {
             Some(format!("RANGE ERROR:{refusal}"))
         }
-        // An authentication error still shows that the server works.
+        // An authentication error counts as success, because it shows that the server is
+        // responding.
         Err(_) => None,
     }
 }
@@ -97,7 +99,7 @@ impl Check {
     }
 }
 
-/// The checks that a path selects; `None` for an unknown path.
+/// Returns the checks to run for a path, or `None` if the path is unknown.
 fn checks(path: &str) -> Option<Vec<Check>> {
     let (kind, one) = path.strip_prefix('/')?.split_once('/').unwrap_or((&path[1..], ""));
     let all = match kind {
@@ -143,7 +145,7 @@ pub(super) async fn run_checks(api: &Api, path: &str, query: &str) -> Response<B
 mod tests {
     use super::*;
 
-    /// KV-8: probes ask for all checks or for one of them.
+    /// KV-8: a probe's path selects either all checks or a single check.
     #[test]
     fn a_path_stands_for_checks() {
         assert_eq!(checks("/livez"), Some(Check::ALIVE.to_vec()));

@@ -1,11 +1,13 @@
-//! Sends a large range as one gRPC message, which is read and sent in chunks at a single revision.
+//! Sends a large range as a single gRPC message. The message is built and sent in chunks, all of
+//! which are read at the same revision.
 //!
-//! A message starts with its length, so the range is first measured in steps. Each chunk is then read after the client
-//! has taken the previous one, which keeps at most two in memory. If the revision is compacted before the first byte is
-//! sent, the range restarts. If that happens later, the call fails.
+//! Because a gRPC message starts with its length, the size of the range is computed first, a batch
+//! of keys at a time. Each chunk is then read only after the client has consumed the previous one,
+//! so at most two chunks are in memory. If the revision is compacted before the first byte is sent,
+//! the read starts over. If it is compacted later, the call fails.
 //!
-//! Ranges that are filtered, or not sorted by key, are built in one piece. `large` limits how many large replies of
-//! either kind exist at a time.
+//! If a range is filtered or is not sorted by key, its reply is built all at once. The `large`
+//! module limits the number of concurrent large replies, whether or not they are chunked.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -21,14 +23,16 @@ use super::body::Sender;
 use super::large::Place;
 use super::outgoing::{Outgoing, Reply};
 
-/// The chunk size. Smaller ranges are answered in one piece.
+/// The chunk size. A reply smaller than this is not split.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
-/// How many keys the service measures in one step. This takes a few milliseconds.
+/// The number of keys to process per step when computing the size of a range. One step takes a few
+/// milliseconds.
 const KEYS_PER_STEP: u64 = 20_000;
-/// How many times to try a range if its revision is compacted while it is being measured.
+/// The maximum number of attempts to read a range. An attempt fails if the revision is compacted
+/// while the range's size is being computed.
 const TRIES: usize = 3;
 
-/// The answer to a range.
+/// The reply to a range request.
 enum Ranged {
     /// A complete message.
     Whole(Reply),
@@ -45,14 +49,15 @@ struct Rest {
 }
 
 impl Rest {
-    /// The request for the next chunk: a local read at the range's revision.
+    /// Builds the request for the next chunk, which is read locally at the same revision as the
+    /// rest of the range.
     fn request(&self) -> pb::RangeRequest {
         let limit = self.limit.unwrap_or(0);
         let request = pb::RangeRequest { limit, serializable: true, ..self.request.clone() };
         rest_of(request, &self.next)
     }
 
-    /// Moves past `keys` keys. Returns whether more remain.
+    /// Advances the cursor by the given number of keys. Returns whether any keys remain.
     fn advance(&mut self, keys: usize, next: Option<Bytes>) -> bool {
         self.limit = self.limit.map(|limit| limit - keys as i64);
         match next {
@@ -74,7 +79,8 @@ pub(super) async fn answer(api: &Api, context: &Context, message: Bytes, out: Ou
     }
 }
 
-/// Answers `KV/RangeStream`. All messages share one revision, and the last carries the header and count.
+/// Answers `KV/RangeStream`. All messages are read at the same revision. The last message carries
+/// the header and the key count.
 pub(super) async fn stream(api: &Api, context: &Context, message: Bytes, out: &Sender) {
     if let Err(status) = streamed(api, context, message, out).await {
         let _ = out.send(Err(status)).await; // the client may have gone
@@ -163,7 +169,8 @@ fn is_compacted(status: &Status) -> bool {
     status.refusal() == Some(Refusal::Compacted)
 }
 
-/// Reads the first chunk. If the range is large and no permit is free, drops the chunk, waits and tries again.
+/// Reads the first chunk. If the range is large and no permit is free, drops the chunk, waits for a
+/// permit and tries again.
 async fn begin(api: &Api, context: &Context, request: pb::RangeRequest) -> Result<Ranged, Status> {
     let mut place = api.large.take_now();
     loop {
@@ -178,7 +185,8 @@ async fn begin(api: &Api, context: &Context, request: pb::RangeRequest) -> Resul
     }
 }
 
-/// Measures a range of several chunks. Returns the start of its frame and the unread part.
+/// Computes the size of a range that spans several chunks. Returns the start of the gRPC frame and
+/// the part of the range that is still unread.
 async fn in_pieces(
     api: &Api,
     context: &Context,
@@ -195,7 +203,8 @@ async fn in_pieces(
     Ok((head(bytes, &first)?, rest))
 }
 
-/// The frame prefix and the first chunk. Protobuf merges concatenated messages, so later chunks can be appended.
+/// Encodes the frame prefix and the first chunk. Later chunks can simply be appended, because
+/// protobuf decoders merge concatenated messages.
 fn head(bytes: u64, first: &[u8]) -> Result<Bytes, Status> {
     let length = u32::try_from(bytes).map_err(|_| {
         Status::new(Code::ResourceExhausted, "the response would exceed 4 GiB: set a limit")
@@ -230,7 +239,7 @@ async fn send(api: &Api, context: &Context, mut rest: Rest, head: Bytes, out: Ou
             Err(status) => return out.fail(&status),
         };
         let keys = read.kvs.len();
-        // The first chunk carried the header and the count.
+        // Send only the key/value pairs, because the header and the count were in the first chunk.
         let kvs = pb::RangeResponse { kvs: read.kvs, ..Default::default() };
         ready = kvs.encode_to_vec().into();
         if !rest.advance(keys, next) {
@@ -257,7 +266,8 @@ async fn piece(
 mod tests {
     use super::*;
 
-    /// KV-9: unsupported options fail with etcd's messages, even if only a count is requested.
+    /// KV-9: unsupported options fail with the same error messages as in etcd, even if only a count
+    /// is requested.
     #[test]
     fn orders_and_filters_are_not_streamed() {
         let all = pb::RangeRequest { key: "a".into(), ..Default::default() };

@@ -1,6 +1,7 @@
-//! Carries calls from a connection thread to the front, and their answers back.
+//! Forwards calls from a connection thread to the group's front end, and returns the replies.
 //!
-//! The destination of an answer cannot leave its thread. It waits in a table there, and a ticket travels instead.
+//! A call's reply handle cannot be sent to another thread. The connection thread therefore stores
+//! the handle in a table and sends a numeric ticket in its place.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -13,10 +14,10 @@ use super::arrival::{Arrival, Caller, Listener, Packed, Relayed};
 use crate::inbox::Door;
 use crate::threads::{Jobs, Remote};
 
-/// An arrival with a ticket in place of its caller.
+/// An `Arrival` that can be sent between threads, because its caller has been replaced by a ticket.
 type Portable = Arrival<u64, ()>;
 
-/// A relay on its way to its connection thread.
+/// A relay that has not yet been attached to its connection thread.
 pub(super) struct Relay {
     entrance: Remote<Entrance>,
     answers: Jobs<RefCell<Destinations>>,
@@ -38,7 +39,7 @@ struct Destinations {
 }
 
 impl Relay {
-    /// Must be called on the control thread.
+    /// Creates a relay. This must be called on the control thread.
     pub(super) fn new(front: Door<Arrival>) -> Self {
         let (destinations, jobs) = Remote::<RefCell<Destinations>>::channel();
         let answers = destinations
@@ -49,7 +50,8 @@ impl Relay {
         }
     }
 
-    /// Returns the queue for the current thread's connections.
+    /// Attaches the relay to the current thread. Returns the queue to which this thread's
+    /// connections submit their requests.
     pub(super) fn attach(self) -> Door<Arrival> {
         let destinations = Rc::new(RefCell::default());
         tokio::task::spawn_local(self.answers.serve(destinations.clone()));

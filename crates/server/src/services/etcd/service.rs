@@ -1,4 +1,5 @@
-//! Plugs the etcd service into the node: its port, startup and shutdown.
+//! Integrates the etcd service into the node. This module opens the port and handles startup and
+//! shutdown.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -38,7 +39,7 @@ use crate::services::{
 use crate::threads::{ConnectionThread, Remote, ask_all};
 use crate::tls::ClientTls;
 
-/// Describes the etcd service, whether or not it runs.
+/// The descriptor of the etcd service. It is available even when the service is not running.
 pub(crate) struct Etcd;
 
 const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, leap: 0 }];
@@ -82,7 +83,7 @@ impl Service for Etcd {
         &GROUPS
     }
 
-    /// The member's advertised client address; empty if it has no etcd port.
+    /// The member's advertised client address, or empty if it has no etcd port.
     fn published(&self, member: &MemberAddress) -> Option<String> {
         let Some(listens) = member.etcd else { return Some(String::new()) };
         let found_at = || reachable(&listens.to_string(), &member.member);
@@ -131,7 +132,8 @@ fn start(
     Ok(Box::new(Open { apis, desk, acceptor }))
 }
 
-/// Creates the handlers' state on each connection thread, or on this thread if there is none.
+/// Creates the request handlers' state on each connection thread. If there are no connection
+/// threads, creates it on the current thread.
 fn start_apis(node: &Starting<'_>, front: &Door<Arrival>) -> Rc<Control> {
     let ((control, jobs), shared) = (Remote::channel(), Shared::default());
     let (about, connections) = (About::new(node, control), shared.connections.clone());
@@ -183,14 +185,14 @@ impl Running for Open {
 
     fn flush(&self) -> LocalFuture<'_, ()> {
         Box::pin(ask_all(&self.apis, |api| async move {
-            // Let the last replies reach their connections.
+            // Yield so that the last replies reach their connections before the flush.
             tokio::task::yield_now().await;
             api.flush().await;
         }))
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {
-        // The cheapest linearizable read that needs no credentials.
+        // Use `AuthStatus`, because it is the cheapest linearizable read that needs no credentials.
         let read = Request::AuthStatus(Default::default());
         Box::pin(async { self.desk.call(&Context::default(), read).await.is_ok() })
     }

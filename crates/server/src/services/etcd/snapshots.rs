@@ -66,7 +66,8 @@ async fn send_until(api: &Api, context: &Context, out: &Sender) -> Result<(), St
     Ok(())
 }
 
-/// Takes a snapshot and opens it. The open file stays readable if a newer snapshot replaces it.
+/// Takes a snapshot and opens it. The open file stays readable even if a newer snapshot replaces
+/// it.
 async fn take(api: &Api) -> Result<(File, EntryId), Status> {
     let (taken, last) = oneshot::channel();
     api.about
@@ -77,7 +78,8 @@ async fn take(api: &Api) -> Result<(File, EntryId), Status> {
     Ok((File::open(path).map_err(|error| failed(&error))?, last))
 }
 
-/// Converts a snapshot into an etcd database. Returns the rewound file and its size.
+/// Converts a snapshot into an etcd database. Returns the file, positioned at its start, and the
+/// file's size.
 fn make(taken: File, origin: &Origin, log: &Path) -> io::Result<(File, u64)> {
     let (_, _, content) = SnapshotContent::open(BufReader::with_capacity(BUFFER_BYTES, taken))?;
     let mut file = create_unlinked(log)?;

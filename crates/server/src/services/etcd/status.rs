@@ -9,18 +9,19 @@ use crate::admin::{ClientsStatus, Metrics};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// The clients of this node. Streams do not count as outstanding.
+    /// Statistics for this node's clients. Open streams are not counted as outstanding requests.
     #[serde(flatten)]
     pub clients: ClientsStatus,
     /// The newest revision.
     pub revision: i64,
-    /// The oldest readable revision; -1 before the first compaction.
+    /// The oldest readable revision, or -1 before the first compaction.
     pub compacted: i64,
     /// The number of live keys.
     pub keys: u64,
     /// The size of all keys and values, including old revisions.
     pub bytes: u64,
-    /// The size above which writes are refused; 0 if the node's version does not report it.
+    /// The store size above which writes are refused. It is 0 if the node runs a version that does
+    /// not report its quota.
     pub quota_bytes: u64,
     /// The number of leases in the whole cluster.
     pub leases: usize,
@@ -28,14 +29,15 @@ pub struct Status {
     pub answered: u64,
     /// Proposals that were dropped or timed out since the node started.
     pub proposals_failed: u64,
-    /// Active alarms, as member id and etcd alarm type.
+    /// The active alarms, as pairs of member id and etcd alarm type.
     pub alarms: Vec<(u64, i32)>,
-    /// Hash of the state: equal on all nodes with the same applied index.
+    /// A hash of the state. Nodes with the same applied index have the same hash.
     pub digest: String,
 }
 
 impl Status {
-    /// Adds the store's size, quota and alarms. An alarm stays active until it is disarmed.
+    /// Adds metrics for the store's size, quota and alarms. An alarm stays active until it is
+    /// disarmed.
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
         metrics.gauge(
             "quorate_kv_bytes",

@@ -1,7 +1,7 @@
 //! Streaming calls: ranges, watches, keep-alives, snapshots, election observers and health watches.
 //!
-//! Each stream has one task. If the client stops reading, the task stops reading its requests, and the service stops
-//! sending events once the stream's buffer is full.
+//! Each stream is served by one task. If the client stops reading responses, the task stops reading
+//! the client's requests. Once the stream's buffer is full, the service also stops sending events.
 
 use std::rc::Rc;
 
@@ -56,7 +56,8 @@ pub(super) async fn serve(
         Kind::Health => match health(&api, &mut requests).await {
             Ok(health) => {
                 let _ = out.send(Ok(health.into())).await; // the client may have gone
-                // The status never changes while the node runs.
+                // There is nothing more to send, because the status never changes while the node is
+                // running.
                 out.closed().await;
             }
             Err(status) => end(&out, status).await,
@@ -64,14 +65,16 @@ pub(super) async fn serve(
     }
 }
 
-/// `Health/Watch` reports an unknown service as a status, whereas `Health/Check` fails.
+/// Builds the `Health/Watch` response. Unlike `Health/Check`, this method reports an unknown
+/// service in a normal response instead of failing.
 async fn health(api: &Api, requests: &mut Requests) -> Result<Vec<u8>, Status> {
     let HealthCheckRequest { service } = decode(requests.only().await?)?;
     let unknown = |_| HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
     Ok(api.health(&service).unwrap_or_else(unknown).encode_to_vec())
 }
 
-/// Forwards gRPC watch requests. The front writes the responses directly to the connection.
+/// Forwards gRPC watch requests. The group's front end writes the responses directly to the
+/// connection.
 async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out: Outgoing) {
     let (asking, watcher) = api.desk.open_direct_watch(context, out);
     loop {
@@ -119,7 +122,8 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
     }
 }
 
-/// Answers each keep-alive. After the last request, sends the outstanding answers and ends the stream.
+/// Answers each keep-alive request. Once the client has finished sending, delivers the outstanding
+/// responses and ends the stream.
 async fn keep_alive(mut stream: Stream, context: &Context, mut requests: Requests, out: Sender) {
     let (mut asking, mut outstanding, mut failed) = (true, 0, None);
     while asking || outstanding > 0 {

@@ -1,8 +1,11 @@
-//! The queue behind server-side locks and elections. Each client puts a leased key under a common prefix. The oldest
-//! key holds the lock, and every other client waits for its predecessor's key to be deleted.
+//! The wait queue used by server-side locks and elections. Each client puts a leased key under a
+//! common prefix. The client with the oldest key holds the lock, and every other client waits for
+//! its predecessor's key to be deleted.
 //!
-//! A client that disconnects while waiting loses its place, unless it has already retried on any server. A client that
-//! hangs loses its place when its lease expires: the server never renews a lease for it. All state is in the keys.
+//! If a client disconnects while waiting, it is removed from the queue, unless it has already
+//! retried the call on this or another server. If a client hangs, it is removed when its lease
+//! expires, because the server never renews a lease on a client's behalf. The queue's state is
+//! stored entirely in the keys.
 
 use bytes::Bytes;
 use quorate_etcd::grpc::Status;
@@ -21,22 +24,24 @@ use quorate_etcd::{Code, Refusal, prefix_end};
 use super::arrival::Told;
 use super::desk::{Desk, Stream};
 
-/// The TTL in seconds of the lease granted when a request has none.
+/// If a request does not specify a lease, the server grants one with this TTL, in seconds.
 const LEASE_TTL: i64 = 60;
 
-/// A place in a queue. Dropping it deletes the key, unless `keep` was called.
+/// A client's entry in a wait queue. Dropping the entry deletes the key, unless `keep` was called.
 pub(super) struct Place {
     pub(super) key: Bytes,
     pub(super) lease: i64,
-    /// The key's create revision, which orders the queue.
+    /// The key's create revision, which determines its position in the queue.
     pub(super) created: i64,
-    /// The revision at which this call wrote the key. A later revision means that the client has retried.
+    /// The revision at which this call wrote the key. If the key has a later revision, the client
+    /// has retried the call.
     written: i64,
     giving_up: Option<(Desk, Context)>,
 }
 
 impl Place {
-    /// Prevents the key from being deleted on drop. The client is now responsible for it.
+    /// Prevents the key from being deleted on drop. The client becomes responsible for deleting the
+    /// key.
     fn keep(mut self) -> Self {
         self.giving_up = None;
         self
@@ -53,7 +58,8 @@ impl Drop for Place {
     }
 }
 
-/// Joins the queue, or resumes this lease's place in it, and waits until it is first.
+/// Joins the queue and waits to reach the front. If the lease already has an entry in the queue,
+/// that entry keeps its position.
 pub(super) async fn take(
     desk: &Desk,
     context: &Context,
@@ -72,7 +78,7 @@ pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
 
-/// The first key in the queue; `None` if the queue is empty.
+/// The first key in the queue, or `None` if the queue is empty.
 pub(super) async fn first(
     desk: &Desk,
     context: &Context,
@@ -120,7 +126,8 @@ async fn get_in_line(
         pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
     let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
     let mut request = if_created(&key, 0, Op::RequestPut(put.clone()));
-    // Rewrite an existing key, so that the late cleanup of an earlier call does not delete it.
+    // If the key already exists, write it again to change its revision. This prevents the delayed
+    // cleanup of an earlier call from deleting it.
     let again = [Op::RequestRange(get), Op::RequestPut(put)];
     request.failure.extend(again.map(|op| pb::RequestOp { request: Some(op) }));
     let reply = txn(desk, context, request).await?;
@@ -135,7 +142,8 @@ async fn get_in_line(
     Ok(Place { key, lease, created, written, giving_up })
 }
 
-/// Waits until all older keys under the prefix are deleted, watching the newest of them.
+/// Waits until all older keys under the prefix have been deleted. Only the immediate predecessor is
+/// watched at any time.
 async fn wait_for_turn(
     desk: &Desk,
     context: &Context,
@@ -189,7 +197,8 @@ pub(super) fn watch(
     stream
 }
 
-/// The next events; `None` if they were compacted and the caller must read again.
+/// Waits for the next events. Returns `None` if they have been compacted, in which case the caller
+/// must read the keys again.
 pub(super) async fn next_events(stream: &mut Stream) -> Result<Option<Vec<Event>>, Status> {
     match stream.receive().await {
         Some(Told::Watch(response, bytes)) => {

@@ -45,8 +45,9 @@ impl Api {
         self.call(context, 0, Request::OpenClient(id)).await
     }
 
-    /// Runs a call on the store. It takes the large-reply permit before it reserves `bytes` of request memory, so that
-    /// slow readers cannot tie up the request budget.
+    /// Runs a call on the store. The call acquires its large-reply permit first and only then
+    /// reserves `bytes` of request memory. This order prevents slow readers from tying up the
+    /// request memory budget.
     pub(super) async fn call(
         &self,
         context: &Context,

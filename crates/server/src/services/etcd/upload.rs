@@ -17,7 +17,7 @@ use super::incoming::RequestBody;
 use super::json;
 use super::wire::Gone;
 
-/// Where a body comes from.
+/// The source of a request body.
 pub(super) enum Upload {
     Http1(Incoming),
     Http2(RequestBody),
@@ -34,7 +34,7 @@ impl From<Bytes> for Upload {
 }
 
 impl Upload {
-    /// Reads the next chunk; `None` at the end of the body. Cancel safe.
+    /// Reads the next chunk. Returns `None` at the end of the body. This method is cancel safe.
     async fn next(&mut self) -> Option<Result<Bytes, Gone>> {
         match self {
             Self::Http1(body) => loop {
@@ -51,7 +51,8 @@ impl Upload {
         }
     }
 
-    /// Reads the whole body. A WebSocket cannot half-close, so its first message counts as the body.
+    /// Reads the whole body. A WebSocket cannot half-close, so its first message is treated as the
+    /// whole body.
     pub(super) async fn whole(mut self, bytes_max: usize) -> Result<Bytes, Status> {
         if let Self::WebSocket(messages) = &mut self {
             return Ok(messages.recv().await.unwrap_or_default());
@@ -67,7 +68,7 @@ impl Upload {
     }
 }
 
-/// Parses a body into JSON messages as they arrive.
+/// Parses JSON messages from a request body as the data arrives.
 pub(super) struct JsonMessages {
     upload: Upload,
     values: Values,
@@ -79,7 +80,7 @@ impl JsonMessages {
         Self { upload, values: Values::new(value_bytes_max), message }
     }
 
-    /// Reads the next message; `None` at the end of the body. Cancel safe.
+    /// Reads the next message. Returns `None` at the end of the body. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         loop {
             match self.values.next_value() {
@@ -99,7 +100,7 @@ impl JsonMessages {
     }
 }
 
-/// How many bytes a gRPC message may exceed the request size limit by.
+/// A gRPC message may exceed the request size limit by this many bytes.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
 /// How long to wait for the request message of a unary call.
@@ -118,7 +119,8 @@ impl Requests {
         Self::Framed { body, unframer: Unframer::new(request_bytes_max + OVERHEAD_BYTES) }
     }
 
-    /// Reads the next message; `None` at the end of the request. Cancel safe.
+    /// Reads the next message. Returns `None` at the end of the request. This method is cancel
+    /// safe.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         let (body, unframer) = match self {
             Self::Framed { body, unframer } => (body, unframer),
@@ -144,14 +146,14 @@ impl Requests {
         }
     }
 
-    /// Reads the message of a call that takes exactly one.
+    /// Reads the request message of a call that expects exactly one message.
     pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
         let next = tokio::time::timeout(REQUEST_TIMEOUT, self.next()).await;
         let late =
             || Status::new(Code::DeadlineExceeded, "grpc: timed out waiting for the request");
         match (next.map_err(|_| late())?, self) {
             (Some(message), _) => message,
-            // An empty body is an empty message.
+            // Treat an empty body as an empty message.
             (None, Self::Json(_)) => Ok(Bytes::new()),
             (None, Self::Framed { .. }) => {
                 Err(Status::new(Code::Internal, "grpc: the call has no request"))

@@ -8,13 +8,14 @@ use quorate_etcd::grpc::Status;
 
 use super::outgoing::Outgoing;
 
-/// Sent bytes are reported to the service in batches of this size, a sixteenth of its limit per stream.
+/// Progress is reported to the service each time this many bytes have been sent. The value is one
+/// sixteenth of the service's per-stream limit.
 const REPORTED_BYTES: usize = 64 << 10;
 
-/// One stream of watches.
+/// A gRPC stream, which can carry many watches.
 pub(crate) struct Watcher {
     out: Outgoing,
-    /// Reports sent bytes to the service.
+    /// A callback that tells the service how many bytes have been sent.
     report: Box<dyn Fn(usize)>,
     /// Bytes sent but not yet reported to the service.
     left: Cell<usize>,
@@ -28,7 +29,7 @@ impl Watcher {
         Self { out, report: Box::new(report), left: Cell::new(0), waiting: Cell::new(0) }
     }
 
-    /// Queues a framed response. `bytes` is its size as the service counts it.
+    /// Queues a framed response. `bytes` is the size that the service recorded for the response.
     pub(super) fn send(&self, framed: Bytes, bytes: usize) {
         self.waiting.set(self.waiting.get() + bytes);
         if self.out.put(framed) {
@@ -54,7 +55,8 @@ impl Watcher {
         (self.report)(left);
     }
 
-    /// Reports the client's read progress to the service until the stream closes. Cancel safe.
+    /// Reports the client's read progress to the service until the stream closes. This method is
+    /// cancel safe.
     pub(super) async fn track_reads(&self) {
         while self.out.is_open() {
             if self.waiting.get() > 0 && self.out.has_room() {

@@ -1,6 +1,8 @@
-//! Gateway streams over WebSockets (RFC 6455). Each WebSocket message carries one JSON message.
+//! Serves the gateway's streaming calls over WebSockets (RFC 6455). Each WebSocket message carries
+//! one JSON message.
 //!
-//! As in etcd, unary calls work too: the first message is the request. `tungstenite` does the framing.
+//! As in etcd, unary calls are also supported, and use the first message as their request. Framing
+//! is handled by `tungstenite`.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -30,7 +32,7 @@ use super::connected::Client;
 use super::gateway;
 use super::upload::Upload;
 
-/// Appended to the client's key in the handshake (section 1.3).
+/// The GUID that is appended to the client's key during the handshake (RFC 6455, section 1.3).
 const ACCEPT_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const VERSION: &str = "13";
 /// Browsers cannot set WebSocket headers, so they pass a token as the subprotocol list `Bearer, TOKEN`.
@@ -78,8 +80,9 @@ fn is_wanted(headers: &HeaderMap) -> bool {
     has_word(headers, &CONNECTION, "upgrade") && has_word(headers, &UPGRADE, "websocket")
 }
 
-/// Whether a WebSocket handshake comes from a client library, which sends the server's own name as the origin. Only
-/// browsers need the cross-site check.
+/// Whether a WebSocket handshake comes from a client library rather than a browser. Libraries send
+/// the server's own name as the origin. They are exempt from the cross-site check, which is needed
+/// only for browsers.
 pub(super) fn is_from_program(headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let origin = text(ORIGIN).split("//").last().unwrap_or_default();
@@ -97,7 +100,7 @@ fn accept_key(key: &HeaderValue) -> HeaderValue {
     HeaderValue::try_from(BASE64_STANDARD.encode(hash)).expect("base64 is visible ASCII")
 }
 
-/// The token in the subprotocol list.
+/// Extracts the bearer token from the subprotocol list.
 fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     let token = protocols.strip_prefix(BEARER)?.trim_start_matches([',', ' ']);
@@ -145,7 +148,8 @@ pub(super) async fn serve<S>(
         () = &mut hearing => return, // the client has gone
     };
     if told.is_ok() {
-        // Closing a socket with unread input resets it, which could discard the last message.
+        // Drain the input first. Closing a socket that has unread input resets the connection, and
+        // the client could lose the last message.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, hearing).await;
     }
 }
@@ -161,9 +165,9 @@ async fn hear<S>(
     while let Some(Ok(message)) = source.next().await {
         client.record_activity();
         if message.is_text() || message.is_binary() {
-            // The newline keeps a JSON token from continuing into the next message.
+            // Append a newline, so that JSON tokens from consecutive messages cannot run together.
             let line = [&message.into_data()[..], b"\n"].concat();
-            let _ = pieces.send(line.into()).await; // the call may be over
+            let _ = pieces.send(line.into()).await; // the call may have ended
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The shared state of an HTTP/2 connection, through which handlers queue output and wait for flow control.
+//! The shared state of an HTTP/2 connection. Handlers use it to queue output and to wait for flow
+//! control.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -10,7 +11,8 @@ use quorate_http2::{Connection, ErrorCode, Limits, StreamId};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// A client that reads none of its pending output for this long is dropped, so that it cannot block others.
+/// If a client reads none of its pending output for this long, the server drops it so that it
+/// cannot block other clients.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The stream limit is high because clients open thousands of watches on one connection.
@@ -69,8 +71,8 @@ impl Wire {
         }
     }
 
-    /// Waits until a stream's queued data is sent. Resets the stream if the client stops reading it, because the reply
-    /// may hold a permit that other calls need.
+    /// Waits until a stream's queued data is sent. If the client stops reading, the stream is
+    /// reset, because its reply may be holding a permit that other calls need.
     pub(super) async fn wait_sent(&self, stream: StreamId, bell: &Notify) -> Result<(), Gone> {
         while !self.state().has_room(stream) {
             let before = self.state().held_back_bytes(stream);
@@ -127,7 +129,7 @@ pub(super) mod tests {
         from.wrote(bytes.len());
     }
 
-    /// A client and a server connection with one open request.
+    /// Creates a connected client and server with one open request.
     pub(in crate::services::etcd) fn asked(patience: Duration) -> (Connection, Rc<Wire>, StreamId) {
         let wire = Wire::new(patience);
         let mut client = Connection::client(Limits { stream_window_bytes: WINDOW, ..LIMITS });
@@ -141,7 +143,8 @@ pub(super) mod tests {
         (client, wire, stream)
     }
 
-    /// ZK-20, on etcd's port: a slow reader keeps its stream. A stalled reader's stream is reset and its data freed.
+    /// ZK-20 (applied to etcd): a stream stays open if the client reads slowly. If the client stops
+    /// reading, the stream is reset and its data is freed.
     #[tokio::test]
     async fn a_stalled_stream_is_reset() {
         let (mut client, wire, stream) = asked(TIMEOUT);

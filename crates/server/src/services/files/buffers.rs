@@ -1,15 +1,15 @@
-//! A pool of large buffers. The allocator returns such blocks to the kernel, and faulting them in again costs more than
-//! copying their content.
+//! A pool of large buffers. Without the pool, the allocator would return freed buffers to the
+//! kernel, and the resulting page faults would cost more than copying the data.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate_files::{BLOCK_BYTES, PIECE_BYTES_MAX};
 
-/// The size of a pooled buffer. It fits a whole piece, even one that does not start on a block
-/// boundary.
+/// The size of a pooled buffer. It is large enough for a whole piece of a chunk, even if the piece
+/// does not start on a block boundary.
 const POOLED_BYTES: usize = (PIECE_BYTES_MAX + BLOCK_BYTES) as usize;
-/// Smaller buffers come from the allocator.
+/// Buffers smaller than this are allocated directly instead of being pooled.
 const POOLED_BYTES_MIN: usize = POOLED_BYTES / 4;
 const SPARE_MAX: usize = 32;
 
@@ -37,7 +37,7 @@ impl Buffers {
         }
     }
 
-    /// Frees some spare buffers, so that an idle node ends up with none.
+    /// Frees some of the spare buffers, so that the pool eventually becomes empty on an idle node.
     pub(super) fn shrink(&self) {
         let mut spare = self.spare();
         let kept = spare.len() * 3 / 4;

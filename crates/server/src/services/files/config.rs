@@ -14,8 +14,8 @@ use crate::config::ConfigError;
 use crate::config::units::{self, KIB, bytes, ms};
 use crate::tls::ClientTls;
 
-/// This node's file system settings. Without `listen` and `directories`, the node only replicates
-/// the namespace.
+/// This node's file system settings. If neither `listen` nor `directories` is set, the node only
+/// replicates the namespace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
@@ -23,7 +23,8 @@ pub struct Config {
     pub listen: Option<SocketAddr>,
     /// Whether this node stores chunks.
     pub chunkserver: bool,
-    /// The directories that store chunks, one per disk. The default is inside the data directory.
+    /// The directories that store chunks, one per disk. By default, chunks are stored inside the
+    /// data directory.
     pub directories: Vec<PathBuf>,
     /// The node's failure domain.
     pub rack: Option<String>,
@@ -35,7 +36,7 @@ pub struct Config {
     pub chunk_bytes: u32,
     /// No new chunks are placed on a disk with less than this much free space.
     pub reserve_bytes: u64,
-    /// How long deleted files can be restored.
+    /// How long a deleted file remains available for restoring.
     pub trash_ms: u64,
     /// If a chunkserver is silent for this long, its chunks are re-replicated on other
     /// chunkservers.
@@ -52,7 +53,8 @@ pub struct Config {
     pub tokens: Option<PathBuf>,
     /// Whether clients on other hosts may connect without a token or a certificate.
     pub allow_anonymous: bool,
-    /// These users bypass permission checks. If the list is empty and authentication is off, all users do.
+    /// The users who bypass permission checks. If the list is empty and authentication is disabled,
+    /// every user is a superuser.
     pub superusers: Vec<String>,
     /// The users in each group.
     pub groups: BTreeMap<String, Vec<String>>,

@@ -1,7 +1,8 @@
-//! The directories that hold chunks, and the threads that work on them.
+//! Manages the chunk directories and the threads that perform their disk I/O.
 //!
-//! A master deletes any chunks that it does not recognize. Each directory is therefore stamped with
-//! its cluster id, and a node refuses a directory that belongs to another cluster.
+//! A master deletes any chunks that it does not recognize. To prevent data loss, each directory is
+//! stamped with its cluster id, and a node refuses to use a directory that belongs to another
+//! cluster.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -21,8 +22,8 @@ use super::volume::ChunkFiles;
 use crate::config::ConfigError;
 use crate::data_dir::{DataDir, write_aside};
 
-/// The maximum number of reader threads per disk. The same number of separate threads may write, so
-/// reads never wait behind syncs.
+/// The maximum number of reader threads per disk. Writers have a separate limit of the same size,
+/// so reads never have to queue behind syncs.
 const THREADS_MAX: usize = 4;
 const STAMP_FILE: &str = "identity.json";
 const FORMAT: u32 = 1;
@@ -31,11 +32,11 @@ pub(super) struct Disks(Vec<Arc<Disk>>);
 
 struct Disk {
     path: PathBuf,
-    /// The service's directory. Its stamp is preserved by `quorate recover`, which gives the
+    /// The service's directory. It keeps its original stamp even after `quorate recover` gives the
     /// cluster a new id.
     home: PathBuf,
     stamp: Stamp,
-    /// The locked directory, once it is claimed.
+    /// The handle that holds the directory's lock, or `None` until the directory has been claimed.
     lock: Mutex<Option<File>>,
     readers: Semaphore,
     writers: Semaphore,
@@ -48,8 +49,8 @@ struct Stamp {
 }
 
 impl Disks {
-    /// Does not write to disk. A broken disk does not stop the node, but a disk from another
-    /// cluster does.
+    /// Checks the configured disks without writing to them. A broken disk is tolerated, but a disk
+    /// that belongs to another cluster prevents the node from starting.
     pub(super) fn new(config: &Config, data_dir: &DataDir) -> Result<Self, ConfigError> {
         let home = home(data_dir.path());
         let earlier = Stamp::read(&home).ok().filter(|_| data_dir.was_recovered());

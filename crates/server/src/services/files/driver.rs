@@ -1,4 +1,4 @@
-//! The data thread's event loop. Each round passes all pending input to the `DataNode` and then
+//! The data thread's event loop. Each iteration passes all pending input to the `DataNode` and then
 //! wakes it.
 
 use std::rc::Rc;
@@ -34,7 +34,8 @@ impl Driver {
         let started = Instant::now();
         let mut timer = std::pin::pin!(tokio::time::sleep_until(started));
         loop {
-            // If CPUs are scarce, let waiting clients run first, so that their requests share a round.
+            // Yield the CPU to any clients that are waiting for it, so that their requests can be
+            // processed in one batch.
             if self.hub.transfer_count() >= BUSY_TRANSFERS {
                 std::thread::yield_now();
             }

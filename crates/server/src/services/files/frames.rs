@@ -1,11 +1,12 @@
-//! Frames on a data connection. Payloads move directly between the socket and their buffers,
-//! without an extra copy.
+//! Reads and writes frames on a data connection. Payloads move directly between the socket and
+//! their buffers, without an extra copy.
 //!
 //! ```text
 //! header bytes 4 | payload bytes 4 | CRC-32C 4 | header | payload
 //! ```
 //!
-//! The checksum covers the lengths and the header. The payload's checksums are inside the header.
+//! A frame's checksum covers only its length fields and its header. The payload has separate
+//! checksums, which are stored in the header.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice};

@@ -1,5 +1,5 @@
 //! Connects the master to the data thread. Requests and replies are exchanged in batches, one per
-//! round.
+//! event loop iteration.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) struct MasterFront {
     file_system: FileSystem,
     is_on: bool,
     address: String,
-    /// The group's clock, at most a second old.
+    /// A cached reading of the group's clock, which is at most one second old.
     now: Cell<Time>,
 }
 

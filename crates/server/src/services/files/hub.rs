@@ -1,7 +1,8 @@
-//! The queues through which the control thread and the data thread's tasks reach the data thread's
-//! event loop.
+//! The input queues of the data thread's event loop. They are filled by the control thread and by
+//! the data thread's own tasks.
 //!
-//! The queues need no limits of their own: a connection has one request in flight, and the protocol has flow control.
+//! The queues do not need size limits, because each connection has at most one request in flight
+//! and the protocol has its own flow control.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ pub(super) type ToMaster = mpsc::UnboundedSender<Vec<Request>>;
 pub(super) struct Shared {
     orders: mpsc::UnboundedSender<Order>,
     activity: Mutex<Activity>,
-    /// Wakes the loop.
+    /// Wakes the data thread's event loop.
     pub(super) bell: Notify,
     /// Starts the data thread.
     pub(super) needed: Notify,

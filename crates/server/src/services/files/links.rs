@@ -1,5 +1,5 @@
-//! Data connections between members. As on the control lane, a node writes on the connections that
-//! it dials, and reads from those that it accepts. The `DataNode` is notified whenever messages are
+//! Data connections between members. As with control connections, a node writes to its outgoing
+//! connections and reads from its incoming ones. The `DataNode` is notified whenever messages are
 //! lost.
 
 use std::cell::RefCell;
@@ -21,8 +21,8 @@ use crate::members::{Introduction, Trust, dial};
 
 /// Messages to a member are dropped once this many bytes are queued for it.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
-/// If sent data stays unacknowledged for this long, the node reconnects. TCP alone would back off
-/// for minutes.
+/// If sent data stays unacknowledged for this long, the node reconnects. Without this timeout,
+/// TCP's retransmission backoff could stall the connection for minutes.
 const STALL_MS: u32 = 10_000;
 const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 
@@ -114,15 +114,16 @@ async fn receive(hub: &Hub, member: NodeId, channel: Detached) -> io::Result<Inf
 }
 
 impl Link {
-    /// Dials whenever there is something to send and no connection.
+    /// Runs the link, connecting to the member whenever there is data to send and no connection is
+    /// open.
     async fn run(self: Rc<Self>, own: Introduction, trust: Trust, hub: Rc<Hub>) {
         loop {
             while self.queue.borrow().bytes() == 0 {
                 self.queued.notified().await;
             }
             if let Ok(channel) = dial(own, &trust, self.to, &self.address).await {
-                // The member never sends anything here except a rejection, which the control lane
-                // already reports.
+                // The only thing that the member can send on this connection is a rejection. It is
+                // not reported here, because the control connection already reports it.
                 let mut rejection = [0];
                 tokio::select! {
                     _ = channel.read_exact(&mut rejection) => {}

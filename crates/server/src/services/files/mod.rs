@@ -1,5 +1,6 @@
-//! The file system behind WebHDFS. Its master is a Raft group on the control thread. Clients,
-//! chunks and data connections are handled on a separate thread, which starts on first use.
+//! The distributed file system, which clients access through WebHDFS. Its master is a Raft group on
+//! the control thread. Clients, chunks and data connections are handled on a separate thread, which
+//! starts on first use.
 //!
 //! | file | what it does |
 //! | --- | --- |

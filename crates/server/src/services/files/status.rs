@@ -36,25 +36,25 @@ pub struct Status {
     pub directories: u64,
     /// The sum of the files' lengths.
     pub bytes: u64,
-    /// Chunks that hold data.
+    /// The number of chunks that contain data.
     pub chunks: u64,
     /// The number of chunks that have too few replicas.
     pub under_replicated: u64,
-    /// Chunks without any intact replica.
+    /// The number of chunks that have no intact replica.
     pub missing: u64,
     /// The number of bytes that must still be copied to repair chunks.
     pub repair_bytes: u64,
-    /// Known chunkservers.
+    /// The number of known chunkservers.
     pub chunkservers: u64,
     /// The number of chunkservers that are sending heartbeats.
     pub live_chunkservers: u64,
-    /// The replicas on this node.
+    /// The number of chunk replicas on this node.
     pub replicas: u64,
     /// Free space on this node's working disks.
     pub free_bytes: u64,
-    /// This node's disks that have no space for new chunks.
+    /// The number of disks on this node that have no space for new chunks.
     pub full_disks: u64,
-    /// This node's disks that are out of service.
+    /// The number of disks on this node that are out of service.
     pub failed_disks: u64,
 }
 

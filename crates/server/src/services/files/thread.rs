@@ -1,5 +1,5 @@
-//! Starts the data thread when the file system is first used. Its heartbeats then cause the other
-//! members to start their data threads.
+//! Starts the data thread when the file system is first used. The thread's heartbeats then cause
+//! the other members to start their data threads.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -61,7 +61,8 @@ fn report(error: io::Error) {
 
 /// Waits until a client connects, without accepting the connection.
 async fn await_client(listener: Option<&std::net::TcpListener>) -> Option<io::Result<()>> {
-    // Only tokio's streams can wait for readiness without consuming it.
+    // Wrap the listener in a `TcpStream`, because tokio's listener cannot wait for a connection
+    // without accepting it.
     let socket = listener?.try_clone().and_then(|it| TcpStream::from_std(OwnedFd::from(it).into()));
     Some(async { socket?.readable().await.map(drop) }.await)
 }
@@ -77,6 +78,7 @@ async fn run(setup: Setup, first_call: Option<FileOrder>) -> io::Result<()> {
     spawn_local(serve_services(api, first_call, setup.calls));
     let node = DataNode::new(introduction.identity.node, config.core(), disks.count(), setup.seed);
     let links = Links::new(hub.clone(), introduction, setup.trust);
-    // Waking a task is cheaper than waking the runtime's main future.
+    // Run the driver as a separate task, because waking a task is cheaper than waking the runtime's
+    // main future.
     Ok(spawn_local(Driver::new(node, hub, links, disks).run(setup.orders)).await?)
 }

@@ -12,13 +12,14 @@ use rustix::fs::{Advice, fadvise};
 
 use super::buffers::Buffers;
 
-/// Write-back starts immediately for a write of at least this size. The disk can then work while
-/// the next part is copied, and a later sync does not queue a burst of writes ahead of the
-/// consensus log's writes.
+/// Write-back starts immediately for a write of at least this size. This overlaps the disk I/O with
+/// copying the next part. It also prevents a later sync from causing a burst of writes that would
+/// delay the consensus log.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 pub(super) struct ChunkFiles<'a> {
-    /// If the directory is unusable, every operation fails with the reason.
+    /// The chunk directory, or the error that makes it unusable. In the latter case, every
+    /// operation fails with that error.
     directory: io::Result<&'a Path>,
     buffers: &'a Buffers,
     /// The most recently used file.
@@ -64,7 +65,7 @@ impl Volume for ChunkFiles<'_> {
         let mut files = Vec::new();
         for entry in fs::read_dir(self.directory()?)? {
             let entry = entry?;
-            // One unreadable file must not hide the others.
+            // Skip unreadable entries, so that the remaining files are still listed.
             if let (Ok(name), Ok(file)) = (entry.file_name().into_string(), entry.metadata()) {
                 files.push((name, file.len()));
             }
@@ -88,7 +89,8 @@ impl Volume for ChunkFiles<'_> {
             let length = part.len() as u64;
             file.write_all_at(part, offset)?;
             if length >= WRITE_BACK_BYTES {
-                // For dirty pages, Linux starts the write-back and keeps them in the cache.
+                // On Linux, `DontNeed` starts the write-back of dirty pages without evicting them
+                // from the page cache.
                 _ = fadvise(file, offset, NonZero::new(length), Advice::DontNeed);
             }
             offset += length;

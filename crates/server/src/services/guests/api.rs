@@ -29,12 +29,14 @@ pub(super) enum Call {
     Logs(usize),
 }
 
-/// An error with its HTTP status. Only 504 means that the request may have taken effect.
+/// Builds an error response with the given HTTP status. Status 504 is the only error after which
+/// the request may have taken effect.
 pub(super) fn refusal(code: u16, error: &str) -> Value {
     json!({ "code": code, "error": error })
 }
 
-/// `is_guarded` is true if the port authenticates its users, or listens only on loopback.
+/// Builds the routes of the guest API. `is_guarded` is true if the port authenticates its users, or
+/// listens only on loopback.
 pub(super) fn routes(is_guarded: bool) -> Router<Administrators> {
     Router::new().route(
         "/guests/{*rest}",

@@ -1,4 +1,5 @@
-//! The front of the registry's group. It runs a supervisor for each guest, and answers API calls.
+//! The front end of the registry's Raft group. It runs a supervisor for each guest, and answers API
+//! calls.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ type Waiting = Rc<RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejecti
 
 pub(super) struct GuestsFront {
     site: Rc<Site>,
-    /// Whether guests may start. None start while the node replays its log, because the log may
+    /// Whether guests may start. This is false while the node replays its log, because the log may
     /// mention guests that were removed long ago.
     is_open: bool,
     records: BTreeMap<String, Record>,

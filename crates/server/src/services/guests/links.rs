@@ -1,6 +1,6 @@
-//! Connections for guests' processes. After the members' handshake, a process gets the socket
-//! itself, so the node copies no data. With TLS, the process gets a Unix socket instead, and a
-//! thread in the node encrypts the traffic.
+//! Sets up connections for guest processes. After the handshake between members, the node passes
+//! the socket to the process, so no data flows through the node. If TLS is enabled, the process
+//! gets a Unix socket instead, and a thread in the node encrypts the traffic.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
@@ -22,7 +22,7 @@ use super::site::Site;
 use crate::channel::{Channel, Detached};
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A relay gives up on a member that stops reading for this long.
+/// A relay closes its connection if the other member stops reading for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of external connections that have not sent their greeting yet.
 const STRANGERS_MAX: usize = 64;

@@ -1,4 +1,5 @@
-//! Fault-tolerant guests. The node arbitrates, authenticates and supervises; `quorate-guest` does the rest.
+//! Fault-tolerant guests. The node arbitrates between replicas, authenticates their connections and
+//! supervises their processes. Everything else is implemented in `quorate-guest`.
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -1,5 +1,5 @@
-//! Stores guest modules on disk. The registry holds only a module's hash, and nodes copy the bytes
-//! from each other.
+//! Stores guest modules on disk. The registry holds only a module's hash, and nodes fetch the
+//! module itself from each other.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -20,7 +20,8 @@ use crate::data_dir::write_aside;
 const FILE: &str = "module.wasm";
 const PIECE_BYTES: usize = 64 << 10;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A directory without a guest is kept this long, because its guest may be about to be created.
+/// How long to keep a directory that belongs to no known guest. It is not deleted immediately,
+/// because the guest may be about to be created.
 const UNCLAIMED: Duration = Duration::from_secs(600);
 
 fn verify(module: &[u8], hash: [u8; 32]) -> io::Result<()> {

@@ -19,14 +19,14 @@ use tokio::process::{Child, Command};
 
 pub(super) struct Process {
     pub(super) id: Option<u32>,
-    /// The nodes that are being dialled on behalf of this process.
+    /// The nodes to which a connection is currently being opened for this process.
     pub(super) dialling: RefCell<BTreeSet<NodeId>>,
     socket: UnixDatagram,
 }
 
 impl Process {
-    /// Starts the child process and sends it `first` as its first order. Dropping the child kills
-    /// it.
+    /// Starts the child process and sends it `first` as its initial message. Dropping the returned
+    /// `Child` kills the process.
     pub(super) fn start(mut command: Command, first: &Order) -> io::Result<(Self, Child)> {
         let (own, theirs) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -47,8 +47,8 @@ impl Process {
     /// Receives the next report. Returns `None` once the process has exited.
     pub(super) async fn report(&self, buffer: &mut [u8]) -> Option<Report> {
         let length = match self.socket.recv(buffer).await {
-            // If the process exits with unread orders, `recv` fails once before it returns the
-            // final reports.
+            // Retry once. If the process exited without reading all its messages, `recv` returns an
+            // error before it returns the remaining reports.
             Err(_) => self.socket.recv(buffer).await.ok()?,
             Ok(length) => length,
         };

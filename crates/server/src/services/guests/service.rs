@@ -25,8 +25,8 @@ use crate::views::hasten;
 
 const LANE: Lane = Lane(4);
 
-/// The guest service. It contributes no group to backups, because a guest keeps its state in
-/// process memory, like any other program.
+/// The guest service. It is not included in backups, because a guest keeps its state in process
+/// memory, like any other program.
 pub(crate) struct Guests;
 
 impl Service for Guests {
@@ -58,8 +58,8 @@ impl Service for Guests {
     }
 }
 
-/// A node votes in the registry's group even if the service is disabled on it, so it can act as a
-/// tie-breaker between two hosts.
+/// Starts the registry's group. A node votes in this group even if it does not host guests, so that
+/// it can act as a tie-breaker between two nodes that do.
 fn start(
     node: &mut Starting<'_>,
     listener: Option<TcpListener>,

@@ -112,7 +112,8 @@ impl Guest {
         *start += console.drain(..console.len().saturating_sub(CONSOLE_BYTES_MAX)).len();
     }
 
-    /// Returns the output starting at `offset`, and the offset at which it ends.
+    /// Returns the guest's output from `offset` onwards, along with the offset of the end of the
+    /// output.
     pub(super) fn printed(&self, offset: usize) -> (String, usize) {
         let (start, console) = &*self.console.borrow();
         let bytes: Vec<u8> = console.iter().skip(offset.saturating_sub(*start)).copied().collect();

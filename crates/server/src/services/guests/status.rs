@@ -6,17 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::Metrics;
 
-/// The guests, as one node sees them.
+/// The status of all guests, as seen by one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// The port for edges outside the cluster; `None` if the service is off.
+    /// The address that edges outside the cluster connect to, or `None` if the service is disabled.
     pub listen: Option<SocketAddr>,
     /// All guests, sorted by name.
     pub all: Vec<GuestStatus>,
 }
 
-/// A guest's record, and its processes on one node.
+/// The status of a guest, which combines its registry record with the state of its processes on one
+/// node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GuestStatus {
@@ -32,7 +33,7 @@ pub struct GuestStatus {
     pub failovers: u64,
     /// How many times all replicas were lost.
     pub restarts: u64,
-    /// The reason why the guest ended, if it has.
+    /// The reason why the guest ended, or `None` if it has not ended.
     pub ended: Option<String>,
     /// The address on which this node accepts the guest's clients.
     pub address: Option<String>,
@@ -44,15 +45,16 @@ pub struct GuestStatus {
     pub role: String,
     /// The number of turns that the replica has run.
     pub turns: u64,
-    /// The guest's open connections.
+    /// The number of connections that the guest has open.
     pub connections: u64,
-    /// On the primary: how far the backup's execution lags behind.
+    /// How far the backup's execution lags behind the primary's. Only the primary reports this.
     pub lag_us: u64,
-    /// On the primary: the bytes of output that are waiting for the backup's acknowledgement.
+    /// The number of output bytes that are waiting for the backup's acknowledgement. Only the
+    /// primary reports this.
     pub gate_bytes: u64,
-    /// On the primary: the size of the entries sent.
+    /// The total size of the log entries sent to backups. Only the primary reports this.
     pub log_bytes: u64,
-    /// On the primary: how long the last state capture paused the guest.
+    /// How long the guest was paused for the last state capture. Only the primary reports this.
     pub pause_us: u64,
 }
 

@@ -28,7 +28,7 @@ enum Kind {
     Edge,
 }
 
-/// Runs until the guest has ended. Aborting it kills the processes.
+/// Supervises a guest until it ends. Aborting this task kills the guest's processes.
 pub(super) async fn supervise(site: Rc<Site>, guest: Rc<Guest>) {
     let mut record = guest.record.subscribe();
     if record.borrow().ended.is_some() {
@@ -121,7 +121,7 @@ impl Keeper<'_> {
                 }
             }
         }
-        // Make sure that this replica is dead, because the next replica will report it to the
+        // Make sure that this replica has exited, because its replacement will report it to the
         // registry as dead.
         _ = child.start_kill();
         match child.wait().await? {

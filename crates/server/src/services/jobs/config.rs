@@ -14,12 +14,12 @@ const SLOTS_MAX: u32 = 1_024;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// How many tasks this node runs at once. If this is 0, the node only coordinates. If it is
-    /// unset, the service is disabled.
+    /// How many tasks this node runs at once. If this is 0, the node helps coordinate jobs but runs
+    /// no tasks. If it is unset, the service is disabled.
     pub slots: Option<u32>,
-    /// The limit on the resident memory of one attempt's processes.
+    /// The maximum resident memory that the processes of one task attempt may use in total.
     pub task_memory_bytes: u64,
-    /// The limit on the total size of one attempt's local files.
+    /// The maximum total size of the local files of one task attempt.
     pub task_disk_bytes: u64,
     /// The niceness of tasks, from 0 to 19.
     pub task_nice: u8,
@@ -29,7 +29,7 @@ pub struct Config {
     pub hidden: Vec<PathBuf>,
     /// Additional folders that tasks can write to.
     pub writable: Vec<PathBuf>,
-    /// Whether tasks run even if the kernel cannot confine them.
+    /// Whether to run tasks even if the kernel cannot sandbox them.
     pub allow_unconfined: bool,
 }
 
@@ -79,8 +79,9 @@ pub(super) fn private_paths(config: &ServeConfig) -> Vec<PathBuf> {
     paths.iter().map(|path| absolute(path)).collect()
 }
 
-/// Scans all settings for file names, so that secret files in future settings are covered too. CA
-/// bundles are skipped, because they are public and may be shared with the whole system.
+/// Scans all settings for file names, so that secret files are hidden automatically when new
+/// settings are added. CA bundles are skipped, because they are public and may be shared with the
+/// whole system.
 fn add_named_files(setting: &Value, paths: &mut Vec<PathBuf>) {
     match setting {
         Value::String(text) if Path::new(text).is_file() => paths.push(text.into()),

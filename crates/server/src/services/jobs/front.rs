@@ -1,4 +1,4 @@
-//! Connects the group to the HTTP handlers and to the worker's thread.
+//! Connects the coordinator's Raft group to the HTTP handlers and to the worker's thread.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! MapReduce jobs: the coordinator's Raft group on the control thread, and the worker on a thread of its own.
+//! The MapReduce job service. The coordinator's Raft group runs on the control thread, and the
+//! worker runs on a separate thread.
 //!
 //! | file | what it does |
 //! | --- | --- |

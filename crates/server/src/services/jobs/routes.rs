@@ -1,8 +1,9 @@
 //! The HTTP API of `quorate_jobs::api`.
 //!
-//! A job can run an arbitrary program on every node, so only operators may submit jobs. An operator
-//! is an authenticated admin or, if authentication is off, a client on loopback. Other users can
-//! see the progress of jobs, but not their paths, counters or logs.
+//! A job can run an arbitrary program on every node, so only operators may submit jobs.
+//! Authenticated admins count as operators. If authentication is disabled, clients on the loopback
+//! interface count as operators instead. Other users can see the progress of jobs, but not their
+//! paths, counters or logs.
 
 use std::time::Duration;
 

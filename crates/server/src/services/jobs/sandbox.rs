@@ -1,6 +1,8 @@
-//! A task process confines itself before it runs any of the job's code. Its children inherit the confinement.
+//! The sandbox for task processes. A task process enters the sandbox before it runs any of the
+//! job's code, and its child processes inherit the restrictions.
 //!
-//! Landlock can only allow whole folders. To hide a path, the rules allow only its siblings and the
+//! Landlock rules grant access to whole directory trees and cannot exclude a path inside one. To
+//! hide a path, the sandbox therefore grants access only to that path's siblings and to the
 //! siblings of its ancestors.
 
 use std::io;
@@ -15,10 +17,11 @@ use rustix::process::{Resource, Rlimit, Signal, kill_process_group, setrlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use serde::{Deserialize, Serialize};
 
-/// Programs expect to write here, regardless of TMPDIR. For example, `mrjob` keeps a lock file in
-/// `/tmp`.
+/// Temporary directories that programs expect to be writable, regardless of TMPDIR. For example,
+/// `mrjob` keeps a lock file in `/tmp`.
 pub(super) const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
-/// The rest of `/dev` is hidden, because the node's data could also be read through a block device.
+/// The devices that tasks may use. The rest of `/dev` is hidden, because the node's data could also
+/// be read through a block device.
 const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
 
 /// The paths that a task may access. A task can read everything that is not hidden.
@@ -31,13 +34,14 @@ pub(super) struct Sandbox {
     pub(super) allow_unconfined: bool,
 }
 
-/// Reads the node's order from stdin and confines this process. Call it before starting any thread. The process and
-/// its children are killed when the node dies.
+/// Reads the task description from stdin and sandboxes this process. This function must be called
+/// before any thread is started. The process and its children are killed when the node dies.
 pub fn enter_task() -> io::Result<TaskOrder> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     let (sandbox, order): (Sandbox, TaskOrder) = serde_json::from_str(&line)?;
-    // Some containers forbid this. The node enforces the memory limit anyway.
+    // Ignore errors, because some containers forbid changing the OOM score. The node still enforces
+    // the memory limit.
     _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     let status = sandbox.restrict().map_err(io::Error::other)?;
@@ -52,7 +56,8 @@ pub fn enter_task() -> io::Result<TaskOrder> {
     Ok(order)
 }
 
-/// The node keeps the other end of stdin open until it exits.
+/// Kills the task when stdin is closed. The node holds the other end of the pipe, so EOF means that
+/// the node has exited.
 fn die_with_node() {
     _ = io::copy(&mut io::stdin(), &mut io::sink());
     _ = kill_process_group(rustix::process::getpid(), Signal::KILL);

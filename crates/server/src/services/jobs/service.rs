@@ -26,7 +26,7 @@ impl Service for JobService {
     }
 
     /// The group runs even on nodes where the service is disabled, because every member must host
-    /// it. It hibernates while unused.
+    /// it. The group hibernates while it is not in use.
     fn open(&self, _: &mut Opening<'_>) -> Result<Option<Start>, ServeError> {
         Ok(Some(Box::new(start)))
     }

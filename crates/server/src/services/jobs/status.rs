@@ -1,4 +1,4 @@
-//! The job service in `/status` and `/metrics`.
+//! The job service's sections of `/status` and `/metrics`.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::admin::Metrics;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// This node's slots; `None` if the service is off.
+    /// The number of task slots on this node, or `None` if the service is disabled.
     pub slots: Option<u32>,
     /// The number of slots that are running a task process.
     pub busy_slots: u32,

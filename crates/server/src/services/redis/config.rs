@@ -1,5 +1,5 @@
-//! The `[redis]` table of the configuration. It excludes the settings that `CONFIG SET` changes,
-//! which are replicated data.
+//! The `[redis]` table of the configuration. Settings that can be changed with `CONFIG SET` are not
+//! included, because they are part of the replicated state.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,10 +19,10 @@ pub struct Config {
     pub listen: Option<SocketAddr>,
     /// The address that Sentinel clients connect to.
     pub sentinel_listen: Option<SocketAddr>,
-    /// The host that is advertised to Sentinel clients, if they cannot reach this node at its own
+    /// The host to advertise to Sentinel clients. Set this if they cannot reach the node at its own
     /// address.
     pub advertise_host: Option<String>,
-    /// Which failures an acknowledged write survives.
+    /// The durability level, which determines the failures that an acknowledged write can survive.
     pub durability: Durability,
     /// Writes are refused if fewer than this many replicas are serving. The default is 2, or 1 if
     /// the node starts as the only member.
@@ -31,7 +31,7 @@ pub struct Config {
     pub password_file: Option<PathBuf>,
     /// Whether clients on other hosts may connect without a password or a certificate.
     pub allow_anonymous: bool,
-    /// TLS on both ports.
+    /// The TLS settings for both the Redis port and the Sentinel port.
     pub tls: Option<ClientTls>,
 }
 

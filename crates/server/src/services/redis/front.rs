@@ -1,4 +1,4 @@
-//! Carries bytes between the clients' sockets and the server.
+//! Passes data between the client sockets and the Redis server.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,15 +15,15 @@ use super::sockets::{Listener, Socket, Sockets};
 use super::status::Published;
 use crate::chains::Front;
 
-/// A client's commands are paused while it has this much unread output. The limit is high because
-/// many clients send a whole pipeline before reading any replies.
+/// The server stops processing a client's commands while the client has this much unread output.
+/// The limit is high because many clients send a whole pipeline before reading any replies.
 const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct RedisFront {
     config: Config,
     sockets: Rc<Sockets>,
     acceptors: Vec<JoinHandle<()>>,
-    /// Sockets that got replies in this round.
+    /// Sockets that have had replies queued during this event loop iteration.
     unflushed: Vec<Rc<Socket>>,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     published: Published,
@@ -48,7 +48,7 @@ impl RedisFront {
         self.sockets.open.borrow().get(&id).cloned()
     }
 
-    /// Returns `None` if the connection has closed.
+    /// Applies a response from the server. Returns `None` if the connection has closed.
     fn carry_out(&mut self, response: Response) -> Option<()> {
         match response {
             Response::Send(id, bytes) => {

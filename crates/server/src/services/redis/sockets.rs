@@ -23,7 +23,7 @@ use crate::tls::renewal::Renewed;
 const READ_BYTES: usize = 16 << 10;
 /// A subscriber or monitor that falls this far behind is disconnected.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
-/// The idle time before TCP keepalive probes start. It is the same as in Redis.
+/// The idle time before TCP keepalive probes start. Redis uses the same value.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// A bound listener that is being moved to the service's thread.
@@ -115,7 +115,7 @@ impl Sockets {
         self.push(Request::Closed(id));
     }
 
-    /// Reads until the client closes its side.
+    /// Reads until the client closes its side of the connection.
     async fn read(&self, id: ConnectionId, channel: &Channel, socket: &Socket) -> io::Result<()> {
         loop {
             while socket.is_throttled.get() {

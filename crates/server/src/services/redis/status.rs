@@ -1,5 +1,5 @@
-//! The `redis` section of `/status`, and metrics with the same names as in the standard Redis
-//! exporter.
+//! The `redis` section of `/status`, and the Redis metrics. The metrics have the same names as in
+//! the standard Redis exporter.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,7 +15,7 @@ use crate::chains::Durability;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// The configuration has no `listen`.
+    /// The service is disabled because `listen` is not configured.
     #[default]
     Off,
     /// No client has connected to any node yet.
@@ -30,7 +30,7 @@ pub enum State {
     Failed,
 }
 
-/// The state of this node's replica, at most a quarter of a second old.
+/// The status of this node's replica. It is at most 250 ms out of date.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -50,7 +50,7 @@ pub struct Status {
     pub in_flight: u64,
     /// How many times the replica has asked the tail which entries are committed.
     pub version_queries: u64,
-    /// Keys in all databases.
+    /// The total number of keys in all databases.
     pub keys: usize,
     /// The memory that counts against `maxmemory`.
     pub memory_bytes: u64,
@@ -72,9 +72,10 @@ struct Details {
     misses: u64,
     expired: u64,
     evicted: u64,
-    /// Each database's index, its number of keys, and its number of keys with an expiry time.
+    /// For each database: its index, the number of keys, and the number of keys that have an expiry
+    /// time.
     databases: Vec<(usize, usize, usize)>,
-    /// Each command's name, its number of calls, and its total time in microseconds.
+    /// For each command: its name, the number of calls, and the total time in microseconds.
     calls: Vec<(&'static str, u64, u64)>,
 }
 

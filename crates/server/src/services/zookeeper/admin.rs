@@ -1,5 +1,5 @@
-//! ZooKeeper's AdminServer routes on the admin port. `/commands` lists the commands, `/commands/NAME` runs one, and
-//! `POST /commands/snapshot` writes a snapshot to disk.
+//! Serves the routes of ZooKeeper's AdminServer on the admin port. `/commands` lists the commands,
+//! `/commands/NAME` runs one, and `POST /commands/snapshot` writes a snapshot to disk.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -12,7 +12,8 @@ use super::commands;
 use crate::admin::{Administrators, Silent, json_type, refuse_backup};
 use crate::dashboard::Look;
 
-/// The routes. A snapshot contains all data, so it needs the same rights as a backup.
+/// Builds the AdminServer routes. Taking a snapshot requires the same permission as taking a
+/// backup, because a snapshot contains all the data.
 pub(super) fn routes(may_back_up: bool) -> Router<Administrators> {
     let snapshot = if may_back_up { post(take_snapshot) } else { post(refuse_backup) };
     Router::new()
@@ -46,7 +47,7 @@ async fn give_command(
     Ok((json_type(), text).into_response())
 }
 
-/// The AdminServer's `snapshot` without streaming.
+/// Implements the AdminServer's `snapshot` command, without the option to stream the snapshot.
 async fn take_snapshot(State(administrators): State<Administrators>) -> Result<Response, Silent> {
     if let Err(behind) = administrators.catch_up().await? {
         return Ok(behind.into_response());

@@ -1,4 +1,4 @@
-//! Connections of ZooKeeper clients.
+//! Accepts and serves connections from ZooKeeper clients.
 
 use std::cell::Cell;
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ use crate::tls::renewal::Renewed;
 use crate::tls::subject;
 use crate::tls::unsecured::Unsecured;
 
-/// The size of one read, which also bounds the buffered input beyond one packet.
+/// The size of each read. A connection buffers at most this much input in addition to one packet.
 const READ_BYTES: usize = 16 << 10;
 /// How long a closing connection waits for the client to read pending output.
 const LINGER: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ pub(crate) enum Arrival {
 /// Receives the output of an admin command.
 pub(super) type Answer = Box<dyn FnOnce(String)>;
 
-/// The core's handle on one client.
+/// The handle through which the server controls one client connection.
 #[derive(Debug)]
 pub(crate) struct Client {
     outbox: Rc<Outbox>,
@@ -116,7 +116,8 @@ pub(crate) struct Reception {
 }
 
 impl Reception {
-    /// Allows `connections_max` concurrent clients; 0 means no limit.
+    /// Creates an acceptor that allows up to `connections_max` concurrent clients; 0 means no
+    /// limit.
     pub(crate) fn new(
         limits: ClientLimits,
         connections_max: usize,
@@ -179,7 +180,7 @@ pub(super) fn thread_of(connection: ConnectionId, threads: usize) -> usize {
     connection.0 as usize % threads
 }
 
-/// A new connection on the thread that serves it.
+/// A newly accepted connection that has been handed to the thread that will serve it.
 struct Accepted {
     connection: ConnectionId,
     limits: ClientLimits,
@@ -219,7 +220,8 @@ impl Accepted {
             () = outbox.ended() => End::Broken,
         };
         if end == End::HalfClosed {
-            // A client that half-closes still expects its responses.
+            // Keep the connection open, because a client that half-closes still expects its
+            // responses.
             self.door.push(Arrival::Request(ClientRequest::HalfClosed { connection }));
             outbox.ended().await;
         }
@@ -237,7 +239,8 @@ fn secret() -> Result<[u8; 16], getrandom::Error> {
 /// The reason that reading stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum End {
-    /// EOF. The client may still be reading: TCP does not distinguish a half-close from a close.
+    /// The socket reached EOF. The client may still be reading, because a half-close looks the same
+    /// as a full close to the receiver.
     HalfClosed,
     /// The connection failed, or the client sent a malformed packet.
     Broken,
@@ -256,10 +259,11 @@ impl Reader<'_> {
     async fn read(&self, packet_bytes_max: usize) -> End {
         let mut framer = Framer::new(packet_bytes_max);
         let mut buffer = BytesMut::new();
-        // The first request may have arrived with the end of the TLS handshake.
+        // Check for buffered data, because the first request may have arrived together with the end
+        // of the TLS handshake.
         let mut more = self.channel.may_hold_more();
         loop {
-            // Backpressure: the service has paused this client.
+            // Apply backpressure by not reading while the service has paused this client.
             while self.tap.closed.get() {
                 self.tap.changed.notified().await;
             }
@@ -274,13 +278,15 @@ impl Reader<'_> {
                 Ok(_) => more = self.channel.may_hold_more(),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     more = false;
-                    // An idle connection holds no buffer.
+                    // Free the buffer when it is empty, so that idle connections do not hold on to
+                    // memory.
                     if buffer.is_empty() {
                         buffer = BytesMut::new();
                     }
                     continue;
                 }
-                // Many TLS clients omit close_notify.
+                // Treat this as a normal EOF, because many TLS clients close without sending
+                // close_notify.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return End::HalfClosed,
                 Err(_) => return End::Broken,
             }

@@ -1,7 +1,8 @@
 //! The AdminServer's index page and `last_snapshot` command. `quorate_zk` answers most other commands.
 //!
-//! The `snapshot` command is implemented in `admin`. `restore` is not offered, because it would
-//! replace the state under connected clients: `quorate restore` creates a new cluster instead.
+//! The `snapshot` command is implemented in `admin`. `restore` is not supported, because it would
+//! replace the state while clients are connected. Use `quorate restore` instead, which creates a
+//! new cluster.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -28,7 +29,8 @@ pub(super) fn index() -> axum::response::Html<String> {
     axum::response::Html(names.iter().map(link).collect())
 }
 
-/// The newest snapshot's last zxid and its completion time in Unix seconds. Both are -1 if there is no snapshot.
+/// Returns the last zxid in the newest snapshot, and the time at which that snapshot was completed,
+/// in Unix seconds. Both are -1 if there is no snapshot.
 pub(super) fn last_snapshot(status: &NodeStatus, log: &Path) -> Value {
     let zxid =
         status.services.zookeeper.snapshot_zxid.as_deref().and_then(|zxid| zxid.strip_prefix("0x"));

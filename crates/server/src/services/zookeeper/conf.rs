@@ -1,17 +1,19 @@
-//! The configuration under ZooKeeper's key names, for `conf` and the AdminServer's `configuration`.
+//! Reports the configuration using ZooKeeper's key names. This is used by the `conf` command and by
+//! the AdminServer's `configuration` command.
 
 use std::path::Path;
 
 use super::front::election_port;
 use crate::config::ServeConfig;
 
-/// Keys and values in ZooKeeper's order, because tools parse them by line.
+/// Returns the keys and values in the same order as ZooKeeper, because tools parse the output line
+/// by line.
 pub(super) fn conf(config: &ServeConfig) -> Vec<(String, String)> {
     let (own, zookeeper) = (config.own_address(), &config.services.zookeeper);
     let member = own.map_or("", |own| &*own.member);
     let port = |port: Option<u16>| port.map_or("-1".to_string(), |port| port.to_string());
     let tick_ms = (zookeeper.session_timeout_min_ms / 2).max(1);
-    // The number of ticks after which a silent member counts as lost.
+    // The number of ticks after which an unresponsive member is considered lost.
     let silence = config.election_timeout_max_ms.div_ceil(u64::from(tick_ms));
     let directory = std::path::absolute(&config.data_dir);
     let directory = directory.as_deref().unwrap_or(Path::new("")).display().to_string();

@@ -23,17 +23,17 @@ use crate::tls::ClientTls;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Shortest session timeout granted.
+    /// The shortest session timeout that the server grants.
     pub session_timeout_min_ms: u32,
-    /// Longest session timeout granted.
+    /// The longest session timeout that the server grants.
     pub session_timeout_max_ms: u32,
-    /// `user:base64(sha1(user:password))` of the superuser; none by default.
+    /// The superuser's digest, in the form `user:base64(sha1(user:password))`. Unset by default.
     pub super_digest: Option<String>,
-    /// SASL DIGEST-MD5 passwords by user name; none by default.
+    /// The SASL DIGEST-MD5 passwords, keyed by user name. Empty by default.
     pub sasl_passwords: BTreeMap<String, String>,
-    /// The SASL user that is the superuser; none by default.
+    /// The SASL user name of the superuser. Unset by default.
     pub sasl_super_user: Option<String>,
-    /// The subject of the certificate whose owner is the superuser; none by default.
+    /// The subject of the superuser's certificate. Unset by default.
     pub x509_super_user: Option<String>,
     /// The allowed four-letter words, or `*` for all. The default is all except `wchc` and `wchp`.
     pub four_letter_words: Vec<String>,
@@ -45,7 +45,7 @@ pub struct Config {
     /// TLS settings for the members' `zookeeper_tls` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
-    /// Whether ZooKeeper's reconfig may change the members (`reconfigEnabled`).
+    /// Whether clients may change the membership with ZooKeeper's `reconfig` (`reconfigEnabled`).
     pub reconfig_enabled: bool,
     /// Whether all reads are linearizable. If so, each read checks with the leader first.
     pub linearizable_reads: bool,
@@ -55,13 +55,15 @@ pub struct Config {
     pub container_check_ms: u64,
     /// The largest packet accepted from a client (ZooKeeper's `jute.maxbuffer`).
     pub packet_bytes_max: usize,
-    /// The maximum size of a response that lists znodes; a larger one is refused. 0 means no limit.
+    /// The maximum size of a response that lists znodes, or 0 for no limit. A request is refused if
+    /// its response would be larger.
     pub listing_bytes_max: usize,
-    /// The maximum unsent output per client. Above it, the connection is closed.
+    /// The maximum amount of unsent output per client. A client that exceeds this limit is
+    /// disconnected.
     pub client_backlog_bytes_max: usize,
 }
 
-/// Top-level aliases, and the keys of this table that they map to.
+/// Maps each top-level configuration alias to the corresponding key in this table.
 pub(super) const OUTSIDE: [(&str, &str); 17] = [
     ("session_timeout_min_ms", "session_timeout_min_ms"),
     ("session_timeout_max_ms", "session_timeout_max_ms"),
@@ -163,9 +165,9 @@ impl Config {
         server.open_words = self.open_words()?;
         let base = configured(&node.members);
         server.servers = ensemble(&base);
-        // Some clients connect only to the addresses in `/zookeeper/config`. That znode is left
-        // empty if the server is standalone, or if any member's client address is missing or a
-        // wildcard.
+        // Some clients connect only to the addresses in `/zookeeper/config`. To avoid giving them
+        // unusable addresses, leave that znode empty if the server is standalone, or if any
+        // member's client address is missing or a wildcard.
         let is_reachable = |address: SocketAddr| !address.ip().is_unspecified();
         let reachable =
             node.members.iter().all(|member| member.zookeeper.is_some_and(is_reachable));

@@ -1,4 +1,5 @@
-//! The coordination group's front: passes requests to `quorate_zk` and routes its replies to connections.
+//! The front end of the coordination group. It passes requests to `quorate_zk` and routes the
+//! replies back to the client connections.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,7 +26,7 @@ use crate::group::{Front, Inspect};
 use crate::inbox::Door;
 use crate::registry::{Enrolment, Goal};
 
-/// The destination of output for a connection without a socket.
+/// Receives the output of an in-process connection, which has no socket.
 enum Listener {
     Question(Answer),
     Visitor(mpsc::UnboundedSender<Bytes>),
@@ -34,7 +35,7 @@ enum Listener {
 /// The first connection id for admin commands.
 const QUESTIONS_FROM: u64 = 1 << 63;
 
-/// The front of the coordination group.
+/// The front end of the coordination group.
 pub(super) struct ZooKeeperFront {
     door: Door<Arrival>,
     /// Notified when the node can accept clients.
@@ -68,7 +69,7 @@ impl ZooKeeperFront {
         }
     }
 
-    /// Updates the connection tables, and returns the request for the service.
+    /// Updates the connection tables, and returns the request that must be passed to the service.
     fn admit(&mut self, arrival: Arrival) -> Option<ClientRequest> {
         match arrival {
             Arrival::Connected { connection, client } => {
@@ -100,7 +101,8 @@ impl ZooKeeperFront {
         }
     }
 
-    /// Opens a connection without a socket for one admin command. Its output goes to `answer`.
+    /// Opens an in-process connection to run one admin command. The command's output is passed to
+    /// `answer`.
     fn open_admin_connection(&mut self, answer: Answer) -> ConnectionId {
         let connection = ConnectionId(self.next_question);
         self.next_question += 1;
@@ -108,7 +110,7 @@ impl ZooKeeperFront {
         connection
     }
 
-    /// Handles a reply for a connection without a socket.
+    /// Delivers a reply to an in-process connection.
     fn tell_listener(&mut self, connection: ConnectionId, reply: ClientReply) {
         match reply {
             ClientReply::Write { bytes, .. } => match self.listeners.remove(&connection) {
@@ -235,8 +237,9 @@ fn in_its_role(id: NodeId, member: &Member, text: &str) -> String {
     }
 }
 
-/// The election port to report. Nothing listens on it. Members use a single port, but Java clients
-/// reject a server line with two equal ports, and Curator then ignores ensemble changes.
+/// Returns a placeholder election port, on which nothing listens. Quorate members need only one
+/// port, but Java clients reject a server line whose two ports are equal. That would make Curator
+/// ignore ensemble changes.
 pub(crate) fn election_port(member: &str) -> u16 {
     let port = member.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
     port.map_or(0, |port| port.checked_add(1).unwrap_or(port - 1))

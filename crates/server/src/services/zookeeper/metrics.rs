@@ -1,10 +1,12 @@
-//! Metrics under ZooKeeper's names, for existing dashboards: the keys of `mntr` without the `zk_` prefix.
+//! Exports metrics under the names that ZooKeeper uses, so that existing dashboards keep working.
+//! The names are the `mntr` keys without the `zk_` prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::Metrics;
 
-/// Converts `mntr` output: distributions become summaries, and other numbers become gauges.
+/// Converts `mntr` output to Prometheus metrics. Distributions become summaries, and other numbers
+/// become gauges.
 pub(super) fn add(metrics: &mut Metrics, mntr: &str) {
     let pairs = mntr.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
     let numbers: BTreeMap<&str, &str> =
@@ -21,7 +23,8 @@ pub(super) fn add(metrics: &mut Metrics, mntr: &str) {
     }
 }
 
-/// Adds a summary in milliseconds from the count, sum and quantiles in `mntr`.
+/// Adds a Prometheus summary built from the count, sum and quantiles that `mntr` reports. Durations
+/// are in milliseconds.
 fn summary(metrics: &mut Metrics, name: &str, numbers: &BTreeMap<&str, &str>) {
     metrics.head(name, "as in ZooKeeper, in milliseconds", "summary");
     let number = |part: &str| numbers.get(&*format!("{part}_{name}")).copied().unwrap_or("0");

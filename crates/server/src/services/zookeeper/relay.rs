@@ -1,4 +1,4 @@
-//! Carries requests from a connection thread to the front, and replies back.
+//! Forwards requests from a connection thread to the group's front end, and returns the replies.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -13,18 +13,18 @@ use super::sockets::Sockets;
 use crate::inbox::Door;
 use crate::threads::Remote;
 
-/// Larger replies are passed on without a copy.
+/// Replies larger than this are forwarded without being copied.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// A reply and the connection that it is for.
+/// A reply and its destination connection.
 type Addressed = (ConnectionId, ClientReply);
 
-/// Stands in for the front on a connection thread.
+/// A proxy for the group's front end that runs on a connection thread.
 pub(super) struct Relay {
     pub(super) sockets: Rc<RefCell<Sockets>>,
     pub(super) requests: Door<Arrival>,
-    /// If several batches of replies are waiting, they share one flush.
+    /// The queue of replies. If several batches are waiting, they are sent with a single flush.
     replies: Door<Addressed>,
 }
 
@@ -48,7 +48,7 @@ impl Relay {
         Rc::new(Self { sockets, requests, replies })
     }
 
-    /// Waits until all replies are sent. The caller must set a time limit.
+    /// Waits until all replies are sent. The caller is responsible for applying a timeout.
     pub(super) async fn flush(self: Rc<Self>) {
         tokio::task::yield_now().await;
         while self.sockets.borrow().has_pending_output() {
@@ -73,12 +73,12 @@ fn admit(sockets: &mut Sockets, arrival: Arrival) -> Option<ClientRequest> {
     }
 }
 
-/// The front's end of a relay. It copies small replies into a shared buffer, because freeing each of them on another
-/// thread would slow down the allocator.
+/// The control thread's end of a relay. It copies small replies into a shared buffer, because
+/// freeing many small allocations on a different thread is slow.
 pub(super) struct Replies {
     queue: Door<Addressed>,
     buffer: BytesMut,
-    /// The connection that the buffered bytes are for.
+    /// The connection to which the buffered bytes will be sent.
     buffered: ConnectionId,
 }
 

@@ -1,4 +1,5 @@
-//! Plugs the ZooKeeper service into the node: its ports, startup and shutdown.
+//! Integrates the ZooKeeper service into the node. This module opens the ports and handles startup
+//! and shutdown.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -35,13 +36,14 @@ use crate::threads::{ConnectionThread, Remote, ask_all};
 use crate::tls::ClientTls;
 use crate::tls::renewal::Renewed;
 
-/// Describes the ZooKeeper service, whether or not it runs.
+/// The descriptor of the ZooKeeper service. It is available even when the service is not running.
 pub(crate) struct ZooKeeper;
 
-/// A zxid is a position in the group's log.
+/// The service's only group. Recovery must skip ahead in its log, because clients remember zxids,
+/// which are log positions.
 const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::COORDINATION, leap: 1 << 17 }];
 
-/// The time limit for the last replies at shutdown.
+/// How long to wait for the remaining replies to be sent during shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Service for ZooKeeper {
@@ -100,7 +102,7 @@ impl Service for ZooKeeper {
         }
     }
 
-    /// Clients can change members with `reconfig`.
+    /// Clients can change the membership with `reconfig`.
     fn clients_edit_members(&self) -> bool {
         true
     }
@@ -156,8 +158,8 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
     };
     let reception = Reception::new(limits, config.connections_max, doors);
     if config.read_only_mode {
-        // Read-only clients may connect before this node has caught up. The service decides which
-        // clients to admit.
+        // Accept connections immediately, because read-only clients may connect before this node
+        // has caught up. The service decides which clients to admit.
         serving.notify_one();
     }
     let acceptor = tokio::task::spawn_local(accept(reception, serving, ports));
@@ -165,7 +167,8 @@ fn start(node: &mut Starting<'_>, ports: Ports) -> Result<Box<dyn Running>, Serv
     Ok(Box::new(Open { door, acceptor, visitor, relays }))
 }
 
-/// Starts a relay on each connection thread. Also returns the queues that new connections are spread over.
+/// Starts a relay on each connection thread. Also returns the queues among which new connections
+/// are distributed.
 fn start_relays(
     node: &Starting<'_>,
     front: &Door<Arrival>,
@@ -265,7 +268,8 @@ mod tests {
     use super::*;
     use crate::services::moved;
 
-    /// ZK-18: ZooKeeper clients see a new member address, even if it was changed through another API.
+    /// ZK-18: ZooKeeper clients see a member's new address even if the address was changed through
+    /// another API.
     #[test]
     fn a_member_moves_for_all_services() {
         let line = "h1:1:2:participant;c1:3".to_string();

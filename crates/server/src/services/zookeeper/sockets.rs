@@ -1,4 +1,5 @@
-//! Carries out the service's replies on the clients' sockets, either on the control thread or on a connection thread.
+//! Delivers the service's replies to the client sockets. This code runs either on the control
+//! thread or on a connection thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +12,9 @@ use crate::inbox::Door;
 #[derive(Default)]
 pub(super) struct Sockets {
     clients: BTreeMap<ConnectionId, Client>,
-    /// Clients that were written to since the last flush.
+    /// Clients that have had output queued since the last flush.
     written: BTreeSet<ConnectionId>,
-    /// Set during graceful shutdown, when reading from clients stops.
+    /// Set during graceful shutdown, when the server no longer reads from clients.
     draining: bool,
 }
 
@@ -28,7 +29,8 @@ impl Sockets {
         }
     }
 
-    /// Ignores replies for connections that have closed. `door` takes this thread's requests.
+    /// Delivers a reply to a connection, unless the connection has closed. `door` is this thread's
+    /// request queue.
     pub(super) fn carry_out(
         &mut self,
         connection: ConnectionId,

@@ -14,7 +14,7 @@ pub struct Status {
     /// The clients of this node.
     #[serde(flatten)]
     pub clients: ClientsStatus,
-    /// Last transaction applied, in hexadecimal.
+    /// The zxid of the last applied transaction, in hexadecimal.
     pub zxid: String,
     /// The last transaction in the newest snapshot, in hexadecimal.
     pub snapshot_zxid: Option<String>,
@@ -22,11 +22,11 @@ pub struct Status {
     pub sessions: usize,
     /// The number of znodes.
     pub znodes: usize,
-    /// Ephemeral znodes.
+    /// The number of ephemeral znodes.
     pub ephemerals: u64,
     /// The total size of all paths and data, in bytes.
     pub data_bytes: u64,
-    /// Hash of the state: equal on all nodes with the same applied index.
+    /// A hash of the state. Nodes with the same applied index have the same hash.
     pub digest: String,
     /// Packets received from clients.
     pub packets_received: u64,

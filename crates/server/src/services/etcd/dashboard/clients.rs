@@ -5,13 +5,15 @@ use serde_json::{Value, json};
 
 use super::super::connected::CallerView;
 
-/// Lists the clients in `some`, and reports `total` as the total number of clients.
+/// Builds the JSON client list. `some` holds the clients to show, and `total` is the number of all
+/// connected clients.
 pub(crate) fn clients(some: &[CallerView], total: usize, server: &Server) -> Value {
     let clients: Vec<Value> = some.iter().map(|one| client(one, server)).collect();
     json!({ "clients": clients, "clients_total": total })
 }
 
-/// The `watches` field counts streams. One stream can carry many watches.
+/// Converts one client to JSON. The `watches` field is really the number of streams, each of which
+/// can carry many watches.
 fn client(client: &CallerView, server: &Server) -> Value {
     json!({
         "service": "etcd", "peer": client.peer.ip().to_string(), "port": client.peer.port(),

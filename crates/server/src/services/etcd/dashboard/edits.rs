@@ -12,11 +12,11 @@ use super::super::desk::Desk;
 use crate::dashboard::{Author, Made, NotMade, base64, in_time, read_edit};
 use crate::services::LocalFuture;
 
-/// An edit, with the revision that it expects the key to have.
+/// An edit to a key. Each edit specifies the revision that the key is expected to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(tag = "act", deny_unknown_fields)]
 enum Edit {
-    /// Revision 0 means that the key must not exist.
+    /// Sets a key's value. An expected revision of 0 means that the key must not exist yet.
     #[serde(rename = "put_key")]
     Put {
         key: String,
@@ -83,7 +83,8 @@ async fn transact(desk: &Desk, key: String, revision: u32, act: KeyOp) -> Made {
 mod tests {
     use super::*;
 
-    /// Without a revision, an edit could overwrite a value that its author has not seen.
+    /// An edit must specify a revision, because it could otherwise overwrite a value that the user
+    /// has not seen.
     #[test]
     fn a_change_names_the_revision_that_it_was_made_for() {
         let edit = |text: &str| serde_json::from_str::<Edit>(text).ok();

@@ -1,5 +1,6 @@
-//! Dashboard views of the store: pages of keys by prefix and revision, and leases. If etcd authentication is on, only
-//! users who may take a backup can see keys.
+//! Dashboard views of the store's keys and leases. Keys are selected by prefix and revision, and
+//! are listed in pages. If etcd authentication is on, only users who may take a backup can see
+//! keys.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD as CURSOR};
@@ -9,15 +10,15 @@ use quorate_etcd::store::Store;
 use quorate_etcd::{LeaseId, prefix_end};
 use serde_json::{Value, json};
 
-/// Keys per page.
+/// The maximum number of keys per page.
 const KEYS_MAX: i64 = 100;
 const LEASES_MAX: usize = 100;
-/// Keys listed per lease.
+/// The maximum number of keys to list for each lease.
 const LEASE_KEYS_MAX: usize = 5;
-/// The maximum number of bytes of a value to show.
+/// Displayed values are truncated to this many bytes.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The first key of a page; `None` for the first page.
+/// The first key of a page, or `None` for the first page.
 pub(crate) type Cursor = Option<Vec<u8>>;
 
 /// The revision to read, and the viewer's rights.
@@ -34,7 +35,8 @@ pub(super) fn named(name: &str, query: Option<&str>) -> Option<Vec<u8>> {
     CURSOR.decode(query?.strip_prefix(name)?.strip_prefix('=')?).ok()
 }
 
-/// One page of keys with this prefix, without values, plus the next cursor and the leases.
+/// Returns one page of the keys that have this prefix, without their values. The result also
+/// includes the leases and a cursor for the next page.
 pub(super) fn list(prefix: &str, from: Option<&[u8]>, at: At, store: &Store) -> Value {
     // The API rejects an empty key, so a range over all keys starts at "\0".
     let first = if prefix.is_empty() { b"\0".as_slice() } else { prefix.as_bytes() };
@@ -66,7 +68,7 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// One key at a revision, with its value.
+/// Returns a key and its value at the given revision.
 pub(super) fn one(key: &[u8], at: At, store: &Store) -> Value {
     let key = key.to_vec().into();
     read(store, &RangeRequest { key, revision: at.revision, ..RangeRequest::default() }, at)
@@ -89,7 +91,7 @@ fn read(store: &Store, request: &RangeRequest, at: At) -> Value {
         Err(refusal) => return json!({ "error": refusal.to_string() }),
     };
     let last = found.kvs.last().filter(|_| found.more);
-    // The smallest key after the last one listed.
+    // The next page starts at the smallest possible key after the last key on this page.
     let next = last.map(|last| CURSOR.encode([&last.key[..], b"\0"].concat()));
     json!({
         "revision": store.revision().0,
@@ -172,7 +174,7 @@ mod tests {
         assert_eq!(one(b"c", at(0), &store)["keys"], json!([]));
     }
 
-    /// Paging returns each key of the prefix once, in order, and no other key.
+    /// Pagination returns exactly the keys that have the prefix, in order and without duplicates.
     #[test]
     fn a_long_list_goes_on_where_it_ended() {
         let mut store = Store::default();
@@ -191,7 +193,7 @@ mod tests {
         assert_eq!(seen, names);
     }
 
-    /// The list gives both a lossy text form and the exact bytes.
+    /// A key that is not valid UTF-8 is listed both as lossy text and as exact bytes.
     #[test]
     fn a_key_that_is_no_text_is_read_by_its_bytes() {
         let mut store = Store::default();
@@ -204,7 +206,7 @@ mod tests {
         assert_eq!(one(&key, at(0), &store)["keys"][0]["value"], BASE64.encode("x"));
     }
 
-    /// Only users who may back up the whole store can read without an etcd password.
+    /// Reading keys without an etcd password requires permission to back up the whole store.
     #[test]
     fn with_authentication_on_keys_are_for_admins() {
         let mut store = filled();

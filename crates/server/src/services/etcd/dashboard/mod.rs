@@ -25,7 +25,7 @@ use crate::dashboard::{Dashboard, Look, Page, Watched};
 pub(super) use clients::clients;
 pub(super) use edits::edit;
 
-/// The page.
+/// The dashboard's Keys page.
 pub(super) const PAGE: Page = Page {
     name: "keys",
     title: "Keys",
@@ -107,7 +107,7 @@ fn watched(prefix: &str, all: bool) -> Watched {
     Watched { group: GroupId::KEY_VALUE, what: what.finish() }
 }
 
-/// Answers a dashboard query; `None` if it does not apply to the store.
+/// Answers a dashboard query. Returns `None` if the query does not apply to the store.
 pub(super) fn show(look: &Look, store: &Store, server: &Server) -> Option<Value> {
     match look {
         Look::Watches(what) => {

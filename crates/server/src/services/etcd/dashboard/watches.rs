@@ -13,7 +13,8 @@ const LISTED_MAX: usize = 100;
 /// Watched keys are truncated to this length, so the response fits in one RPC.
 const KEY_BYTES_MAX: usize = 256;
 
-/// This node's watched keys and ranges that overlap a prefix, each with its watch count.
+/// Lists the watched keys and ranges on this node that overlap a prefix, along with the number of
+/// watches on each.
 pub(super) fn watches(prefix: &str, all: bool, store: &Store, server: &Server) -> Value {
     if let Some(locked) = locked(store, all) {
         return locked;

@@ -1,4 +1,4 @@
-//! JWT signatures implemented with `ring`, which TLS already depends on.
+//! JWT signatures. They are implemented with `ring`, which is already a dependency for TLS.
 
 use std::sync::Once;
 

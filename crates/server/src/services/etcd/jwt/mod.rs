@@ -1,5 +1,6 @@
-//! Self-contained tokens (JWT, RFC 7519). Members do not store them, so they stay valid across restarts. The claims are
-//! etcd's: `username`, `revision` (the auth revision at signing) and `exp`.
+//! Self-contained tokens (JWT, RFC 7519). The tokens stay valid across restarts, because members do
+//! not need to store them. They carry the same claims as in etcd: `username`, `revision` (the auth
+//! revision when the token was signed) and `exp`.
 
 mod crypto;
 
@@ -17,7 +18,8 @@ use thiserror::Error;
 
 use crate::tls::renewal::{Renewal, Renewed};
 
-/// The size of the cache of verified tokens, which saves a signature check per call.
+/// The maximum number of verified tokens to cache. The cache avoids checking a signature on every
+/// call.
 const REMEMBERED_MAX: usize = 10_000;
 
 /// Signed tokens for etcd clients (`[etcd.jwt]`), like etcd's `--auth-token jwt,...`.
@@ -29,7 +31,8 @@ pub struct EtcdJwt {
     /// The verification key or a certificate (PEM). By default it is derived from the private key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<PathBuf>,
-    /// The signing key (PEM), or the secret for `HS...`. Without it this member only verifies tokens.
+    /// The signing key (PEM), or the secret for `HS...`. If this is unset, the member can verify
+    /// tokens but cannot issue them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub private_key: Option<PathBuf>,
     /// The lifetime of a token in seconds.
@@ -128,7 +131,7 @@ impl EtcdJwt {
 }
 
 impl Keys {
-    /// Signs a token for a user; `None` without a private key.
+    /// Signs a token for a user. Returns `None` if no private key is configured.
     fn sign(&self, caller: &Caller) -> Result<Option<String>, jsonwebtoken::errors::Error> {
         let Some(key) = &self.signing else { return Ok(None) };
         let claims = Claims {
@@ -154,7 +157,8 @@ fn unix_s() -> u64 {
 /// Signs and verifies tokens with the current keys.
 pub(crate) struct Signed {
     keys: Renewed<Keys>,
-    /// The user and expiry time of each token verified with the keys in `by`.
+    /// Maps each verified token to its user and expiry time. `by` holds the keys that were used for
+    /// verification.
     verified: BTreeMap<String, (Caller, u64)>,
     by: Arc<Keys>,
 }
@@ -168,7 +172,7 @@ impl Signed {
         Ok(Self { by: keys.current(), keys, verified: BTreeMap::new() })
     }
 
-    /// If the call carries a valid JWT, replaces it with the user that it names.
+    /// If the call carries a valid JWT, replaces the token with the identity of its user.
     pub(crate) fn recognize(&mut self, context: &mut Context) {
         let Some(Token::Secret(token)) = &context.token else { return };
         if let Some(caller) = self.verify_cached(token) {
@@ -204,7 +208,7 @@ impl Signed {
     }
 }
 
-/// Signs tokens on any thread.
+/// A token signer that can be used on any thread.
 pub(crate) struct Signer(Arc<Keys>);
 
 impl Signer {

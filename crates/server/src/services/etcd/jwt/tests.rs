@@ -120,7 +120,7 @@ fn a_new_key_makes_old_tokens_void() {
     assert_eq!(read(&mut signed, &old), None);
     let new = sign(&signed);
     assert_eq!(read(&mut signed, &new), Some(bob()));
-    // An invalid key file leaves the current key in use.
+    // If the new key file is invalid, the current key stays in use.
     file(&directory, "secret", "");
     renewal.read_again();
     assert_eq!(read(&mut signed, &new), Some(bob()));

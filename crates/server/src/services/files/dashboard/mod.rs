@@ -12,7 +12,7 @@ use super::front::{GROUP, Visit};
 use crate::admin::{Caller, Silent};
 use crate::dashboard::{Dashboard, Look};
 
-/// The only request that reveals neither names nor content.
+/// The health request, which is the only request that does not reveal file names or contents.
 const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";
 
 pub(super) fn routes() -> Router<Dashboard> {
@@ -37,7 +37,8 @@ async fn read(
     let refusal = dashboard.show_data((GROUP, "file"), Look::own(Visit(visitor))).await?;
     let Ok(files) = admitted.try_recv() else { return Ok(refusal) };
     let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Silent)?;
-    // A stored HTML file must never run with the dashboard's origin.
+    // These headers prevent the browser from running a stored HTML file under the dashboard's
+    // origin.
     let inert = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),

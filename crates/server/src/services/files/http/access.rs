@@ -23,9 +23,9 @@ pub(crate) struct Access {
     allows_anonymous: bool,
     superusers: Vec<String>,
     groups_by_user: BTreeMap<String, Vec<String>>,
-    /// The names by which a browser may address this machine.
+    /// The host names that a browser may use to reach this machine.
     host_names: Vec<String>,
-    /// Maps each token that was granted to a child process to its user.
+    /// Maps the tokens granted to child processes to their user names.
     pub(super) grants: RefCell<HashMap<String, String>>,
 }
 
@@ -113,8 +113,8 @@ impl Access {
         Ok(Some(self.caller(&owner.name)))
     }
 
-    /// Returns the caller for a user name supplied by another service on this node. An empty name
-    /// means the superuser.
+    /// Returns the caller identity for a user name supplied by another service on this node. An
+    /// empty name means the superuser.
     pub(super) fn trusted(&self, user: &str) -> Caller {
         if user.is_empty() { Caller::superuser(SYSTEM_USER) } else { self.caller(user) }
     }

@@ -1,4 +1,4 @@
-//! The state shared by all request handlers, and their calls to the master.
+//! The state shared by all request handlers, and the methods that they use to call the master.
 
 use std::rc::Rc;
 
@@ -82,8 +82,8 @@ pub(super) fn failure(reply: Reply) -> Response {
     explain(error)
 }
 
-/// Converts an error into a response. After a 503, clients retry, possibly on another node. After a
-/// 403, they give up.
+/// Converts an error into a response. Status 503 makes clients retry, possibly on another node,
+/// whereas status 403 makes them give up.
 pub(super) fn explain(error: Error) -> Response {
     match error {
         Error::Unknown | Error::NoLeader | Error::Busy | Error::Interrupted => {

@@ -74,7 +74,7 @@ struct Connection {
     api: Rc<Api>,
     port: Port,
     peer: Peer,
-    /// The address that the client has dialled.
+    /// The server address that the client connected to.
     address: String,
 }
 
@@ -125,7 +125,8 @@ impl Connection {
         let mut reply = reply.unwrap_or_else(|refusal| whole(refusal, user_agent));
         if body.length() != Some(0) {
             if head.headers.contains_key(header::EXPECT) {
-                // The client may or may not send the body, so the start of its next request would be ambiguous.
+                // Close the connection. The client may or may not still send the body, so the
+                // server could not tell where the next request starts.
                 reply
                     .headers_mut()
                     .insert(header::CONNECTION, header::HeaderValue::from_static("close"));

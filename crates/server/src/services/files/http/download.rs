@@ -63,7 +63,8 @@ impl Reader {
                     self.unread.start += bytes.len() as u64;
                     return Ok(Some(bytes));
                 }
-                // Compaction may have moved the bytes since they were looked up.
+                // Look up the location again and retry, because compaction may have moved the data
+                // to another chunk.
                 Err(Error::Unreadable(chunk)) if self.look_up().await? != chunk => {}
                 Err(error) => return Err(explain(error)),
             }

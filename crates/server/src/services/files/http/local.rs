@@ -1,4 +1,4 @@
-//! Serves the node's other services (`services::file_system`).
+//! Handles file system requests from the node's other services (see `services::file_system`).
 
 use std::future::poll_fn;
 use std::io;

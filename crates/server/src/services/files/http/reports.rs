@@ -53,7 +53,7 @@ fn describe(server: &ServerHealth) -> Value {
     })
 }
 
-/// The used and the free bytes of the working disks.
+/// Returns the used space and the free space on all working disks, in bytes.
 fn space<'a>(disks: impl IntoIterator<Item = &'a DiskHealth>) -> (u64, u64) {
     let working = disks.into_iter().filter(|disk| !disk.failed);
     working.fold((0, 0), |(used, free), disk| (used + disk.used, free + disk.free))

@@ -9,8 +9,8 @@ use super::content::{Reply, whole};
 use super::upload::Source;
 use super::{download, reports, upload};
 
-/// Rare and long-running operations are boxed, so that the future for a metadata request stays
-/// small.
+/// Executes a WebHDFS operation. Rare and long-running operations are boxed, so that the future for
+/// a metadata request stays small.
 pub(super) async fn carry_out(
     api: &Rc<Api>,
     operation: Operation,

@@ -1,4 +1,5 @@
-//! Stores the body of a request. The file changes only once the body is complete and durable.
+//! Writes a request body to a file. The file is updated only after the whole body has been received
+//! and stored durably.
 
 use std::future::poll_fn;
 use std::ops::ControlFlow;
@@ -20,10 +21,10 @@ use crate::services::files::hub::Transferring;
 
 /// How long a client may pause while sending a request body.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
-/// How long an upload waits for memory.
+/// How long an upload may wait for memory to become available.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Files up to this size are written without asking the master first, because a wasted write is
-/// cheaper than the check.
+/// Files up to this size are written without checking with the master first. For such small files,
+/// the check costs more than a wasted write.
 const UNASKED_BYTES_MAX: u64 = 64 << 10;
 
 /// The unread part of a request's body.
@@ -33,13 +34,13 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// The number of bytes left, unless the body is chunked.
+    /// Returns the number of bytes remaining, or `None` if the body uses chunked encoding.
     pub(super) fn length(&self) -> Option<u64> {
         let rest = self.rest.as_ref().map_or(Some(0), |rest| rest.size_hint().exact());
         Some(self.ready.len() as u64 + rest?)
     }
 
-    /// Waits until bytes are ready, or the body has ended.
+    /// Waits until more data is available. Returns false at the end of the body.
     async fn wait_for_bytes(&mut self) -> Handled<bool> {
         while self.ready.is_empty() {
             let Some(rest) = self.rest.as_mut().filter(|rest| !rest.is_end_stream()) else {
@@ -61,8 +62,8 @@ impl Source {
         Ok(true)
     }
 
-    /// Reads the next `most` bytes, or fewer at the end of the body. Returns them with their share
-    /// of the memory budget.
+    /// Reads the next `most` bytes, or fewer if the body ends first. Also returns the permit that
+    /// reserves memory for those bytes.
     async fn take<'a>(&mut self, api: &'a Api, most: u32) -> Handled<(Bytes, SemaphorePermit<'a>)> {
         let wanted = self.length().unwrap_or(u64::MAX).min(most.into()) as usize;
         let Ok(Ok(permit)) =
@@ -76,15 +77,15 @@ impl Source {
             self.ready.copy_to_slice(&mut buffer.as_mut()[filled..][..count]);
             filled += count;
             if self.ready.is_empty() {
-                // Releasing the connection's buffer lets the next read reuse it.
+                // Release the connection's buffer, so that the next read can reuse it.
                 self.ready = Bytes::new();
             }
         }
         Ok((buffer.freeze().slice(..filled), permit))
     }
 
-    /// Reads and discards the rest of the body. Many clients send the whole body before they look
-    /// at the reply.
+    /// Reads and discards the rest of the body, because many clients send the whole body before
+    /// they read the reply.
     pub(super) async fn discard(mut self) {
         while matches!(self.wait_for_bytes().await, Ok(true)) {
             self.ready = Bytes::new();
@@ -100,7 +101,7 @@ pub(super) async fn stream(api: &Api, edit: Edit, body: &mut Source) -> Handled<
         ControlFlow::Continue(replication) => replication,
         ControlFlow::Break(outcome) => return Ok(outcome),
     };
-    // If an append is submitted in one piece, it is added to the file's open chunk.
+    // Submit an append in one piece if possible, so that it is added to the file's open chunk.
     let is_whole = matches!(edit.change, Change::Append { .. })
         && body.length().is_some_and(|length| length <= RECORD_BYTES_MAX.into());
     let step_bytes = if is_whole { RECORD_BYTES_MAX } else { PIECE_BYTES_MAX };
@@ -135,8 +136,8 @@ pub(super) async fn record(api: &Api, edit: Edit, body: &mut Source) -> Handled<
     commit(api.hub.begin_transfer(), replication, bytes, edit).await
 }
 
-/// Returns the number of replicas to write, or the final outcome if that can be decided without
-/// reading the body.
+/// Returns the number of replicas to write. If the request can be decided without reading the body,
+/// returns its outcome instead.
 async fn admit(api: &Api, edit: &Edit, body: &Source) -> Handled<ControlFlow<Outcome, u16>> {
     let is_small = body.length().is_some_and(|length| length <= UNASKED_BYTES_MAX);
     let replication = match &edit.change {

@@ -28,7 +28,7 @@ pub(super) struct Attempts {
     setup: Arc<Setup>,
     events: mpsc::UnboundedSender<Request>,
     inputs: RefCell<BTreeMap<AttemptId, Input>>,
-    /// The signal that stops each process.
+    /// For each attempt, a notifier that stops its process.
     stops: RefCell<BTreeMap<AttemptId, Rc<Notify>>>,
 }
 
@@ -68,7 +68,7 @@ impl Attempts {
     }
 
     fn report(&self, id: AttemptId, event: Event) {
-        // Sending fails only while the node is shutting down.
+        // Ignore the error, which can occur only while the node is shutting down.
         _ = self.events.send(Request::Event(id, event));
     }
 

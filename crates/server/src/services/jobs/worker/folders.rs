@@ -1,4 +1,5 @@
-//! The worker's files in the data directory. None are synced, and only the logs outlive the process.
+//! Manages the worker's files in the data directory. The files are never synced to disk, and only
+//! the logs are kept after a restart.
 //!
 //! ```text
 //! jobs/logs/JOB/ATTEMPT                   the end of its stderr, if it wrote any
@@ -25,7 +26,8 @@ pub(super) struct Folders {
 }
 
 impl Folders {
-    /// Deletes the files of earlier sessions in the background.
+    /// Sets up the folders for this session. Files left by earlier sessions are deleted in the
+    /// background.
     pub(super) fn open(data_dir: &Path, session: u64) -> io::Result<Self> {
         let root = absolute(data_dir).join("jobs");
         let earlier: Vec<_> = entries(&root.join("work")).map(|entry| entry.path()).collect();
@@ -113,8 +115,8 @@ pub(super) fn entries(folder: &Path) -> impl Iterator<Item = fs::DirEntry> + use
     fs::read_dir(folder).into_iter().flatten().flatten()
 }
 
-/// Visits everything below a folder, each folder before its contents. Does not follow symbolic
-/// links.
+/// Recursively visits all entries in a folder. Each folder is visited before its contents, and
+/// symbolic links are not followed.
 pub(super) fn walk(root: &Path, mut visit: impl FnMut(&Path, &fs::Metadata)) {
     let mut paths = vec![root.to_path_buf()];
     while let Some(path) = paths.pop() {
@@ -133,7 +135,8 @@ pub(super) fn discard(folder: PathBuf) {
 
 fn remove(folder: &Path) {
     let removed = fs::remove_dir_all(folder).or_else(|_| {
-        // Archives often contain read-only folders.
+        // Make all folders writable and retry, because unpacked archives often contain read-only
+        // folders.
         walk(folder, |path, it| {
             _ = it.is_dir().then(|| fs::set_permissions(path, Permissions::from_mode(0o700)))
         });

@@ -1,5 +1,5 @@
-//! The worker's thread, which starts when the first order arrives. It runs at a low priority, and
-//! its task processes inherit that priority.
+//! The worker's thread, which starts when the first work item arrives. It runs at a low priority,
+//! and its task processes inherit that priority.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -72,8 +72,8 @@ impl WorkerThread {
         self.setup.roster.send_replace(roster.clone());
     }
 
-    /// Sends an order to the thread. If the thread could not be started, attempts fail here and are
-    /// retried on other nodes.
+    /// Sends a work item to the thread. If the thread could not be started, task attempts fail on
+    /// this node and are retried on other nodes.
     pub(super) fn order(&self, order: Order) {
         let Err(unsent) = self.orders.get_or_init(|| self.start()).send(order) else { return };
         let id = match unsent.0 {
@@ -120,8 +120,8 @@ async fn work(
     mut orders: mpsc::UnboundedReceiver<Order>,
     events: mpsc::UnboundedSender<Request>,
 ) {
-    // On Linux this affects only the calling thread. It fails if the node already runs at an even
-    // lower priority.
+    // On Linux, this lowers the priority of the calling thread only. The call fails if the node
+    // already runs at an even lower priority.
     _ = rustix::process::setpriority_process(None, setup.config.task_nice.into());
     for folder in setup.sandbox.exposed() {
         tracing::warn!(

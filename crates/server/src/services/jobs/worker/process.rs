@@ -1,5 +1,5 @@
-//! Runs one task process (`quorate_jobs::task`): reads its reports and its stderr, enforces its limits, and kills its
-//! process group at the end.
+//! Runs one task process (see `quorate_jobs::task`). This module reads the process's reports and
+//! stderr, enforces its resource limits, and kills its process group when the task ends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,7 +20,7 @@ use super::usage::{check_disk, check_memory};
 
 /// The interval for checking limits and for forwarding progress and log output.
 const TICK: Duration = Duration::from_millis(200);
-/// How long a process may take to read its order.
+/// How long a process may take to read its task description.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOG_BYTES_MAX: usize = 256 << 10;
 const REPORT_BYTES_MAX: u64 = 4 << 20;
@@ -66,14 +66,15 @@ impl<'a> Process<'a> {
             ending = process.watch(stdout, &mut stderr, progress) => ending,
             () = stop.notified() => Some(Ending::Stopped),
         };
-        // The process has not been reaped yet, so its process group id cannot have been reused.
+        // Killing the group is safe, because the process has not been reaped yet and its group id
+        // therefore cannot have been reused.
         _ = Pid::from_raw(pid as i32).map(|group| kill_process_group(group, Signal::KILL));
         let status = child.wait().await?;
         _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
         Ok(process.conclude(ending, status))
     }
 
-    /// Returns `None` if the process ends without a result.
+    /// Monitors the running task. Returns `None` if the process ends without a result.
     async fn watch(
         &mut self,
         stdout: ChildStdout,
@@ -97,7 +98,8 @@ impl<'a> Process<'a> {
                     self.save_log();
                     let began = Instant::now();
                     let checked = self.check_limits();
-                    // A task with a very large number of files is checked less often.
+                    // Check less often if the check is slow, as it is for a task with a very large
+                    // number of files.
                     tick = began + (20 * began.elapsed()).clamp(TICK, 10 * TICK);
                     checked.map(|()| None)
                 }
@@ -148,12 +150,13 @@ impl<'a> Process<'a> {
             ));
         }
         check_memory(self.setup, self.pid)?;
-        // If the disk is full, do not blame the current input record, or it might be skipped.
+        // Do not attribute a full disk to the current input record, because the record might then
+        // be skipped as bad.
         check_disk(self.setup, &self.setup.folders.attempt(work.id), 0)
             .inspect_err(|_| self.record = None)
     }
 
-    /// Returns false at the end of stderr.
+    /// Reads more of the process's stderr into the log. Returns false at EOF.
     async fn read_log(&mut self, stderr: &mut ChildStderr) -> bool {
         let mut piece = [0; 8 << 10];
         let count = stderr.read(&mut piece).await.unwrap_or(0);
@@ -196,8 +199,8 @@ async fn start(setup: &Setup, order: &TaskOrder) -> io::Result<Child> {
     std::fs::create_dir_all(&order.shared)?;
     let mut child = command(order).spawn()?;
     if let Some(stdin) = &mut child.stdin {
-        // If the process has died, its exit status and stderr are more informative than a broken
-        // pipe error.
+        // Ignore write errors. If the process has died, its exit status and stderr are more
+        // informative than a broken pipe error.
         _ = timeout(START_TIMEOUT, stdin.write_all(line.as_bytes())).await?;
     }
     Ok(child)

@@ -24,8 +24,8 @@ pub(super) struct Setup {
     pub(super) folders: Folders,
     /// The sandbox rules that apply to all attempts.
     pub(super) sandbox: Sandbox,
-    /// Attempts fail when free disk space drops below this value, which happens before the log
-    /// starts refusing writes.
+    /// Task attempts fail when free disk space drops below this value. This threshold is reached
+    /// before the Raft log starts refusing writes.
     pub(super) free_bytes_min: u64,
     pub(super) file_system: Option<FileSystem>,
     pub(super) roster: watch::Sender<Roster>,

@@ -1,6 +1,6 @@
-//! Sends map output and logs between nodes, one request per connection. The connections are
-//! authenticated and encrypted like all others between members. Map output carries its own
-//! checksums, which the reduce task verifies.
+//! Sends map output and logs between nodes, using one request per connection. The connections are
+//! authenticated and encrypted in the same way as all other connections between members. Map output
+//! carries its own checksums, which the reduce task verifies.
 //!
 //! ```text
 //! request   length 8 | JSON
@@ -35,7 +35,7 @@ enum Wanted {
     Log(AttemptId),
 }
 
-/// A failed fetch, classified by the side that caused the failure.
+/// An error during a fetch. The variant indicates which side of the transfer caused it.
 pub(super) enum FetchError {
     Source(io::Error),
     Here(String),
@@ -97,7 +97,7 @@ impl Connection {
     }
 }
 
-/// The offset and size of each piece.
+/// Splits `length` bytes into pieces, and returns the offset and size of each.
 fn pieces(length: u64) -> impl Iterator<Item = (u64, usize)> {
     (0..length)
         .step_by(PIECE_BYTES)
@@ -127,8 +127,8 @@ pub(super) async fn fetch_log(setup: &Setup, node: u64, id: AttemptId) -> io::Re
     Ok(Connection::ask(setup, node, &Wanted::Log(id)).await?.read_message().await?.into())
 }
 
-/// Fetches a reduce task's segment of each map output and adds it to `out`, stopping at the first
-/// failure. Output that is already on this node is not copied.
+/// Fetches the segments that a reduce task needs, one from each map output, and adds them to `out`.
+/// Stops at the first failure. Output that is already on this node is not copied.
 pub(super) async fn fetch_segments(
     setup: &Setup,
     reduce: AttemptId,

@@ -13,7 +13,8 @@ pub(super) fn check_memory(setup: &Setup, process: u32) -> Result<(), String> {
     check("memory", memory_bytes(process), setup.config.task_memory_bytes)
 }
 
-/// Returns an error message if the files in a folder, plus `more` bytes, exceed a disk space limit.
+/// Returns an error message if adding `more` bytes to the folder's current size would exceed a disk
+/// space limit.
 pub(super) fn check_disk(setup: &Setup, folder: &Path, more: u64) -> Result<(), String> {
     let mut used = more;
     walk(folder, |_, file| used = used.saturating_add(file.blocks() * 512));

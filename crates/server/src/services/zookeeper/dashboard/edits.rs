@@ -19,11 +19,12 @@ use crate::dashboard::{Author, Made, NotMade, base64, in_time, read_edit};
 use crate::inbox::Door;
 use crate::services::LocalFuture;
 
-/// An edit, with the version that it expects the znode to have.
+/// An edit to a znode. An edit to an existing znode specifies the version that the znode is
+/// expected to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(tag = "act", deny_unknown_fields)]
 enum Edit {
-    /// Creates a znode with an open ACL. It must not exist yet.
+    /// Creates a znode with an open ACL. The znode must not exist yet.
     #[serde(rename = "create_znode")]
     Create {
         path: String,
@@ -121,7 +122,7 @@ impl Visitor {
     }
 }
 
-/// An in-process connection without a socket. Dropping it closes it.
+/// An in-process connection without a socket. The connection is closed on drop.
 struct Visit<'a> {
     connection: ConnectionId,
     door: &'a Door<Arrival>,
@@ -143,7 +144,8 @@ impl Visit<'_> {
         self.ask(ClientRequest::Packet { connection, packet });
     }
 
-    /// The next packet, without its length; `None` if the service ends the connection.
+    /// Receives the next packet and strips its length prefix. Returns `None` if the service closes
+    /// the connection.
     async fn answer(&mut self) -> Option<Bytes> {
         if self.rest.is_empty() {
             self.rest = self.told.recv().await?;
@@ -168,12 +170,13 @@ fn request(xid: i32, opcode: i32, body: impl FnOnce(&mut JuteWriter)) -> Bytes {
     out.finish()
 }
 
-/// Converts a version to the wire type. It must not wrap to -1, which matches any version.
+/// Converts a version to the wire type. The conversion is checked, because a value that wrapped
+/// around to -1 would match any version.
 fn numbered(version: u32) -> Result<i32, NotMade> {
     i32::try_from(version).map_err(|_| NotMade::Moved)
 }
 
-/// Interprets the reply's error code. `None` means that no reply came.
+/// Interprets the reply's error code. `None` means that no reply was received.
 fn outcome(error: Option<i32>) -> Made {
     let refused = |why: &str| Err(NotMade::Refused(why.to_owned()));
     const MOVED: [ErrorCode; 3] = [ErrorCode::BadVersion, ErrorCode::NodeExists, ErrorCode::NoNode];
@@ -209,7 +212,7 @@ mod tests {
         let set = edit(r#"{"act": "set_znode", "path": "/a", "data": "eA==", "version": 3}"#);
         let expected = Edit::Set { path: "/a".into(), data: b"x".to_vec(), version: 3 };
         assert_eq!(set, Some(expected));
-        // An edit must not be unconditional, so -1 and a missing version are both rejected.
+        // Unconditional edits are not allowed, so the version must be present and must not be -1.
         assert_eq!(edit(r#"{"act": "delete_znode", "path": "/a", "version": -1}"#), None);
         assert_eq!(edit(r#"{"act": "delete_znode", "path": "/a"}"#), None);
     }

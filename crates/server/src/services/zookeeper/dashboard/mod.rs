@@ -21,7 +21,7 @@ use crate::admin::Silent;
 use crate::dashboard::{Dashboard, Look, Page, Watched};
 pub(super) use edits::Visitor;
 
-/// The page.
+/// The dashboard's Znodes page.
 pub(super) const PAGE: Page = Page {
     name: "znodes",
     title: "Znodes",
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Router<Dashboard> {
         .route("/dashboard/watches/znodes/{*path}", get(give_watches))
 }
 
-/// The znode at this path.
+/// A query for the znode at this path.
 struct ZnodeAt(String);
 
 async fn give_znode(
@@ -56,19 +56,19 @@ async fn give_watches(
     dashboard.show_watches(watched(&path(below))).await
 }
 
-/// Builds a znode path from the rest of the URL, which is absent for the root.
+/// Builds a znode path from the remainder of the URL. `None` refers to the root znode.
 fn path(below: Option<Path<String>>) -> String {
     format!("/{}", below.map_or(String::new(), |Path(below)| below))
 }
 
-/// The watches on the znode at this path.
+/// Builds a query for the watches on the znode at this path.
 fn watched(path: &str) -> Watched {
     let mut what = WireWriter::default();
     what.bytes(path.as_bytes());
     Watched { group: GroupId::COORDINATION, what: what.finish() }
 }
 
-/// Answers a dashboard query; `None` if nothing matches.
+/// Answers a dashboard query. Returns `None` if nothing matches.
 pub(super) fn show(look: &Look, tree: &Tree, server: &Server) -> Option<Value> {
     match look {
         Look::Clients => Some(znodes::clients(tree, server)),

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use crate::dashboard::LISTED_MAX;
 
-/// Watches listed per znode and member.
+/// The maximum number of watches that each member lists for a znode.
 const WATCHES_MAX: usize = 100;
-/// The maximum number of bytes of a znode's data to show.
+/// Displayed znode data is truncated to this many bytes.
 const DATA_BYTES_MAX: usize = 64 << 10;
 
-/// A znode and its children; `None` if it does not exist.
+/// A znode and its children, or `None` if it does not exist.
 pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
     let znode = tree.znode(path)?;
     let Ok(readable) = tree.readable(path, &[anyone()]) else {
@@ -50,7 +50,7 @@ fn children(path: &str, znode: &Znode<'_>, tree: &Tree) -> Vec<Value> {
     names.iter().map(child).collect()
 }
 
-/// The server to which the session of an ephemeral znode is attached.
+/// For an ephemeral znode, returns the server to which the owning session is attached.
 fn holder(znode: &Znode<'_>, tree: &Tree) -> Option<Value> {
     let id = SessionId(znode.stat().ephemeral_owner);
     let session = tree.session(id)?;
@@ -74,7 +74,7 @@ fn acl_entry(entry: &AclEntry) -> Value {
     json!({ "perms": perms, "scheme": entry.identity.scheme, "id": entry.identity.id })
 }
 
-/// The sessions, and the clients of this node.
+/// Lists the cluster's sessions and the clients that are connected to this node.
 pub(super) fn clients(tree: &Tree, server: &Server) -> Value {
     let sessions = tree.sessions().take(LISTED_MAX).map(|(id, session)| {
         json!({
@@ -101,8 +101,9 @@ fn client(client: ClientView) -> Value {
     })
 }
 
-/// This node's watches on a znode. Watches on an unknown znode are hidden too, because this node
-/// may be lagging and the znode's ACL may deny access.
+/// Lists this node's watches on a znode, unless the viewer cannot read the znode. The watches are
+/// also hidden if the znode is not found, because it may exist with a restrictive ACL that this
+/// node has not yet seen.
 pub(super) fn watches(path: &str, tree: &Tree, server: &Server) -> Value {
     if tree.readable(path, &[anyone()]).is_err() {
         return json!({ "hidden": true });
@@ -115,7 +116,8 @@ fn watch(watch: WatchView) -> Value {
     json!({ "kind": watch.kind, "session": watch.session.map(|session| hex(session.0)) })
 }
 
-/// Formats an id as ZooKeeper's tools do. A 64-bit number would lose precision in JavaScript.
+/// Formats an id as a hexadecimal string, as ZooKeeper's tools do. A string is needed because a
+/// 64-bit number would lose precision in JavaScript.
 fn hex(id: i64) -> String {
     format!("0x{id:x}")
 }

@@ -90,7 +90,8 @@ const WITHOUT_EFFECT: &[&str] = &[
     "znode.container.*",
 ];
 
-/// Settings that cause a warning: the key, the value, and what Quorate does instead. `*` is a wildcard.
+/// Settings that cause a warning. Each entry holds the key, the value and a description of what
+/// Quorate does instead. `*` is a wildcard.
 const DIFFERENT: &[(&str, &str, &str)] = &[
     (
         "DigestAuthenticationProvider.digestAlg",
@@ -137,7 +138,8 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     ("ssl.quorum.hostnameVerification", "false", "a member's certificate must name its host"),
 ];
 
-/// Supported authentication providers, with a warning if their behaviour differs.
+/// The supported authentication providers. A provider has a warning text if it behaves differently
+/// than in ZooKeeper.
 const PROVIDERS: [(&str, Option<&str>); 4] = [
     ("DigestAuthenticationProvider", None),
     ("IPAuthenticationProvider", None),
@@ -150,7 +152,8 @@ const PROVIDERS: [(&str, Option<&str>); 4] = [
     ),
 ];
 
-/// Warns about the remaining settings, and about ZooKeeper data in the data directory.
+/// Returns warnings for the settings that were not applied, and for any ZooKeeper data found in the
+/// data directory.
 pub(super) fn warnings(settings: &Settings, data_dir: &Path) -> Vec<String> {
     let mut warnings: Vec<String> = settings.rest().filter_map(difference).collect();
     if data_dir.join("version-2").exists() {

@@ -1,5 +1,5 @@
 //! Derives the listen addresses from `clientPort`, `secureClientPort`, `admin.*` and `server.N`.
-//! The node never listens on a wider address than ZooKeeper would.
+//! The node never listens on more interfaces than ZooKeeper would.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -10,7 +10,8 @@ use crate::config::{ConfigError, MemberAddress};
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ADMIN_PORT_DEFAULT: u16 = 8_080;
 
-/// This node's addresses. They are also the defaults for members whose `server.N` line has none.
+/// This node's addresses. They are also the defaults for members whose `server.N` line does not
+/// specify an address.
 pub(super) struct Listening {
     /// The wildcard address.
     pub(super) everywhere: IpAddr,
@@ -85,8 +86,8 @@ impl Listening {
         })
     }
 
-    /// A server's client address, from its `server.N` line or else from `setting`. If this node has both and they are
-    /// compatible, the narrower one is used.
+    /// Returns a server's client address from its `server.N` line, falling back to `setting`. If
+    /// both are given for this node and they are compatible, the more specific address is used.
     fn clients_of(
         &self,
         server: &Server,
@@ -104,7 +105,8 @@ impl Listening {
                 let cause = format!("cannot resolve {}", host.unwrap_or_default());
                 return Err(line.refused(&cause));
             }
-            // Another server's address is only advertised, never bound.
+            // Tolerate an unresolvable address for another server, because this node only
+            // advertises that address and never binds to it.
             Some(None) => everywhere,
         };
         let Some(setting) = setting.filter(|_| is_own) else { return Ok(Some(found)) };

@@ -1,4 +1,4 @@
-//! The `metricsProvider.*` settings: a separate Prometheus port, with or without TLS.
+//! The `metricsProvider.*` settings, which configure a separate Prometheus port with optional TLS.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -41,7 +41,8 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Scrapers need a client certificate unless the file turns that off.
+/// Reads whether scrapers must present a client certificate. A certificate is required unless
+/// `zoo.cfg` disables the check.
 fn take_client_auth(settings: &mut Settings) -> Result<ClientCertificate, ConfigError> {
     settings.take("metricsProvider.ssl.want.client.auth"); // an optional certificate restricts nothing
     let needs = settings.take("metricsProvider.ssl.need.client.auth");
@@ -54,7 +55,7 @@ mod tests {
     use super::super::ZooCfg;
     use super::super::tests::read;
 
-    /// ZK-18: metrics are served at the same address as ZooKeeper's.
+    /// ZK-18: metrics are served at the same address that ZooKeeper would use.
     #[test]
     fn metrics_have_zookeepers_port() {
         let provider = "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n";

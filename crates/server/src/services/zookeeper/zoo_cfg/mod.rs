@@ -11,8 +11,8 @@
 //! | `differences` | all remaining keys, for warnings |
 //!
 //! As in ZooKeeper, ports listen on all interfaces by default. The exception is the admin port,
-//! which defaults to loopback. If a setting requires authentication, encryption or a narrower
-//! address and cannot be enforced, startup fails.
+//! which defaults to loopback. Startup fails if Quorate cannot enforce a setting that requires
+//! authentication, requires encryption or restricts a listen address.
 
 mod differences;
 mod listening;
@@ -45,7 +45,8 @@ const TICK_MS_DEFAULT: u32 = 3_000;
 const CLIENTS_PER_ADDRESS_DEFAULT: usize = 60;
 
 impl ZooCfg {
-    /// Reads a file, its `dynamicConfigFile` and the `myid` of its `dataDir`.
+    /// Reads a `zoo.cfg` file, along with its `dynamicConfigFile` and the `myid` file in its
+    /// `dataDir`.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let mut settings = Settings::read(path)?;
         if let Some(dynamic) = settings.take("dynamicConfigFile") {
@@ -140,7 +141,8 @@ impl Reader {
         config.connections_max = self.settings.take_limit("maxCnxns")?.unwrap_or(0);
         if let Some(bytes) = self.settings.take_decoded("jute.maxbuffer")? {
             config.packet_bytes_max = bytes;
-            // The same setting also determines the size of the clients' buffers.
+            // Limit listings to the same size, because `jute.maxbuffer` also determines the size of
+            // the clients' buffers.
             config.listing_bytes_max = bytes;
         }
         Ok(())
@@ -163,7 +165,8 @@ impl Reader {
         known.into_iter().map(String::from).collect()
     }
 
-    /// Warns if `peerType` contradicts the server list. The list wins, because all members must agree on the voters.
+    /// Warns if `peerType` contradicts the server list. The server list takes precedence, because
+    /// all members must agree on the voters.
     fn check_role(&mut self, servers: &[Server]) -> Result<(), ConfigError> {
         let Some(role) = self.settings.take("peerType") else { return Ok(()) };
         let observes = is_observer(&role.text)

@@ -1,4 +1,5 @@
-//! Parses Java properties, the format of `zoo.cfg`, by the rules of `java.util.Properties.load`.
+//! Parses the Java properties format that `zoo.cfg` uses, following the rules of
+//! `java.util.Properties.load`.
 //!
 //! ```text
 //! # comment          ! comment
@@ -8,7 +9,7 @@
 //!     two                                                   a trailing backslash continues the line
 //! ```
 
-/// A key, its value, and the line on which it begins.
+/// A key/value pair and the number of the line on which it begins.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Property {
     pub(super) key: String,
@@ -16,7 +17,7 @@ pub(super) struct Property {
     pub(super) line: usize,
 }
 
-/// Parses a file. An error holds the line number and the cause.
+/// Parses a file. On failure, returns the line number and the cause of the error.
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, (usize, String)> {
     let lines = logical_lines(&text.replace("\r\n", "\n").replace('\r', "\n"));
     let properties = lines.into_iter().map(|(line, text)| {
@@ -101,7 +102,8 @@ mod tests {
         properties.map(|Property { key, value, line }| (key, value, line)).collect()
     }
 
-    /// The examples from the documentation of `java.util.Properties.load`, and forms common in generated files.
+    /// Covers the examples from the documentation of `java.util.Properties.load`, as well as syntax
+    /// that is common in generated files.
     #[test]
     fn files_are_read_as_java_reads_them() {
         for (text, key, value) in [

@@ -57,7 +57,7 @@ impl Stores {
         })
     }
 
-    /// The TLS settings for a listener; `None` without a key store.
+    /// Returns the TLS settings for a listener, or `None` if no key store is configured.
     pub(super) fn server(&self, client_certificate: ClientCertificate) -> Option<ClientTls> {
         let (certificate, key) = (self.key.clone()?, self.key.clone()?);
         Some(ClientTls { certificate, key, ca: self.trust.clone(), crl: None, client_certificate })
@@ -96,7 +96,8 @@ fn take_client_auth(settings: &mut Settings) -> Result<ClientCertificate, Config
     }
 }
 
-/// Reads the AdminServer's TLS settings. As in ZooKeeper, it uses the quorum certificates.
+/// Reads the AdminServer's TLS settings. As in ZooKeeper, the AdminServer uses the quorum
+/// certificates.
 fn read_admin_tls(
     settings: &mut Settings,
     stores: &Stores,
@@ -129,7 +130,7 @@ const UNCHECKED: [(&str, &str); 3] = [
 /// Keys that name Java classes for custom certificate validation.
 const CLASSES: [&str; 2] = ["authProvider", "context.supplier.class"];
 
-/// Fails if a port uses TLS and its settings require checks that Quorate does not make.
+/// Fails if a port uses TLS and its settings require checks that Quorate does not perform.
 fn refuse_unchecked(
     settings: &mut Settings,
     prefix: &str,
@@ -222,7 +223,8 @@ mod tests {
     const MEMBERS: &str = "clientPort=2181\nsslQuorum=TRUE\nssl.quorum.keyStore.location=a.pem\n\
                            ssl.quorum.trustStore.location=ca.pem\n";
 
-    /// ZK-18: a requirement that cannot be enforced prevents startup. The error names the line and an alternative.
+    /// ZK-18: a requirement that cannot be enforced prevents startup. The error identifies the line
+    /// and suggests an alternative.
     #[test]
     fn demands_that_cannot_be_met_stop_the_start() {
         for (ports, demand, told) in [

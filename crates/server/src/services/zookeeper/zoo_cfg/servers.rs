@@ -1,4 +1,4 @@
-//! The member list: `server.N`, groups and weights.
+//! Reads the member list from the `server.N` lines and the group and weight settings.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,8 @@ use super::settings::{Setting, Settings};
 use crate::config::ConfigError;
 
 const MEMBER_PORT_DEFAULT: u16 = 2_888;
-/// The node id for `server.0`, because node ids start at 1. ZooKeeper documents ids up to 255, so 256 is normally free.
+/// The node id assigned to `server.0`, which must be renumbered because Quorate's node ids start
+/// at 1. ZooKeeper documents ids up to 255, so 256 is normally free.
 const INSTEAD_OF_ZERO: u64 = 256;
 
 /// Maps a ZooKeeper server id to a node id.
@@ -24,7 +25,7 @@ pub(super) struct Server {
     pub(super) is_observer: bool,
     pub(super) plain: Option<Endpoint>,
     pub(super) tls: Option<Endpoint>,
-    /// `None` for a standalone server without a `server.N` line.
+    /// The server's `server.N` line, or `None` for a standalone server that has no such line.
     pub(super) line: Option<Setting>,
 }
 
@@ -35,7 +36,7 @@ pub(super) struct Endpoint {
     pub(super) port: u16,
 }
 
-/// Takes the `server.N` lines, sorted by id.
+/// Consumes the `server.N` lines and returns the servers, sorted by id.
 pub(super) fn take_servers(
     settings: &mut Settings,
     warnings: &mut Vec<String>,
@@ -86,7 +87,7 @@ fn weigh(
 }
 
 impl Server {
-    /// A server without `server.N` lines.
+    /// Creates the standalone server that is used when the file has no `server.N` lines.
     pub(super) fn alone(id: u64) -> Self {
         let (host, port) = ("127.0.0.1".to_owned(), MEMBER_PORT_DEFAULT);
         Self { id, host, port, is_observer: false, plain: None, tls: None, line: None }
@@ -105,7 +106,7 @@ impl Server {
         });
         let (host, ports) = hosts.next().unwrap_or(Err(wrong("the host is missing")))?;
         let port = ports.split(':').next().and_then(|port| port.trim().parse().ok());
-        // The role can follow any of a server's addresses.
+        // Check every address of the server, because the role can appear after any of them.
         let mut roles = vec![role_in(ports)];
         for address in hosts {
             roles.push(role_in(address?.1));
@@ -136,7 +137,7 @@ fn role_in(ports: &str) -> Option<&str> {
     ports.split(':').nth(2).map(str::trim)
 }
 
-/// Whether a role is `observer`, ignoring case; `None` for an unknown role.
+/// Whether a role is `observer`, ignoring case. Returns `None` if the role is unknown.
 pub(super) fn is_observer(role: &str) -> Option<bool> {
     match role.to_ascii_lowercase().as_str() {
         "" | "participant" => Some(false),
@@ -182,7 +183,8 @@ mod tests {
     use super::super::ZooCfg;
     use super::super::tests::read;
 
-    /// Roles (case-insensitive) and weights determine the voters, and `server.0` is renumbered.
+    /// Roles and weights determine which servers vote. Roles are case-insensitive, and `server.0`
+    /// is renumbered.
     #[test]
     fn voters_are_those_that_decided_in_zookeeper() {
         let ensemble = |lines: &str| {

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use super::properties::{self, Property};
 use crate::config::ConfigError;
 
-/// A key and value, with their file and line.
+/// A key/value pair and the file and line where it is defined.
 #[derive(Clone, Debug)]
 pub(super) struct Setting {
     pub(super) key: String,
@@ -62,14 +62,15 @@ pub(super) struct Settings {
     values: BTreeMap<String, Setting>,
 }
 
-/// The prefix that most settings have as Java system properties.
+/// The prefix that most settings have when they are given as Java system properties.
 const JAVA_PREFIX: &str = "zookeeper.";
 
 impl Settings {
     pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
         let bytes = std::fs::read(path)
             .map_err(|error| ConfigError::Unreadable { path: path.to_path_buf(), error })?;
-        // Java reads properties as ISO 8859-1; editors write UTF-8.
+        // Try UTF-8 first, because editors usually write it. Fall back to ISO 8859-1, which Java
+        // uses for properties files.
         let text = String::from_utf8(bytes).unwrap_or_else(|error| {
             error.as_bytes().iter().map(|byte| char::from(*byte)).collect()
         });
@@ -100,13 +101,13 @@ impl Settings {
         self.values.remove(key)
     }
 
-    /// Takes all settings with this key prefix, sorted by key.
+    /// Removes and returns all settings whose keys start with this prefix, sorted by key.
     pub(super) fn take_all(&mut self, prefix: &str) -> Vec<Setting> {
         let taken = self.values.extract_if(.., |key, _| key.starts_with(prefix));
         taken.map(|(_, setting)| setting).collect()
     }
 
-    /// The settings not taken yet.
+    /// The settings that have not been consumed yet.
     pub(super) fn rest(&self) -> impl Iterator<Item = &Setting> {
         self.values.values()
     }
@@ -128,7 +129,7 @@ impl Settings {
         setting.text.parse().map(Some).map_err(|_| setting.no_number())
     }
 
-    /// Takes a number, where -1 selects the default.
+    /// Consumes a numeric setting. A value of -1 selects the default.
     pub(super) fn take_number_or_default<T: FromStr>(
         &mut self,
         key: &str,
@@ -139,7 +140,8 @@ impl Settings {
         self.take_number(key)
     }
 
-    /// Takes a decimal, hexadecimal or octal number, like Java's `Integer.decode`.
+    /// Consumes a numeric setting. As with Java's `Integer.decode`, the value can be decimal,
+    /// hexadecimal or octal.
     pub(super) fn take_decoded<T: TryFrom<i64>>(
         &mut self,
         key: &str,
@@ -156,7 +158,7 @@ impl Settings {
         number.map(Some).ok_or_else(|| setting.no_number())
     }
 
-    /// Takes a limit. Zero and negative values mean no limit.
+    /// Consumes a setting that specifies a limit. Zero and negative values mean no limit.
     pub(super) fn take_limit(&mut self, key: &str) -> Result<Option<usize>, ConfigError> {
         Ok(self.take_number::<i64>(key)?.map(|limit| usize::try_from(limit).unwrap_or(0)))
     }
@@ -165,7 +167,7 @@ impl Settings {
         self.take(key).map_or(Ok(false), |setting| setting.flag())
     }
 
-    /// Takes a boolean setting, and returns it if it is true.
+    /// Consumes a boolean setting. Returns the setting only if its value is true.
     pub(super) fn take_if_true(&mut self, key: &str) -> Result<Option<Setting>, ConfigError> {
         let Some(setting) = self.take(key) else { return Ok(None) };
         Ok(setting.flag()?.then_some(setting))

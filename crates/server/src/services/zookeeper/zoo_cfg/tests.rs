@@ -3,7 +3,7 @@
 use super::*;
 use crate::tls::ClientCertificate;
 
-/// A directory with these files.
+/// A temporary directory that holds the files for a test.
 pub(super) struct Files(PathBuf);
 
 impl Files {
@@ -38,7 +38,7 @@ pub(super) fn refusal(text: &str) -> String {
     Files::new(&[("zoo.cfg", text)]).read().unwrap_err().to_string()
 }
 
-/// ZK-18: a typical three-server file.
+/// ZK-18: a typical configuration file for three servers works without changes.
 #[test]
 fn an_ensembles_file_is_read_as_is() {
     let ZooCfg { config, warnings } = read(&[
@@ -98,7 +98,7 @@ fn a_server_alone_needs_neither_servers_nor_myid() {
     assert_eq!(config.services.zookeeper.connections_per_address_max, 60);
 }
 
-/// ZK-18: TLS from PEM stores.
+/// ZK-18: key stores and trust stores in PEM format are converted to TLS settings.
 #[test]
 fn pem_stores_become_tls() {
     let ZooCfg { config, warnings } = read(&[(
@@ -116,7 +116,7 @@ fn pem_stores_become_tls() {
     assert_eq!(config.members[0].zookeeper_tls.unwrap().to_string(), "0.0.0.0:2281");
 }
 
-/// ZK-18: access settings carry over.
+/// ZK-18: the superusers and the allowed four-letter words are read from `zoo.cfg`.
 #[test]
 fn superusers_and_open_words_are_taken_over() {
     let ZooCfg { config, warnings } = read(&[(
@@ -206,7 +206,7 @@ fn a_file_means_the_same_in_every_form() {
     }
 }
 
-/// With a single `server.N` line, that line gives the id.
+/// If there is only one `server.N` line, the server's id is taken from that line.
 #[test]
 fn the_only_server_needs_no_myid() {
     let text = "dataDir=HERE\nclientPort=2181\nserver.3=localhost:2888:3888\n";
