@@ -24,8 +24,8 @@ pub fn range(request: &pb::RangeRequest) -> Checked {
     if known { Ok(()) } else { Err(Refusal::InvalidSortOption) }
 }
 
-/// Checks that a put has a key, and that it does not supply a value or lease that it also asks to
-/// ignore.
+/// Checks that a put has a key. A put that sets `ignore_value` must not supply a value, and one
+/// that sets `ignore_lease` must not supply a lease.
 pub fn put(request: &pb::PutRequest) -> Checked {
     if request.key.is_empty() {
         Err(Refusal::EmptyKey)
@@ -51,7 +51,8 @@ pub fn grant(request: &pb::AuthRoleGrantPermissionRequest) -> Checked {
     if range.start.is_empty() || is_empty { Err(Refusal::InvalidAuthManagement) } else { Ok(()) }
 }
 
-/// Whether a request can raise or clear an alarm. As in etcd, activating `NONE` counts as a read.
+/// Whether a request can raise or clear an alarm. As in etcd, a request to activate the `NONE`
+/// alarm is treated as a read.
 pub fn changes_alarms(request: &pb::AlarmRequest) -> bool {
     match request.action() {
         AlarmAction::Get => false,
@@ -60,7 +61,7 @@ pub fn changes_alarms(request: &pb::AlarmRequest) -> bool {
     }
 }
 
-/// Checks a transaction's size and operations, and that it writes no key twice.
+/// Validates a transaction's size and operations, and checks that no key is written twice.
 pub fn txn(request: &pb::TxnRequest) -> Checked {
     txn_shape(request, TXN_OPS_MAX)?;
     written(&request.success)?;
@@ -76,7 +77,8 @@ fn txn_shape(request: &pb::TxnRequest, ops_max: usize) -> Checked {
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(Refusal::EmptyKey);
     }
-    // Nested operations count against the remaining limit.
+    // A nested transaction may use only the part of the operation limit that its parent leaves
+    // unused.
     request.success.iter().chain(&request.failure).try_for_each(|op| self::op(op, ops_max - ops))
 }
 
@@ -104,8 +106,8 @@ impl<'a> Written<'a> {
     }
 }
 
-/// The deleted keys and ranges, indexed for lookup. Nested transactions can hold a hundred thousand puts and as many
-/// deletes, so pairwise comparison would be too slow.
+/// The deleted keys and ranges, indexed for lookup. Nested transactions can hold a hundred thousand
+/// puts and as many deletes, so comparing every put with every delete would be too slow.
 #[derive(Default)]
 struct Deletes<'a> {
     keys: BTreeSet<&'a [u8]>,
@@ -140,7 +142,7 @@ impl<'a> Deletes<'a> {
         }
     }
 
-    /// The first range that starts inside the given range or at its end.
+    /// Returns the first stored range that starts inside the given range or exactly at its end.
     fn first_met(&self, start: &'a [u8], end: RangeEnd<'a>) -> Option<(&'a [u8], RangeEnd<'a>)> {
         let (next, its_end) = self.ranges.range::<&[u8], _>(start..).next()?;
         reaches(end, next).then_some((*next, *its_end))
@@ -152,7 +154,8 @@ impl<'a> Deletes<'a> {
     }
 }
 
-/// Whether a range with this end contains or touches `key`, which must not precede its start.
+/// Whether a range that ends at `end` contains `key` or ends exactly at `key`. The key must not be
+/// less than the start of the range.
 fn reaches(end: RangeEnd<'_>, key: &[u8]) -> bool {
     match end {
         RangeEnd::Single => false,
@@ -161,8 +164,9 @@ fn reaches(end: RangeEnd<'_>, key: &[u8]) -> bool {
     }
 }
 
-/// Computes the write set, including nested transactions. Fails if a key is put twice, or both put and deleted. The two
-/// branches of a nested transaction may put the same key, since only one runs.
+/// Computes the write set, including nested transactions. Fails if a key is put twice, or both put
+/// and deleted. The two branches of a nested transaction may put the same key, since only one of
+/// them is executed.
 fn written(ops: &[pb::RequestOp]) -> Result<Written<'_>, Refusal> {
     let mut all = Written::default();
     for op in ops {

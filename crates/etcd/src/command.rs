@@ -1,11 +1,13 @@
-//! Log commands: requests that change the store, and the leader's expiry decisions.
+//! The commands that are stored in the log. A command is either a request that changes the store or
+//! an expiry decision made by the leader.
 //!
 //! ```text
 //! version 1 | tag: 0, or 1 client 16 sequence 8 first unacknowledged 8 | caller: 0, or 1 name, auth revision 8
 //! kind 1 | body: the API's own message in protobuf, or our few numbers
 //! ```
 //!
-//! The store has no clock; leaders propose expirations as commands. Passwords are hashed before they are logged.
+//! The store has no clock, so the leader proposes a command whenever a lease or client expires.
+//! Passwords are hashed before they are logged.
 
 use bytes::Bytes;
 use prost::Message;
@@ -19,7 +21,8 @@ const VERSION: u8 = 1;
 /// One entry of the log.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Command {
-    /// Deduplicates the command if it appears in the log more than once.
+    /// Identifies the command, so that it takes effect only once even if it is logged several
+    /// times.
     pub tag: Option<Tag>,
     /// The calling user, if authentication is enabled.
     pub caller: Option<Caller>,
@@ -34,7 +37,8 @@ pub struct Tag {
     pub client: ClientId,
     /// The call's sequence number.
     pub sequence: Sequence,
-    /// The client has the answers to all its calls before this one, and will never repeat them.
+    /// The client's first unanswered call. The client has received replies to all earlier calls and
+    /// will never retry them.
     pub unacknowledged: Sequence,
 }
 
@@ -75,21 +79,22 @@ pub enum Body {
         /// The secret.
         token: String,
     },
-    /// Make this term's leader responsible for expiring leases and clients.
+    /// Make the leader of the given term responsible for expiring leases and clients.
     Reign(Term),
     /// Expire a lease that was not renewed within its TTL.
     ExpireLease {
         /// The lease.
         lease: LeaseId,
-        /// The leader's term. The command is ignored if another leader has since become responsible
-        /// for expiry.
+        /// The term of the leader that proposed the command. The command is ignored if another
+        /// leader has taken over in the meantime.
         reign: Term,
     },
     /// Expire an idle client.
     ExpireClient {
         /// The client.
         client: ClientId,
-        /// The index of the client's last call. The command is ignored if the client has made another since.
+        /// The log index of the client's last call. The command is ignored if the client has made a
+        /// newer call.
         last_used: LogIndex,
         /// The leader's term.
         reign: Term,
@@ -118,9 +123,10 @@ pub enum AuthChange {
 /// The result of a command.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Outcome {
-    /// The store's revision after the command. For a duplicate, this is the revision after the original call.
+    /// The store's revision after the command. For a duplicate call, this is the revision after the
+    /// original call.
     pub revision: Revision,
-    /// The reply without its header, or the reason for rejection.
+    /// The reply without its header, or the reason why the command was rejected.
     pub result: Result<Reply, Refusal>,
 }
 
@@ -135,12 +141,12 @@ pub enum Reply {
     Alarm(pb::AlarmResponse),
     /// A reply that contains only a header.
     Done,
-    /// The summary returned for a duplicate call whose reply was too large to cache. It omits the data that the call
-    /// read.
+    /// A summary that is returned for a duplicate call if the original reply was too large to
+    /// cache. The summary omits any data that the call read.
     DoneBefore(Box<Reply>),
 }
 
-/// A state change reported to the service.
+/// A state change that the store reports to the service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// New versions have been written, up to the store's current revision.
@@ -149,13 +155,13 @@ pub enum Event {
     Compacted(Revision),
     /// A lease was granted.
     LeaseGranted(LeaseId),
-    /// A lease has ended.
+    /// A lease has expired or has been revoked.
     LeaseEnded(LeaseId),
-    /// A client opened its id or made a call.
+    /// A client registered its id or made a call.
     ClientUsed(ClientId),
     /// A client has expired.
     ClientEnded(ClientId),
-    /// This term's leader has become responsible for expiring leases and clients.
+    /// The leader of the given term has become responsible for expiring leases and clients.
     Reign(Term),
     /// A token was issued to a user.
     TokenIssued {
@@ -330,7 +336,7 @@ impl Body {
     }
 }
 
-/// Encoding of results for the duplicate table.
+/// Encodes results so that they can be cached in the duplicate table.
 impl Outcome {
     pub(crate) fn encode_result(&self) -> Bytes {
         let mut out = WireWriter::default();
@@ -342,7 +348,8 @@ impl Outcome {
             Ok(Reply::Txn(reply)) => (4, reply.encode_to_vec()),
             Ok(Reply::LeaseGrant(reply)) => (5, reply.encode_to_vec()),
             Ok(Reply::Alarm(reply)) => (6, reply.encode_to_vec()),
-            // This variant comes only from the duplicate table and is never stored in it again.
+            // This variant is only produced by reading the duplicate table, and is never written
+            // back to the table.
             Ok(Reply::DoneBefore(_)) => (0, vec![Refusal::DoneBefore as u8]),
         };
         out.u8(kind);

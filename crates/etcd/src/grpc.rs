@@ -19,15 +19,16 @@ use crate::{ClientId, Code, Refusal, Sequence};
 /// The size of the prefix before each message.
 const PREFIX_BYTES: usize = 5;
 
-/// Metadata key of a client's id: 32 hexadecimal digits (KV-3).
+/// The metadata key for the client id. The value consists of 32 hexadecimal digits (KV-3).
 pub const CLIENT_ID_KEY: &str = "quorate-client-id";
-/// The metadata key for a call's sequence number. The value is `N/U`, where U is the client's first unanswered call;
-/// `N` is short for `N/N` (KV-4).
+/// The metadata key for a call's sequence number. The value is `N/U`, where N is the number of this
+/// call and U is the number of the client's first unanswered call. A plain `N` is short for `N/N`
+/// (KV-4).
 pub const SEQUENCE_KEY: &str = "quorate-sequence";
-/// The metadata key that marks the response to a duplicate call whose reply was too large to cache. The value indicates
-/// what was kept ([`Left`]).
+/// The metadata key that is set on the response to a duplicate call if the original reply was too
+/// large to cache. The value indicates how much of that reply was kept ([`Left`]).
 pub const DONE_BEFORE_KEY: &str = "quorate-done-before";
-/// The method that opens the client id given in its metadata.
+/// The gRPC method that registers a client id. The id is passed in the call's metadata.
 pub const OPEN_CLIENT: &str = "/quorate.Clients/Open";
 
 /// How much of an oversized reply was kept, as reported in [`DONE_BEFORE_KEY`].
@@ -48,7 +49,8 @@ impl Left {
         }
     }
 
-    /// Parses a metadata value. Unknown values map to the variant that guarantees the least.
+    /// Parses a metadata value. An unknown value is treated as `Header`, which gives the weakest
+    /// guarantee.
     pub fn parse(text: &[u8]) -> Self {
         if text == Self::Outcome.text().as_bytes() { Self::Outcome } else { Self::Header }
     }
@@ -119,7 +121,8 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     })
 }
 
-/// Splits a byte stream into messages, buffering an incomplete message up to the size limit.
+/// Splits a byte stream into messages. An incomplete message is buffered as long as it is within
+/// the size limit.
 #[derive(Debug)]
 pub struct Unframer {
     buffer: BytesMut,
@@ -142,7 +145,8 @@ impl Unframer {
         self.buffer.is_empty()
     }
 
-    /// Returns the next complete message. An oversized message is rejected as soon as its prefix arrives.
+    /// Returns the next complete message. An oversized message is rejected as soon as its length
+    /// prefix arrives.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let [compressed, length @ ..] = *prefix;
@@ -209,7 +213,8 @@ pub fn parse_tag(client: Option<&str>, sequence: Option<&str>) -> Result<Option<
         (Some(client), Some(sequence)) => (parse_client_id(client)?, sequence),
         _ => return Err(Refusal::BadTag),
     };
-    // A client that makes one call at a time has received all earlier replies.
+    // `N` is short for `N/N`, because a client that makes one call at a time has received all
+    // earlier replies.
     let (own, unacknowledged) = sequence.split_once('/').unwrap_or((sequence, sequence));
     let number = |text: &str| {
         text.parse().ok().filter(|number| *number > 0).map(Sequence).ok_or(Refusal::BadTag)
@@ -226,7 +231,7 @@ pub fn sequence_text(tag: &Tag) -> String {
 mod tests {
     use super::*;
 
-    /// Messages are decoded correctly wherever the stream is split.
+    /// Messages are decoded correctly no matter where the stream is split.
     #[test]
     fn messages_come_out_as_they_went_in_wherever_the_stream_is_cut() {
         let stream: Vec<u8> = [&b"one"[..], b"", b"three"].map(frame).concat();

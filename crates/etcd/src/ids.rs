@@ -2,15 +2,18 @@
 
 use std::fmt;
 
-/// The store's change counter. It starts at 1, and each writing transaction increments it (KV-1).
+/// The store's change counter. It starts at 1, and is incremented by every transaction that writes
+/// (KV-1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Revision(pub i64);
 
-/// Identifies a lease, whose keys are deleted when it ends. 0 means no lease.
+/// Identifies a lease. When a lease ends, the keys attached to it are deleted. The id 0 means "no
+/// lease".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaseId(pub i64);
 
-/// Identifies a client for exactly-once calls (KV-3). The client generates it randomly, and it must be unguessable.
+/// Identifies a client for exactly-once calls (KV-3). The client generates the id at random. The id
+/// must be unguessable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u128);
 
@@ -52,7 +55,8 @@ plain!(Revision "{}" LeaseId "{:x}" ClientId "{:032x}" Sequence "#{}");
 
 /// The keys from `start` (inclusive) to `end` (exclusive). The end can be unbounded.
 ///
-/// In the API, an empty `range_end` selects a single key, and `\0` means unbounded.
+/// In the API, an empty `range_end` selects a single key, and `\0` means that the range has no
+/// upper bound.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct KeyRange<'a> {
     /// The first key.
@@ -94,7 +98,7 @@ impl<'a> KeyRange<'a> {
         }
     }
 
-    /// Whether the range ends before `key`, which must not precede its start.
+    /// Whether the range ends before `key`. The key must not be less than the start of the range.
     pub fn ends_before(&self, key: &[u8]) -> bool {
         match self.end {
             RangeEnd::Single => key > self.start,

@@ -10,7 +10,8 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::Refusal;
 
-/// A single-pass splitter that buffers an incomplete value up to the size limit.
+/// Splits a stream into JSON values in a single pass. An incomplete value is buffered as long as it
+/// is within the size limit.
 #[derive(Debug)]
 pub struct Values {
     buffer: BytesMut,
@@ -44,7 +45,7 @@ impl Values {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next value, once it is complete.
+    /// Returns the next value, or `None` if it is not complete yet.
     pub fn next_value(&mut self) -> Result<Option<Bytes>, Refusal> {
         if self.read == 0 {
             let blank = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
@@ -65,7 +66,8 @@ impl Values {
         Ok(None)
     }
 
-    /// Returns any non-blank remainder at the end of the stream: a bare literal or an unterminated value.
+    /// Returns the text that is left at the end of the stream, unless it is only whitespace. This
+    /// text is either a bare literal or an unterminated value.
     pub fn rest(&mut self) -> Option<Bytes> {
         self.read = self.buffer.len();
         Some(self.cut()).filter(|rest| !rest.trim_ascii().is_empty())
@@ -150,7 +152,7 @@ mod tests {
         }
     }
 
-    /// KV-7: an unterminated value uses bounded memory.
+    /// KV-7: memory use stays bounded even if a value never ends.
     #[test]
     fn a_value_has_a_limit() {
         let mut values = Values::new(10);

@@ -1,4 +1,5 @@
-//! etcd v3: its messages, and the key/value store behind them (spec: KV-1 to KV-10).
+//! The messages of the etcd v3 API and the key/value store that implements it (spec: KV-1 to
+//! KV-10).
 //!
 //! | module | contents |
 //! | --- | --- |

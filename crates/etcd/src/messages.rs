@@ -1,6 +1,7 @@
 //! The messages of etcd's API, compiled from `proto/`.
 //!
-//! Field names, numbers and meanings match etcd's API. The `.proto` files document the less obvious ones.
+//! Field names, numbers and meanings match etcd's API. The `.proto` files document the less obvious
+//! fields.
 
 /// The protobuf descriptors of all messages and methods.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -1,4 +1,5 @@
-//! Maps unary gRPC methods to request and response types, for servers and clients.
+//! Maps unary gRPC methods to request and response types. Both servers and clients use this
+//! mapping.
 
 use bytes::Bytes;
 use prost::Message;
@@ -47,7 +48,7 @@ macro_rules! calls {
     };
     (@pattern $message:ident Auth::$change:ident) => { Request::AuthChange(AuthChange::$change($message)) };
     (@pattern $message:ident $request:ident) => { Request::$request($message) };
-    // All header-only replies have the same encoding.
+    // Any header-only message type works here, because they all have the same encoding.
     (@response $message:ident Done) => {
         decode($message).map(|pb::CompactionResponse { header }| Response::Done(header.unwrap_or_default()))
     };

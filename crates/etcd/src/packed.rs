@@ -1,5 +1,6 @@
-//! A specialized encoder for range replies, since most calls are single-key reads. It sizes the reply once and writes
-//! it directly into the frame. The generated code would size nested messages repeatedly and need an extra copy.
+//! A specialized encoder for range replies, which is worthwhile because most calls are single-key
+//! reads. It computes the size of the reply once and writes the reply directly into the frame. The
+//! generated code would recompute the sizes of nested messages and make an extra copy.
 
 use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
@@ -48,12 +49,12 @@ fn kv_bytes(kv: &KeyValue) -> usize {
     numbers + text_bytes(&kv.key) + text_bytes(&kv.value)
 }
 
-/// The encoded size of an integer field. Zero is omitted.
+/// The encoded size of an integer field. A field with the value zero is not encoded.
 pub(crate) fn number_bytes(value: u64) -> usize {
     if value == 0 { 0 } else { 1 + encoded_len_varint(value) }
 }
 
-/// The encoded size of a bytes field. An empty value is omitted.
+/// The encoded size of a bytes field. An empty field is not encoded.
 pub(crate) fn text_bytes(text: &[u8]) -> usize {
     if text.is_empty() { 0 } else { message_bytes(text.len()) }
 }

@@ -68,7 +68,7 @@ impl Code {
 
 macro_rules! refusals {
     ($($number:literal $name:ident $code:ident $text:literal;)*) => {
-        /// Why a request failed. Displays as etcd's error message.
+        /// The reason why a request failed. The `Display` output is etcd's error message.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[repr(u8)]
         pub enum Refusal {
@@ -98,8 +98,9 @@ macro_rules! refusals {
 }
 
 refusals! {
-    // etcd's error list assigns different codes to errors 17 and 24. However, its servers send only
-    // the message, so clients see `Unknown`.
+    // Errors 17 and 24 use the code `Unknown`, although etcd's error list assigns other codes to
+    // them. etcd servers send only the message for these errors, so their clients also see
+    // `Unknown`.
     1 EmptyKey InvalidArgument "etcdserver: key is not provided";
     2 KeyNotFound InvalidArgument "etcdserver: key not found";
     3 ValueProvided InvalidArgument "etcdserver: value is provided";
@@ -157,8 +158,8 @@ refusals! {
     55 InvalidDowngradeTarget InvalidArgument "etcdserver: invalid downgrade target version";
     56 NoInflightDowngrade FailedPrecondition "etcdserver: no inflight downgrade job";
     57 NoPasswordUser Unknown "auth: authentication failed, password was given for no password user";
-    // Quorate's exactly-once errors (KV-4). All except `DoneBefore` mean that the call had no effect; `NoRoom`
-    // guarantees this only for the current attempt.
+    // Quorate's exactly-once errors (KV-4). Every error except `DoneBefore` means that the call had
+    // no effect. `NoRoom` guarantees this only for the current attempt.
     100 ClientUnknown FailedPrecondition "quorate: client id is not open or has expired";
     101 ClientExpired FailedPrecondition "quorate: client id has expired and cannot be opened again";
     102 TooManyClients ResourceExhausted "quorate: too many client ids are open";
@@ -166,7 +167,7 @@ refusals! {
     104 Acknowledged FailedPrecondition "quorate: sequence was acknowledged before";
     105 DoneBefore AlreadyExists "quorate: done before, and the reply was too large to keep";
     106 BadTag InvalidArgument "quorate: malformed client id or sequence";
-    // The Clerk reports this if the server does not support client ids.
+    // Quorate's client (`Clerk`) reports this error if the server does not support client ids.
     107 CallsNotCounted Unimplemented "the server does not count its clients' calls, as Quorate's do, so that a write could take effect twice";
     108 NoRoom Unavailable "quorate: the disks are full; whether an earlier try was done is not known";
 }

@@ -1,4 +1,4 @@
-//! The encoding of commands in the log, version 1.
+//! Version 1 of the format in which commands are stored in the log.
 
 use std::ops::Range;
 
@@ -249,7 +249,8 @@ fn decode_op<'a>(input: &mut WireReader<'a>) -> Result<Op<'a>, Malformed> {
     })
 }
 
-/// Decodes one operation of a multi. Nested multis are rejected before recursing, so they cannot overflow the stack.
+/// Decodes one operation of a multi. A nested multi is rejected without being decoded, so deep
+/// nesting cannot overflow the stack.
 fn decode_simple_op<'a>(input: &mut WireReader<'a>) -> Result<Op<'a>, Malformed> {
     if input.clone().u8()? == tag::MULTI {
         return Err(Malformed("a multi inside a multi"));

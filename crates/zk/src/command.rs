@@ -1,19 +1,21 @@
 //! The commands in the coordination group's log, and their outcomes and events.
 //!
-//! The server that holds the client's connection encodes each [`Command`] once. A command carries every
-//! nondeterministic input: the wall-clock time, the session password and the caller's identities. ACLs and versions are
-//! checked when it is applied.
+//! The server that holds the client's connection encodes each [`Command`] once. A command carries
+//! every nondeterministic input: the wall-clock time, the session password and the caller's
+//! identities. ACLs and versions are checked when the command is applied.
 //!
-//! **FIFO client order (ZK-6).** Every [`Body::Attach`] increments the session's attachment number. The writes of an
-//! attachment are numbered from 1, and only the next number is applied. This filters out repeated commands
-//! ([`Outcome::Duplicate`]), reordered ones ([`Outcome::Gap`]) and those from an older attachment ([`Outcome::Moved`]).
+//! **FIFO client order (ZK-6).** Every [`Body::Attach`] increments the session's attachment number.
+//! Within an attachment, writes have consecutive sequence numbers that start at 1. A write is
+//! applied only if it has the next expected number. This filters out duplicate commands
+//! ([`Outcome::Duplicate`]), out-of-order commands ([`Outcome::Gap`]) and commands from an older
+//! attachment ([`Outcome::Moved`]).
 
 use std::rc::Rc;
 
 use quorate_contracts::{NodeId, RequestId};
 
-/// A session id, which is never 0. The top byte is the id of the creating server and the rest comes
-/// from the creation zxid, so ids stay unique across restarts.
+/// A session id, which is never 0. The top byte is the id of the server that created the session.
+/// The other bytes come from the zxid at which it was created, so ids stay unique across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct SessionId(pub i64);
 
@@ -21,19 +23,20 @@ pub struct SessionId(pub i64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Attachment(pub u64);
 
-/// ZooKeeper's transaction id: the log index plus an offset stored in the replicated state.
+/// A ZooKeeper transaction id. It equals the log index plus an offset that is stored in the
+/// replicated state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Zxid(pub i64);
 
 impl Zxid {
-    /// Marks an event whose transaction is unknown.
+    /// The placeholder that is used if the zxid of an event is unknown.
     pub const UNKNOWN: Self = Self(-1);
 }
 
 /// An authenticated identity or the subject of an ACL entry, such as `digest` `bob:hash` or `ip` `10.0.0.1`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Identity {
-    /// `world`, `digest`, `ip`, `x509`, `sasl`, `super`.
+    /// The scheme: `world`, `digest`, `ip`, `x509`, `sasl` or `super`.
     pub scheme: String,
     /// The id within the scheme.
     pub id: String,
@@ -55,7 +58,8 @@ pub struct AclEntry {
     pub identity: Identity,
 }
 
-/// The kind of znode to create. The numbers are the protocol's flags.
+/// The kind of znode to create. The numbers in parentheses are the flag values in the wire
+/// protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CreateMode {
     /// A persistent znode (0).
@@ -86,8 +90,8 @@ pub struct Command<'a> {
 /// What a command does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body<'a> {
-    /// Creates a session with attachment 1. `server` and `nonce` identify a duplicate, which would otherwise create an
-    /// orphaned session.
+    /// Creates a session with attachment number 1. `server` and `nonce` are used to detect a
+    /// duplicate command, which would otherwise create an orphaned session.
     CreateSession {
         /// The server that the client is connected to.
         server: NodeId,
@@ -116,33 +120,37 @@ pub enum Body<'a> {
     Write {
         /// The session.
         session: SessionId,
-        /// The attachment that submitted the write.
+        /// The session's attachment number at the time the write was submitted.
         attachment: Attachment,
         /// The write's sequence number within the attachment, starting at 1.
         sequence: u64,
-        /// The caller's authenticated identities, including `ip`. `world:anyone` is implied.
+        /// The caller's authenticated identities, including `ip`. Every caller implicitly has the
+        /// identity `world:anyone`.
         identities: Vec<Identity>,
         /// The operation to apply.
         op: Op<'a>,
     },
-    /// Deletes an emptied container or a znode whose TTL has expired. The leader proposes it, and the condition is
-    /// checked again on apply.
+    /// Deletes a container that has become empty, or a znode whose TTL has expired. The leader
+    /// proposes this command, and the condition is checked again when the command is applied.
     Reap {
         /// The znode.
         path: &'a str,
-        /// The creation zxid, which distinguishes the znode from a later one at the same path.
+        /// The zxid that created the znode. It distinguishes this znode from one that is created
+        /// later at the same path.
         czxid: Zxid,
     },
-    /// Updates `/zookeeper/config`. The leader proposes it when the server list is out of date.
+    /// Updates `/zookeeper/config`. The leader proposes this command when the server list is out of
+    /// date.
     Publish {
         /// The new content.
         config: &'a str,
     },
-    /// Expires a session that timed out on the leader. Has no effect if the session has reattached since.
+    /// Expires a session that timed out on the leader. The command has no effect if the session has
+    /// reattached in the meantime.
     Expire {
         /// The session.
         session: SessionId,
-        /// The attachment that the leader saw.
+        /// The session's attachment number when the leader detected the timeout.
         attachment: Attachment,
     },
 }
@@ -150,25 +158,25 @@ pub enum Body<'a> {
 /// A client's write. A `version` of -1 matches any version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op<'a> {
-    /// Opcodes 1, 15, 19 and 21. The opcode affects only the format of the reply.
+    /// Creates a znode (opcodes 1, 15, 19 and 21). The opcode affects only the format of the reply.
     Create {
-        /// Path, without the sequential suffix.
+        /// The path without the sequential suffix.
         path: &'a str,
-        /// The data. `None` is the protocol's null, which is distinct from empty.
+        /// The data. `None` represents null, which the protocol distinguishes from empty data.
         data: Option<&'a [u8]>,
         /// The access control list as the client sent it.
         acl: Vec<AclEntry>,
         /// Kind of znode.
         mode: CreateMode,
     },
-    /// Opcode 2.
+    /// Deletes a znode (opcode 2).
     Delete {
         /// The znode.
         path: &'a str,
         /// Expected version.
         version: i32,
     },
-    /// Opcode 5.
+    /// Sets a znode's data (opcode 5).
     SetData {
         /// The znode.
         path: &'a str,
@@ -177,7 +185,7 @@ pub enum Op<'a> {
         /// Expected version.
         version: i32,
     },
-    /// Opcode 7.
+    /// Sets a znode's ACL (opcode 7).
     SetAcl {
         /// The znode.
         path: &'a str,
@@ -186,23 +194,25 @@ pub enum Op<'a> {
         /// The expected ACL version (`aversion`).
         version: i32,
     },
-    /// Opcode 13, inside a multi.
+    /// Checks a znode's version as part of a multi (opcode 13).
     Check {
         /// The znode.
         path: &'a str,
         /// Expected version.
         version: i32,
     },
-    /// A create with invalid flags. In a multi, it fails only after the preceding operations have been checked.
+    /// A create operation with invalid flags. In a multi, it fails only after the preceding
+    /// operations have been checked.
     BadFlags,
-    /// Opcode 14: applies all operations or none.
+    /// Applies several operations atomically (opcode 14).
     Multi(Vec<Op<'a>>),
-    /// Opcode 9: a barrier that changes nothing and completes after all earlier commits.
+    /// Waits until all previously committed writes have been applied, without changing anything
+    /// (opcode 9).
     Sync {
-        /// Echoed in the reply.
+        /// The path, which is echoed in the reply.
         path: &'a str,
     },
-    /// Opcode -11.
+    /// Closes the session (opcode -11).
     CloseSession,
 }
 
@@ -214,21 +224,21 @@ pub enum Outcome {
         /// The new session's id.
         session: SessionId,
     },
-    /// The session is attached to the server that asked.
+    /// The session is now attached to the server that proposed the command.
     Attached {
         /// The new attachment number.
         attachment: Attachment,
     },
     /// The session does not exist, or the password is wrong.
     AttachRefused,
-    /// The write was carried out or refused; either way it consumed its sequence number.
+    /// The write was executed or rejected. In both cases, its sequence number has been used up.
     Done(Result<OpReply, ErrorCode>),
     /// This write or session creation has already been applied. Nothing was changed.
     Duplicate,
     /// A write with an earlier sequence number is missing and may still arrive. Nothing was
     /// changed.
     Gap,
-    /// The session has since attached elsewhere. Nothing was changed.
+    /// The session has reattached since the write was submitted. Nothing was changed.
     Moved,
     /// The session does not exist. Nothing was changed.
     SessionExpired,
@@ -256,8 +266,9 @@ pub enum OpReply {
     Stat(Stat),
     /// The path that was synced.
     Synced(String),
-    /// Either one reply per operation, or the failed operation and its error. In both cases, the
-    /// error code in the reply header is 0.
+    /// The result of a multi. It contains one reply per operation on success, and otherwise
+    /// identifies the failed operation and its error. In both cases, the error code in the reply
+    /// header is 0.
     Multi(Result<Vec<OpReply>, MultiFailure>),
 }
 
@@ -285,8 +296,8 @@ pub struct Stat {
     pub mtime: i64,
     /// The number of changes to the znode's data.
     pub version: i32,
-    /// The number of child creations and deletions. This equals twice the number of children ever
-    /// created, minus the current number of children.
+    /// The number of times that a child was created or deleted. This equals twice the number of
+    /// children ever created, minus the current number of children.
     pub cversion: i32,
     /// The number of changes to the znode's ACL.
     pub aversion: i32,
@@ -300,7 +311,7 @@ pub struct Stat {
     pub pzxid: Zxid,
 }
 
-/// The protocol's error codes that a server sends (`KeeperException`).
+/// The error codes that a server can send to a client (`KeeperException`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(i32)]
 #[expect(missing_docs, reason = "the names are ZooKeeper's own")]
@@ -329,8 +340,8 @@ pub enum ErrorCode {
     Throttled = -127,
 }
 
-/// A state change that affects watches or connections. The events of a transaction are in the order in which watchers
-/// must receive them.
+/// A state change that affects watches or connections. The events of a transaction are listed in
+/// the order in which watchers must receive them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// A znode was created.
@@ -368,7 +379,7 @@ pub enum Event {
         /// True if the session expired rather than being closed.
         expired: bool,
     },
-    /// A session was attached to a server, so any connection that it has elsewhere is now stale.
+    /// A session was attached to a server, so its connections to other servers are now stale.
     SessionAttached {
         /// The session.
         session: SessionId,

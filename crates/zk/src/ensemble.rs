@@ -78,7 +78,7 @@ pub struct Reconfiguration {
     pub edit: EnsembleEdit,
 }
 
-/// The two forms of reconfig.
+/// The two forms of a reconfig request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EnsembleEdit {
     /// An incremental change.
@@ -112,7 +112,8 @@ pub fn config_version(config: Option<&[u8]>) -> i64 {
 mod tests {
     use super::*;
 
-    /// ZK-18: valid lines round-trip with defaults filled in, and invalid lines are rejected.
+    /// ZK-18: parsing and formatting a valid line reproduces it with the defaults filled in.
+    /// Invalid lines are rejected.
     #[test]
     fn a_servers_line() {
         for (line, as_written) in [

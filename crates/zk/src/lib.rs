@@ -9,7 +9,7 @@
 //! | [`ensemble`] | the ensemble configuration: `/zookeeper/config`, reconfig |
 //! | [`import`] | ZooKeeper's own files, read into a tree |
 //!
-//! SASL with Kerberos and local sessions are not implemented.
+//! Local sessions and SASL authentication with Kerberos are not implemented.
 
 mod codec;
 pub mod command;

@@ -1,7 +1,8 @@
 //! Validation of znode paths, following ZooKeeper's `PathUtils`.
 
-/// Whether a path is valid. It must start with a slash and, except for the root, must not end with one. No element may
-/// be empty, `.` or `..`. Control characters, surrogates, private-use characters and noncharacters are forbidden.
+/// Whether a path is valid. A path must start with a slash, and only the root may end with a slash.
+/// No path component may be empty, `.` or `..`. Control characters, surrogates, private-use
+/// characters and noncharacters are forbidden.
 pub(crate) fn is_valid(path: &str) -> bool {
     match path.strip_prefix('/') {
         None => false,
@@ -15,15 +16,16 @@ fn is_valid_element(element: &str) -> bool {
 }
 
 fn is_allowed(c: char) -> bool {
-    // Java uses UTF-16, where a character outside the basic plane is a surrogate pair.
+    // Characters outside the Basic Multilingual Plane are also forbidden, because Java represents
+    // them as surrogate pairs.
     !matches!(c, '\u{0}'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..)
 }
 
-/// A map keyed by path, for lookups only, so its order cannot affect behaviour. The hash resists collisions chosen by
-/// clients.
+/// A map keyed by path. It is used only for lookups, so its iteration order cannot affect
+/// behaviour. The hash function resists collision attacks by clients.
 pub(crate) type ByPath<K, V> = hashbrown::HashMap<K, V>;
 
-/// The parent of a path; the root has none.
+/// Returns the parent of a path, or `None` for the root.
 pub(crate) fn parent(path: &str) -> Option<&str> {
     match path.rsplit_once('/')? {
         (_, "") => None,
@@ -32,7 +34,7 @@ pub(crate) fn parent(path: &str) -> Option<&str> {
     }
 }
 
-/// The last element.
+/// Returns the last component of a path.
 pub(crate) fn name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }

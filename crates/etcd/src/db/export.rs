@@ -1,5 +1,5 @@
-//! Converts a Quorate snapshot to an etcd database at the same revision. This takes one pass over the snapshot and one
-//! over the sorted versions.
+//! Converts a Quorate snapshot to an etcd database at the same revision. The conversion makes one
+//! pass over the snapshot and a second pass over the sorted versions.
 
 use std::io::{Read, Seek, SeekFrom, Write};
 
@@ -77,7 +77,7 @@ type Entries = Vec<Entry>;
 /// Writes the file one bucket at a time.
 struct Writer<W> {
     pages: Pages<W>,
-    /// The trees' names and roots.
+    /// The name and root page of each bucket.
     roots: Vec<(&'static [u8], u64)>,
 }
 
@@ -173,8 +173,9 @@ fn members(origin: &Origin) -> Entries {
     sorted(origin.members.iter().map(entry).collect())
 }
 
-/// Builds the `meta` bucket (applied index, voters and so on). It schedules a compaction, so that etcd frees any
-/// leftover versions when it opens the file.
+/// Builds the `meta` bucket (applied index, voters and so on). If the store has been compacted, the
+/// bucket also records a scheduled compaction, so that etcd frees any leftover versions when it
+/// opens the file.
 fn meta(store: &Store, origin: &Origin) -> Entries {
     let EntryId { index, term } = origin.applied;
     let voters: Vec<String> = origin.members.iter().map(|(id, _)| id.to_string()).collect();

@@ -16,9 +16,10 @@
 //! page 3...   leaves and branches, children before parents; last comes the root, which lists the buckets
 //! ```
 //!
-//! Each tree is a bucket. `key` holds all versions by revision; `meta`, `lease`, `alarm`, `auth`, `authUsers`,
-//! `authRoles` and `members` hold the rest. Pages use bbolt's format version 2. Numbers are little-endian, as bbolt
-//! writes them on all supported machines.
+//! Each bucket is stored as a tree. The `key` bucket holds all key versions, ordered by revision.
+//! The remaining state is in the `meta`, `lease`, `alarm`, `auth`, `authUsers`, `authRoles` and
+//! `members` buckets. Pages use version 2 of bbolt's format. Numbers are little-endian, which is
+//! the byte order that bbolt uses on all supported machines.
 //!
 //! This module does not open files or update a database in place.
 

@@ -37,7 +37,7 @@ pub(super) struct Pages<W> {
     next: u64,
 }
 
-/// The meta pages, which are written last, at the start of the file.
+/// The meta pages. They are located at the start of the file but are written last.
 pub(super) struct FirstPages {
     pub(super) bytes: Vec<u8>,
     /// The file size in bytes.
@@ -131,8 +131,8 @@ impl Node {
         PAGE_HEAD + self.entries.len() * ENTRY_HEAD + self.data.len()
     }
 
-    /// Whether the node must be written before this entry is added. A branch takes at least two children, which bounds
-    /// the tree's depth.
+    /// Whether the node is too full for this entry and must be written out first. A branch always
+    /// accepts at least two children, so that the depth of the tree stays bounded.
     fn is_full_for(&self, key: &[u8], value: &[u8]) -> bool {
         let least = if self.kind == LEAF { 1 } else { 2 };
         self.entries.len() >= least && self.bytes() + ENTRY_HEAD + key.len() + value.len() > PAGE
@@ -214,7 +214,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Writes a level's current page and adds it to its parent.
+    /// Writes the current page of a level and adds an entry for that page to the level above.
     fn write_up<W: Write>(&mut self, level: usize, pages: &mut Pages<W>) -> io::Result<()> {
         let kind = self.levels[level].kind;
         let node = std::mem::replace(&mut self.levels[level], Node::new(kind));
@@ -267,8 +267,9 @@ mod tests {
         (0..count).map(|n| (key(n), vec![n as u8; n % (value_bytes + 1)])).collect()
     }
 
-    /// KV-8: trees survive a round trip in order. The cases range from empty to multi-level, and include keys and
-    /// values larger than a page.
+    /// KV-8: reading a tree returns the entries that were written, in the same order. The test
+    /// trees range from empty to several levels deep, and include keys and values larger than a
+    /// page.
     #[test]
     fn a_tree_comes_back_as_it_went() {
         for (count, key_bytes, value_bytes) in [
@@ -292,7 +293,8 @@ mod tests {
         }
     }
 
-    /// Pins the bytes of the smallest file. `interop/etcd_snapshot.py` checks the format with bbolt's tools.
+    /// Checks the exact bytes of a minimal file. `interop/etcd_snapshot.py` checks the format with
+    /// bbolt's tools.
     #[test]
     fn the_bytes_are_these() {
         let file = file(&[(b"k".to_vec(), b"vv".to_vec())]).into_inner();

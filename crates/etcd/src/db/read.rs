@@ -7,9 +7,11 @@ use super::pages::{
     BRANCH, ENTRY_HEAD, IS_BUCKET, LEAF, MAGIC, META_BYTES, PAGE, PAGE_HEAD, VERSION, fnv_1a,
 };
 
-/// The maximum tree depth, given that a branch has at least two children.
+/// The maximum tree depth. A valid tree cannot be deeper, because branches have at least two
+/// children.
 const DEPTH_MAX: usize = 64;
-/// The maximum node size, including overflow pages. etcd accepts no request this large.
+/// The maximum node size, including overflow pages. This is larger than any request that etcd
+/// accepts.
 const NODE_BYTES_MAX: u64 = 1 << 30;
 
 /// A database reader that scans whole buckets.
@@ -18,14 +20,15 @@ pub struct Database<R> {
     page_bytes: u64,
     root: u64,
     pages: u64,
-    /// The remaining page budget, which guards against cycles in a corrupt tree.
+    /// How many more pages the current scan may read. The limit prevents an endless loop if a
+    /// corrupt tree contains a cycle.
     left: u64,
 }
 
 /// A callback that receives each entry's key and value.
 type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), DbError> + 'a;
 
-/// A callback that also receives the flags.
+/// A callback that receives each entry's flags, key and value.
 type VisitAll<'a> = dyn FnMut(u32, &[u8], &[u8]) -> Result<(), DbError> + 'a;
 
 /// The fields of a meta page.
@@ -57,7 +60,8 @@ impl<R: Read + Seek> Database<R> {
     pub fn open(mut file: R) -> Result<Self, DbError> {
         let mut head = Vec::new();
         file.rewind()?;
-        // The offset of the second meta page depends on the page size, which varies.
+        // Try several page sizes, because the offset of the second meta page depends on the page
+        // size.
         file.by_ref().take(1 << 17).read_to_end(&mut head)?;
         let sizes = [PAGE, 1 << 13, 1 << 14, 1 << 15, 1 << 16];
         let at = |offset: usize| head.get(offset + PAGE_HEAD..).and_then(First::read);
@@ -132,7 +136,8 @@ impl<R: Read + Seek> Database<R> {
         }
         let mut node = head.to_vec();
         let rest = bytes - PAGE_HEAD as u64;
-        // Read incrementally, so that a corrupt length cannot allocate more than the file contains.
+        // Read incrementally, so that a corrupt length cannot cause an allocation larger than the
+        // file.
         if self.file.by_ref().take(rest).read_to_end(&mut node)? < rest as usize {
             return Err(damaged("it ends early"));
         }

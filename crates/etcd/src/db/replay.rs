@@ -69,8 +69,8 @@ struct OldRequest {
     path: String,
 }
 
-/// Converts a logged password to a hash. etcd 3.4 and earlier log plaintext, and later versions log a base64-encoded
-/// hash.
+/// Converts a logged password to a hash. Up to etcd 3.4, the log contains the plaintext password.
+/// In later versions, it contains a base64-encoded hash.
 pub type HashPassword<'a> = &'a dyn Fn(LoggedPassword<'_>) -> String;
 
 /// A password in etcd's log.
@@ -87,9 +87,11 @@ pub enum LoggedPassword<'a> {
 pub struct Replayed {
     /// The number of log entries that were missing from the database.
     pub entries: u64,
-    /// The last entry. The member with the highest term, and then the highest index, has the complete log.
+    /// The last entry in the log. To find the member with the complete log, pick the highest term
+    /// and break ties by the highest index.
     pub last: EntryId,
-    /// The number of entries that the member did not know to be committed. They may still have been acknowledged.
+    /// The number of entries beyond the member's commit index. These writes may nevertheless have
+    /// been acknowledged to clients.
     pub uncommitted: u64,
 }
 
@@ -117,7 +119,7 @@ impl Wal {
     }
 }
 
-/// Converts an entry to a store command, if it has an equivalent.
+/// Converts a log entry to the equivalent store command, if there is one.
 fn command(entry: &WalEntry, hash: HashPassword<'_>) -> Result<Option<Command>, WalError> {
     let is_old = OldRequest::decode(&entry.data[..])
         .is_ok_and(|old| !old.method.is_empty() && old.path.starts_with('/'));

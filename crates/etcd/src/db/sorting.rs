@@ -14,11 +14,11 @@ use crate::store::Position;
 
 /// The size of an in-memory run.
 pub(super) const RUN_BYTES: usize = 16 << 20;
-/// The read-ahead per run. At least one whole version is always read.
+/// The number of bytes to read ahead in each run. A read always fetches at least one whole version.
 const AHEAD_BYTES: u64 = 64 << 10;
 const HEAD_BYTES: usize = 20;
 
-/// A version in snapshot encoding.
+/// A key version in the encoding that snapshots use.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Item {
     pub(super) at: Position,
@@ -26,7 +26,7 @@ pub(super) struct Item {
     pub(super) data: Box<[u8]>,
 }
 
-/// Accepts items in any order and spills runs to `scratch`, which must start empty.
+/// Accepts items in any order and spills runs to `scratch`, which must initially be empty.
 pub(super) struct Sorter<S> {
     scratch: S,
     run_bytes: usize,

@@ -1,5 +1,5 @@
-//! Reads etcd's write-ahead log (`member/wal`). etcd acknowledges a write once it is logged and updates the database
-//! later, so the log can contain writes that the database lacks.
+//! Reads etcd's write-ahead log (`member/wal`). etcd acknowledges a write once it is logged and
+//! updates the database later, so the log can contain writes that are not yet in the database.
 //!
 //! ```text
 //! 0000000000000002-00000000000003e8.wal      number of the file, index of its first entry, both hexadecimal
@@ -9,13 +9,14 @@
 //! record     protobuf: type 1, CRC-32C 2, data 3; the checksum goes on from record to record and from file to file
 //! ```
 //!
-//! After a leader change, an index can appear more than once; the last entry wins. The caller does the file I/O.
+//! After a leader change, the log can contain several entries with the same index. In that case,
+//! the last one is used. The caller is responsible for file I/O.
 
 use bytes::Bytes;
 use prost::Message;
 use thiserror::Error;
 
-/// Torn writes leave whole sectors of zeros behind.
+/// The size of a disk sector. A torn write leaves entire sectors filled with zeros.
 const SECTOR_BYTES: usize = 512;
 const FRAME_BYTES: usize = 8;
 
@@ -40,7 +41,8 @@ struct Record {
 /// An entry of etcd's Raft log.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct WalEntry {
-    /// 0 for a request or an empty entry. Other values are membership changes.
+    /// The entry type, which is 0 for a request or an empty entry. Any other value indicates a
+    /// membership change.
     #[prost(int32, tag = "1")]
     pub(super) kind: i32,
     #[prost(uint64, tag = "2")]
@@ -102,7 +104,7 @@ fn numbered(name: String) -> Option<(u64, u64, String)> {
 pub struct Wal {
     pub(super) applied: u64,
     pub(super) entries: Vec<WalEntry>,
-    /// The last entry that the member knew to be committed.
+    /// The commit index recorded by the member.
     pub(super) commit: u64,
     checksum: Option<u32>,
 }
@@ -199,7 +201,8 @@ impl Frame {
     }
 }
 
-/// Whether a record is torn, as indicated by an all-zero sector.
+/// Whether a record was only partly written, which is assumed if one of its sectors contains only
+/// zeros.
 fn is_torn(begins: usize, record: &[u8]) -> bool {
     let (first, rest) = record.split_at(record.len().min(SECTOR_BYTES - begins % SECTOR_BYTES));
     let is_empty = |sector: &[u8]| !sector.is_empty() && sector.iter().all(|byte| *byte == 0);

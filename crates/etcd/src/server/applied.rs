@@ -57,8 +57,8 @@ impl Server {
         }
     }
 
-    /// Replies to physical compaction requests once all garbage has been collected. Their clients
-    /// expect a long wait.
+    /// Replies to physical compaction requests once all garbage has been collected. Clients expect
+    /// these requests to take a long time.
     pub(super) fn answer_compacted(&mut self, store: &Store, out: &mut Outputs) {
         if !store.mvcc().has_garbage() {
             for (call, response) in self.compacting.drain(..) {
@@ -67,7 +67,7 @@ impl Server {
         }
     }
 
-    /// Runs the work that was waiting for a barrier, now that the barrier has completed.
+    /// Runs the work that was waiting for a read barrier to complete.
     pub(super) fn barrier_passed(
         &mut self,
         now: Time,

@@ -1,8 +1,8 @@
 //! Read barriers for linearizable reads (KV-2, KV-5).
 //!
 //! A read waits until the local state includes every write acknowledged before the read arrived
-//! ([`ServiceOutput::ReadBarrier`](quorate_contracts::ServiceOutput)). Reads that arrive while a barrier is in flight
-//! share the next one.
+//! ([`ServiceOutput::ReadBarrier`](quorate_contracts::ServiceOutput)). Reads that arrive while a
+//! barrier is in flight share the next barrier.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const IN_FLIGHT_MAX: usize = 2;
 pub(super) enum Work {
     /// A client's read.
     Read { call: CallId, caller: Option<Caller>, request: Box<Request> },
-    /// A lease query from a server. Only the leader handles these.
+    /// A lease query from a server. Only the leader handles such queries.
     Lease { from: NodeId, ticket: u64, lease: LeaseId, renew: bool },
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Waiting {
 pub(super) struct Barriers {
     next: Vec<Waiting>,
     in_flight: BTreeMap<RequestId, Vec<Waiting>>,
-    /// Work whose barrier was refused. It is retried after a short delay.
+    /// Work that will be retried after a short delay because its barrier was refused.
     refused: Vec<Waiting>,
 }
 
@@ -60,13 +60,15 @@ impl Barriers {
         self.in_flight.remove(&id).unwrap_or_default()
     }
 
-    /// Sets aside the waiting work when no leader has confirmed its barrier.
+    /// Handles a barrier that no leader confirmed. The work that was waiting for it is saved for a
+    /// retry.
     pub(super) fn refused(&mut self, id: RequestId) {
         let waiting = self.passed(id);
         self.refused.extend(waiting);
     }
 
-    /// Requeues refused work for the next barrier, after a delay or an election.
+    /// Moves the work of refused barriers to the next barrier. This is called after a delay or an
+    /// election.
     pub(super) fn try_again(&mut self) {
         self.next.append(&mut self.refused);
     }

@@ -21,7 +21,8 @@ pub struct StreamId(pub u64);
 pub struct Context {
     /// The client's auth token.
     pub token: Option<Token>,
-    /// The user named in the client's TLS certificate, used if there is no token.
+    /// The user named in the client's TLS certificate. This identity is used if the call has no
+    /// token.
     pub certified: Option<String>,
     /// Identifies the call for deduplication, so that it takes effect only once.
     pub tag: Option<Tag>,
@@ -69,15 +70,17 @@ pub enum Request {
         range: pb::RangeRequest,
         /// The target size of the piece, which may be exceeded slightly.
         bytes_max: usize,
-        /// Whether this is the first piece, which includes the total key count.
+        /// Whether this is the first piece. Only the first piece includes the total key count.
         is_first: bool,
     },
-    /// Internal: measures the encoded size of a range in key order, examining at most the given number of keys.
+    /// Internal: measures the encoded size of a range. The scan runs in key order and examines at
+    /// most the given number of keys.
     RangeBytes(pb::RangeRequest, u64),
     /// Internal: succeeds only if the caller is an administrator. The driver uses it to authorize administrative
     /// actions.
     Admin,
-    /// Internal: fails if authentication is enabled and the caller is anonymous. It does not need a leader.
+    /// Internal: fails if authentication is enabled and the caller is anonymous. This check works
+    /// without a leader.
     Known,
 }
 
@@ -98,7 +101,7 @@ impl Request {
     }
 }
 
-/// The reply to a call. Headers are filled in.
+/// The reply to a call, including its response header.
 #[derive(Clone, PartialEq, Debug)]
 #[expect(missing_docs, reason = "each is the API's reply of that name")]
 pub enum Response {
@@ -122,18 +125,19 @@ pub enum Response {
     UserList(pb::AuthUserListResponse),
     RoleGet(pb::AuthRoleGetResponse),
     RoleList(pb::AuthRoleListResponse),
-    /// Quorate extension: the reply to a duplicate call whose original reply was too large to cache
-    /// (KV-4). It contains the outcome but not the data that the call read, or [`Response::Done`]
-    /// if only the revision is known.
+    /// Quorate extension: the reply to a duplicate call if the original reply was too large to
+    /// cache (KV-4). It reports the outcome but omits any data that the call read. If only the
+    /// revision is known, it contains [`Response::Done`].
     DoneBefore(Box<Response>),
-    /// Any header-only reply. The request determines its type.
+    /// A reply that contains only a header. Its protobuf message type depends on the request.
     Done(pb::ResponseHeader),
 }
 
 /// A token for a newly authenticated user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NewToken {
-    /// Random bytes from the operating system, which must be replicated to every server.
+    /// A token made of random bytes from the operating system. It must be replicated to every
+    /// server.
     Secret([u8; 16]),
     /// A signed, self-contained token.
     Signed(String),
@@ -209,7 +213,7 @@ pub enum ClientReply {
     Answer {
         /// The call.
         call: CallId,
-        /// The reply. A refusal other than 'unavailable' means that the call had no effect.
+        /// The reply. Any error other than 'unavailable' means that the call had no effect.
         result: Result<Box<Response>, Refusal>,
     },
     /// Send a message on a watch stream.
@@ -244,7 +248,7 @@ pub enum ClientReply {
         password: String,
         /// The stored hash.
         hash: String,
-        /// The identity to put in a signed token on success.
+        /// The identity to put in a signed token if the password is correct.
         caller: Caller,
     },
     /// Hash a password and respond with [`ClientRequest::PasswordHashed`].
@@ -271,7 +275,7 @@ pub struct ServerConfig {
     pub progress_notify_ms: u64,
     /// The idle time after which a client id expires, in milliseconds.
     pub client_idle_ms: u64,
-    /// How long history is retained, in milliseconds. 0 disables automatic compaction.
+    /// How long history is retained, in milliseconds. A value of 0 disables automatic compaction.
     pub history_ms: u64,
     /// How long a call may take, in milliseconds.
     pub call_timeout_ms: u64,
@@ -280,7 +284,7 @@ pub struct ServerConfig {
 }
 
 impl ServerConfig {
-    /// etcd's defaults.
+    /// Creates a configuration with etcd's default settings.
     pub fn new(node: NodeId, first_request: RequestId) -> Self {
         Self {
             node,

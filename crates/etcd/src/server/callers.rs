@@ -1,4 +1,4 @@
-//! Identifies callers and checks their access before a request is proposed or read.
+//! Identifies the caller and checks its permissions before a write is proposed or a read is served.
 //!
 //! The store checks key permissions when it applies a command (`store::permits`). This module implements the admission
 //! checks of etcd 3.6 and later: most lease and cluster calls require authentication, and compaction requires an
@@ -24,7 +24,8 @@ impl Server {
         if !store.auth().is_enabled() {
             return Ok(None);
         }
-        // Unlike signed tokens, certificates and opaque tokens are not tied to an auth revision.
+        // Use the current auth revision for certificates and opaque tokens. Only signed tokens
+        // carry their own revision.
         let as_of_now = |user| Caller { user, auth_revision: store.auth().revision() };
         match &context.token {
             None => Ok(context.certified.clone().map(as_of_now)),
@@ -38,7 +39,8 @@ impl Server {
 }
 
 impl Server {
-    /// The user named by a token or certificate, for display. This does not extend the token's lifetime.
+    /// Returns the user name of a token or certificate so that it can be displayed. This does not
+    /// extend the token's lifetime.
     pub fn user_of(&self, context: &Context) -> Option<String> {
         match &context.token {
             None => context.certified.clone(),
@@ -48,7 +50,8 @@ impl Server {
     }
 }
 
-/// An auth revision that is never stale, even if other changes precede the command in the log.
+/// A special auth revision that is never rejected as stale, even if users or roles change before
+/// the command is applied.
 pub(super) const ANY_AUTH_REVISION: u64 = u64::MAX;
 
 /// Exempts administrative calls from the auth revision check. Otherwise each change would invalidate the

@@ -1,7 +1,8 @@
-//! Automatic compaction (KV-1). If `history_ms` is set, the leader compacts older history.
+//! Automatic compaction (KV-1). If `history_ms` is set, the leader compacts the history that is
+//! older than this period.
 //!
-//! Revisions have no timestamps, so the leader samples the current revision periodically. A new leader starts without
-//! samples, so history can be retained for up to twice as long.
+//! Revisions have no timestamps, so the leader samples the current revision periodically. A new
+//! leader starts without samples, so history can be retained for up to twice the configured period.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub(super) struct Past {
 }
 
 impl Past {
-    /// Takes a sample if one is due, and returns the revision that was current `keep` ago.
+    /// Samples the current revision if a sample is due. Returns the revision that was current at
+    /// time `now - keep`.
     fn note(&mut self, now: Time, newest: Revision, keep: Duration) -> Option<Revision> {
         if self.notes.back().is_none_or(|(at, _)| *at + keep / NOTES <= now) {
             self.notes.push_back((now, newest));

@@ -1,8 +1,9 @@
-//! Handles clients that require a leader (Go's `WithRequireLeader`) while there is none.
+//! Handles clients that require a leader (Go's `WithRequireLeader`) while the server has no leader.
 //!
-//! Go's client permanently cancels a watch if its new stream is rejected. During a normal election, streams therefore
-//! stay open, new ones are accepted, and calls wait. After [`PATIENCE`] without a leader, this server is probably
-//! partitioned. It then rejects streams and calls so that clients fail over.
+//! The Go client permanently cancels a watch if the server rejects the watch's new stream. During a
+//! normal election, the server therefore keeps streams open, accepts new streams and delays calls.
+//! If there is still no leader after [`PATIENCE`], this server is probably partitioned from the
+//! cluster. It then rejects streams and calls, so that clients fail over to another server.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::{Outputs, Server};
 use crate::Refusal;
 use crate::store::Store;
 
-/// How long clients wait for a leader: three times etcd's election timeout.
+/// How long clients wait for a leader. This is three times etcd's election timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The time at which the leader was lost, and the calls that are waiting for a new leader.
@@ -60,8 +61,8 @@ impl Server {
         }
     }
 
-    /// Once the server has been without a leader for too long, rejects the calls and streams that
-    /// require one.
+    /// Rejects the calls and streams that require a leader if the server has had no leader for too
+    /// long.
     pub(super) fn end_leaderless(&mut self, now: Time, out: &mut Outputs) {
         self.note_leader(now);
         if !self.is_cut_off(now) {

@@ -1,6 +1,8 @@
-//! Keep-alive and TTL requests. They are forwarded to the leader, which alone tracks lease deadlines.
+//! Handles keep-alive and TTL requests. They are forwarded to the leader, because only the leader
+//! tracks lease deadlines.
 //!
-//! The leader answers after a read barrier, so that a deposed leader cannot confirm a renewal.
+//! The leader waits for a read barrier before it answers, so that a deposed leader cannot confirm a
+//! renewal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +31,7 @@ struct Asking {
 
 #[derive(Debug)]
 enum Who {
-    /// A renewal. The header is captured beforehand.
+    /// A lease renewal. The response header is built when the request arrives.
     KeepAlive { stream: StreamId, header: pb::ResponseHeader, requires_leader: bool },
     /// A query for the remaining TTL.
     TimeToLive { call: CallId, keys: bool },
@@ -91,7 +93,7 @@ impl Server {
         }
     }
 
-    /// Retries unanswered queries and fails overdue ones.
+    /// Retries unanswered queries and fails those that have timed out.
     pub(super) fn ask_again(&mut self, now: Time, out: &mut Outputs) {
         let overdue = self.asked.by_ticket.extract_if(.., |_, asking| asking.until <= now);
         for (_, asking) in overdue {
@@ -146,7 +148,8 @@ impl Server {
                 let work = Work::Lease { from, ticket, lease, renew };
                 self.barriers.wait(Waiting { until: self.patience(now), work });
             }
-            // The sender will retry with the next leader.
+            // Ignore the query, because this server is not the leader. The sender will retry with
+            // the next leader.
             ServerMessage::Ask { .. } => {}
             ServerMessage::Answer { ticket, ttl, granted } => {
                 self.lease_answered(ticket, ttl, granted, store, out)

@@ -1,10 +1,11 @@
-//! Lease messages between servers, which bypass the log.
+//! Lease messages that servers exchange directly, without going through the log.
 
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
 use crate::LeaseId;
 
-/// A message between the services of two servers. Loss is harmless, because queries are retried.
+/// A message between the services of two servers. Losing a message is harmless, because queries are
+/// retried.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ServerMessage {
     /// A lease query to the leader.
@@ -20,7 +21,8 @@ pub enum ServerMessage {
     Answer {
         /// The query's ticket.
         ticket: u64,
-        /// The remaining TTL in seconds. 0 or less means that the lease has expired or is about to.
+        /// The remaining TTL in seconds. A value of 0 or less means that the lease has expired or
+        /// is about to expire.
         ttl: i64,
         /// The granted TTL in seconds, or 0 if the lease does not exist.
         granted: i64,

@@ -68,7 +68,8 @@ pub struct Server {
     /// The number of proposals that have failed since startup.
     proposals_failed: u64,
     barriers: Barriers,
-    /// Applied compactions whose clients are waiting for the space to be freed.
+    /// Compaction calls that have been applied but will not be answered until the space has been
+    /// freed.
     compacting: Vec<(CallId, Response)>,
     asked: Asked,
     clock: Clock,
@@ -207,7 +208,8 @@ impl Service for Server {
                 }
                 self.help_laggards(now, store, out);
             }
-            // Commands do not use wall-clock time, and the driver reports membership.
+            // Ignore these inputs. Commands do not use wall-clock time, and membership requests are
+            // answered by the driver.
             ServiceInput::WallClock { .. } | ServiceInput::Members { .. } => {}
             ServiceInput::Requested(request) => self.requested(now, request, store, out),
             ServiceInput::Applied { id, outcome, events, .. } => {
@@ -217,8 +219,8 @@ impl Service for Server {
                 self.clock.stop();
                 self.propose_again(out);
                 self.tell_restored(store);
-                // The entries that the snapshot replaced may have revoked tokens, so revoke all
-                // tokens.
+                // Revoke all tokens, because the log entries that the snapshot replaced may have
+                // revoked some of them.
                 self.passwords.void(None);
             }
             ServiceInput::ReadReady { id } => self.barrier_passed(now, id, store, out),

@@ -1,8 +1,8 @@
-//! Issued tokens, and calls waiting for a password to be hashed or verified.
+//! Tracks issued tokens and the calls that are waiting for a password to be hashed or verified.
 //!
-//! Hashing is deliberately slow, so the driver does it in the background. Opaque tokens reach every
-//! server through the log but do not survive a restart. Clients must then authenticate again.
-//! Signed tokens are handled entirely by the driver.
+//! Hashing is deliberately slow, so the driver does it in the background. Opaque tokens are
+//! replicated to every server through the log. They do not survive a restart, so clients must
+//! authenticate again afterwards. Signed tokens are handled entirely by the driver.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,9 +26,9 @@ pub(super) struct Passwords {
     /// Each token's user and expiry time.
     tokens: BTreeMap<String, (String, Time)>,
     hashing: BTreeMap<CallId, Hashing>,
-    /// Calls whose password is being verified.
+    /// Calls that are waiting for a password to be verified.
     checking: BTreeMap<CallId, Authenticating>,
-    /// Calls whose token is being replicated.
+    /// Calls that are waiting for their new token to be replicated.
     issuing: BTreeMap<CallId, (Authenticating, String)>,
 }
 
@@ -56,7 +56,8 @@ impl Passwords {
         Some(user.clone())
     }
 
-    /// Like [`user`](Self::user), but does not extend the token's lifetime. Used for display.
+    /// Like [`user`](Self::user), but does not extend the token's lifetime. This is used to display
+    /// the user's name.
     pub(super) fn owner(&self, token: &str) -> Option<&str> {
         self.tokens.get(token).map(|(user, _)| &**user)
     }
@@ -80,13 +81,13 @@ impl Passwords {
         self.tokens.retain(|_, (user, _)| of.is_some_and(|of| of != user));
     }
 
-    /// Takes the token issued to a call, if any.
+    /// Removes and returns the token issued to a call, if any.
     pub(super) fn take_issued(&mut self, call: CallId) -> Option<String> {
         self.issuing.remove(&call).map(|(_, token)| token)
     }
 
-    /// Returns a call's request for rechecking if users or roles have changed since its password was verified. The
-    /// password may have changed too.
+    /// Returns a call's request if users or roles have changed since the password was verified. The
+    /// request must then be checked again, because the password may also have changed.
     pub(super) fn take_overtaken(
         &mut self,
         call: CallId,
@@ -97,7 +98,8 @@ impl Passwords {
         is_overtaken.then(|| self.issuing.remove(&call)).flatten().map(|(asked, _)| asked.request)
     }
 
-    /// Removes expired tokens and returns the calls whose password operation timed out. Those calls had no effect.
+    /// Removes expired tokens. Also returns the calls that timed out while a password was being
+    /// hashed or verified. Those calls had no effect.
     pub(super) fn forget_overdue(&mut self, now: Time) -> Vec<CallId> {
         self.tokens.retain(|_, (_, until)| *until > now);
         let hashing = self.hashing.extract_if(.., |_, hashing| hashing.until <= now);

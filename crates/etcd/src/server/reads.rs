@@ -141,7 +141,8 @@ fn hash_kv(
     })
 }
 
-/// Folds a hash into a non-zero `u32`. JSON omits zero values, and clients expect the field.
+/// Reduces a hash to a `u32`. The result is never zero, because JSON replies omit zero values and
+/// clients expect this field to be present.
 fn short(hash: u64) -> u32 {
     ((hash >> 32) as u32 ^ hash as u32).max(1)
 }

@@ -1,12 +1,13 @@
 //! Turns calls into proposals or reads.
 //!
-//! A refused proposal never reached a log, so it is retried when there is a leader. An accepted
-//! proposal may or may not survive a leader change, so it is retried only if the call has a
-//! sequence number (KV-4). Otherwise the call can time out with an unknown outcome, as in etcd.
+//! If a proposal is refused, it was never appended to a log, so the server retries it once there is
+//! a leader. If a proposal is accepted, it may or may not survive a leader change. The server then
+//! retries it only if the call has a sequence number (KV-4). As in etcd, a call without a sequence
+//! number can time out with an unknown outcome.
 //!
-//! A call with a sequence number may itself be a retry, so rejecting it says nothing about the
-//! earlier attempt. The server answers from the duplicate table if it can, and otherwise reports an
-//! unknown outcome.
+//! A call with a sequence number may itself be a retry. Even if the server rejects this attempt, an
+//! earlier attempt may have succeeded. The server therefore returns the cached reply from the
+//! duplicate table if there is one, and otherwise reports that the outcome is unknown.
 
 use prost::Message;
 use quorate_contracts::{Proposal, Refusal as NotTaken, RequestId, ServiceOutput, Time};
@@ -21,7 +22,8 @@ use crate::command::{AuthChange, Body, Command, Outcome};
 use crate::messages::etcdserverpb as pb;
 use crate::store::{Store, is_read_only, is_serializable, needs_space};
 
-/// The quota overhead of a put beyond its key and value, as in etcd.
+/// The number of bytes that a put counts against the quota in addition to its key and value. etcd
+/// uses the same number.
 const PUT_COST: u64 = 256;
 
 /// A call whose proposal is in flight.
@@ -30,7 +32,7 @@ pub(super) struct Pending {
     pub(super) call: CallId,
     until: Time,
     proposal: Proposal,
-    /// Whether the call has a sequence number, which makes it safe to propose again.
+    /// Whether the call has a sequence number. If so, it can safely be proposed again.
     tagged: bool,
     /// Whether the proposal was refused before it reached any log.
     refused: bool,
@@ -41,7 +43,8 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// The outcome of an earlier attempt at a numbered call, if this server has applied one.
+    /// If the call has a sequence number and this server has already applied an earlier attempt,
+    /// returns the outcome of that attempt.
     fn done_before(&self, store: &Store) -> Option<Outcome> {
         if !self.tagged {
             return None;
@@ -106,7 +109,8 @@ impl Server {
                 None => Body::Auth(without_password(change)),
             },
             Request::OpenClient(client) => Body::OpenClient(client),
-            // A request for the lease's keys reads local state, so it needs a barrier like any other read.
+            // Skip the barrier only if the request does not ask for the lease's keys. The keys come
+            // from local state, so reading them requires a barrier.
             Request::LeaseTimeToLive(request) if !request.keys => {
                 self.time_to_live(now, call, &request, out);
                 return Ok(());
@@ -171,8 +175,8 @@ impl Server {
                 alarm: pb::AlarmType::Nospace.into(),
             };
             self.propose_as_root(Body::Alarm(alarm), store, out);
-            // A numbered call may have succeeded earlier, so send it through the log. The alarm will be applied before
-            // it.
+            // A call with a sequence number is still proposed, because an earlier attempt may have
+            // succeeded. The alarm will be applied before the call.
             if !tagged {
                 return Err(Refusal::NoSpace);
             }
@@ -180,8 +184,8 @@ impl Server {
         Ok(())
     }
 
-    /// Assigns a locally unused id if the request has none. If another grant takes that id first, the client gets an
-    /// error.
+    /// If the request has no lease id, picks one that is unused on this server. If a concurrent
+    /// grant takes the same id first, the client gets an error.
     fn with_id(
         &mut self,
         mut request: pb::LeaseGrantRequest,
@@ -213,7 +217,8 @@ impl Server {
             return;
         }
         let tagged = pending.tagged;
-        // If a numbered call was proposed twice, the first copy may still be in the log.
+        // The outcome is uncertain if the call was proposed again after a leader change, because
+        // the first copy may still be in the log.
         let certain = !(tagged && pending.leader_failed);
         match reason {
             NotTaken::NoLeader | NotTaken::Transferring | NotTaken::TooFewReplicas => {
@@ -222,7 +227,8 @@ impl Server {
             NotTaken::Busy | NotTaken::TooLarge | NotTaken::NoRoom if !certain => {
                 pending.refused = true;
             }
-            // An earlier attempt by the client may have taken effect, or may still do so.
+            // Do not report a definite failure, because an earlier attempt by the client may have
+            // taken effect or may take effect later.
             NotTaken::Busy if tagged => self.give_up(id, Refusal::Timeout, out),
             NotTaken::NoRoom if tagged => self.give_up(id, Refusal::NoRoom, out),
             NotTaken::Busy => self.give_up(id, Refusal::TooManyRequests, out),
@@ -259,7 +265,7 @@ impl Server {
         }
     }
 
-    /// Fails calls that have timed out. Their outcome is unknown unless they never reached a log.
+    /// Fails calls that have timed out. If a call may have reached a log, its outcome is unknown.
     pub(super) fn give_up_overdue(&mut self, now: Time, out: &mut Outputs) {
         let overdue: Vec<RequestId> = self
             .pending
@@ -284,7 +290,7 @@ pub(super) fn answer(call: CallId, result: Result<Response, Refusal>, out: &mut 
     out.push(ServiceOutput::Reply(ClientReply::Answer { call, result: result.map(Box::new) }));
 }
 
-/// Whether a read is served from possibly stale local state, without a barrier.
+/// Whether a read skips the barrier and is served from the local state, which may be stale.
 fn is_answered_locally(request: &Request) -> bool {
     match request {
         Request::Range(range) | Request::RangePiece { range, .. } => range.serializable,
@@ -307,7 +313,8 @@ fn check_request(request: &Request) -> Result<(), Refusal> {
     }
 }
 
-/// The password to hash before a change is proposed. Any hash supplied by the client is ignored.
+/// Returns the password that must be hashed before the change is proposed. Any hash supplied by the
+/// client is ignored.
 fn password_to_hash(change: &AuthChange) -> Option<String> {
     let no_password = |options: &Option<crate::messages::authpb::UserAddOptions>| {
         options.as_ref().is_some_and(|options| options.no_password)
@@ -319,7 +326,7 @@ fn password_to_hash(change: &AuthChange) -> Option<String> {
     }
 }
 
-/// Clears the password of a passwordless user, even if the request includes one.
+/// Discards the password in a request that adds a passwordless user.
 fn without_password(mut change: AuthChange) -> AuthChange {
     if let AuthChange::UserAdd(user) = &mut change {
         user.password.clear();

@@ -1,7 +1,8 @@
 //! The leader's expiry timers for leases and clients (KV-1, KV-4).
 //!
-//! A leader starts the timers when its [`Body::Reign`] is applied, giving every lease and client a full timeout. It
-//! proposes expirations as commands, which are ignored once a later leader has taken over.
+//! A leader starts the timers once its [`Body::Reign`] command has been applied. Every lease and
+//! client starts with a full timeout. When a timer fires, the leader proposes an expiry command.
+//! The store ignores that command if a newer leader has taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,15 +16,17 @@ use crate::command::{Body, Caller, Command, Event};
 use crate::store::{ROOT, Store};
 use crate::{ClientId, LeaseId};
 
-/// The maximum amount by which the clock advances in one step. After a pause, this lets queued
-/// keep-alives be processed before leases expire.
+/// The maximum amount by which the clock advances in one step. If the process was paused, this
+/// limit gives the server time to handle queued keep-alives before leases expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
-/// The retry interval for expiry proposals, which can be lost.
+/// How long to wait before proposing an expiry again, in case the proposal was lost.
 const SAY_AGAIN: Duration = Duration::from_secs(1);
-/// Extra time that a new leader adds to leases, so that clients have time to find the new leader.
+/// The extra time that a new leader adds to each lease, so that clients can find it before their
+/// leases expire.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// A set of deadlines. Extending a deadline updates only `at`; `due` is corrected lazily when the old deadline fires.
+/// A set of deadlines. Extending a deadline updates only `at`. The entry in `due` is corrected
+/// later, when the old deadline is reached.
 #[derive(Debug)]
 pub(super) struct Deadlines<K> {
     at: BTreeMap<K, Time>,
@@ -55,7 +58,8 @@ impl<K: Ord + Copy> Deadlines<K> {
         *self = Self::default();
     }
 
-    /// Returns the expired keys and schedules them to fire again unless they are removed.
+    /// Returns the keys that have expired. Each of them is returned again after a delay, unless it
+    /// is removed first.
     fn expired(&mut self, now: Time) -> Vec<K> {
         let mut expired = Vec::new();
         while let Some((due, key)) = self.due.first().copied().filter(|(due, _)| *due <= now) {
@@ -76,7 +80,7 @@ impl<K: Ord + Copy> Deadlines<K> {
 /// The leader's clock and expiry timers.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    /// The clock used for leases, which skips long pauses.
+    /// The clock used for lease deadlines. Long process pauses are not counted.
     steady: Time,
     last: Time,
     /// The term in which this server is responsible for expiry, if any.
@@ -109,7 +113,7 @@ impl Clock {
         self.reign.is_some()
     }
 
-    /// A lease's remaining TTL in whole seconds, or `None` if this server does not track it.
+    /// A lease's remaining TTL in whole seconds, or `None` if this server does not track the lease.
     pub(super) fn remaining(&self, lease: LeaseId) -> Option<i64> {
         let left = self.leases.get(lease)?.since(self.steady);
         Some(i64::try_from(left.as_secs()).unwrap_or(i64::MAX))
@@ -167,8 +171,8 @@ impl Server {
         Duration::from_millis(self.config.client_idle_ms)
     }
 
-    /// Proposes the expirations that are due, if this server is the leader. A leader that is not
-    /// yet responsible for expiry proposes to take it over instead.
+    /// If this server is the leader, proposes an expiry command for each lease or client that has
+    /// timed out. A new leader first proposes the command that makes it responsible for expiry.
     pub(super) fn say_time(&mut self, store: &Store, out: &mut Outputs) {
         if !self.leads() {
             return;
@@ -196,7 +200,8 @@ impl Server {
         out.push(ServiceOutput::Propose(proposal));
     }
 
-    /// Proposes an internal command that requires root when authentication is enabled.
+    /// Proposes an internal command as the root user, so that it is permitted when authentication
+    /// is enabled.
     pub(super) fn propose_as_root(&mut self, body: Body, store: &Store, out: &mut Outputs) {
         let root = Caller { user: ROOT.to_string(), auth_revision: ANY_AUTH_REVISION };
         let caller = store.auth().is_enabled().then_some(root);

@@ -1,8 +1,9 @@
 //! Moves superseded versions out of memory (KV-1).
 //!
-//! Versions are packed into pages in the order in which they were superseded. Compaction frees them in the same order,
-//! so whole pages become free. The archive is not replicated state: it affects no reply, digest or snapshot, and a
-//! restarted node builds a new one.
+//! Versions are packed into pages in the order in which they were superseded. Compaction frees them
+//! in the same order, so whole pages become free. The archive is not part of the replicated state,
+//! so it does not affect replies, digests or snapshots. A node builds a new archive when it
+//! restarts.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -20,10 +21,11 @@ pub trait Archive: Debug + Send + Sync {
     /// How many bytes of recently superseded versions stay in memory.
     fn recent_bytes(&self) -> usize;
 
-    /// The smallest size of a page.
+    /// The minimum page size in bytes.
     fn page_bytes(&self) -> usize;
 
-    /// Stores a page without blocking. A page that cannot be written must stay readable from memory.
+    /// Stores a page without blocking. If the write fails, the page must remain readable from
+    /// memory.
     fn store(&self, page: Bytes) -> Box<dyn Page>;
 }
 
@@ -33,7 +35,8 @@ pub trait Page: Debug + Send + Sync {
     fn read(&self, range: Range<usize>) -> io::Result<Vec<u8>>;
 }
 
-/// An in-memory archive for tests and simulations. It takes nearly every version as soon as it is superseded.
+/// An in-memory archive for tests and simulations. Nearly every version is archived as soon as it
+/// is superseded.
 #[derive(Debug)]
 pub struct EagerArchive;
 
@@ -57,14 +60,15 @@ impl Page for Bytes {
     }
 }
 
-/// The place of an archived version.
+/// The location of an archived version.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Location {
     page: u32,
     record: u32,
 }
 
-/// The part of an archived version that stays in memory. Searches and compaction need nothing else.
+/// The metadata that stays in memory when a version is archived. It is sufficient for searches and
+/// compaction.
 #[derive(Debug)]
 pub(super) struct Record {
     revision: Revision,
@@ -108,7 +112,7 @@ struct StoredPage {
 /// The archived versions of one store.
 #[derive(Debug, Default)]
 pub(super) struct Pages {
-    /// Without an archive, all versions stay in memory.
+    /// The archive, if one is configured. Otherwise, all versions stay in memory.
     pub(super) archive: Option<Arc<dyn Archive>>,
     stored: BTreeMap<u32, StoredPage>,
     next: u32,
@@ -131,7 +135,8 @@ impl Pages {
         &self.stored[&at.page].records[at.record as usize]
     }
 
-    /// Reads a version back. Panics if the disk has lost it: a transaction can read old versions, and must have the same
+    /// Reads a version from the archive, and panics if the data on disk is lost. Returning an error
+    /// is not an option, because transactions can read old versions and must produce the same
     /// result on every replica.
     pub(super) fn read(&self, at: Location) -> Vec<u8> {
         let &Record { revision, offset, bytes, checksum, .. } = self.record(at);

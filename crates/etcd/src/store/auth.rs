@@ -1,7 +1,8 @@
 //! Users, roles and permissions.
 //!
-//! Passwords arrive here already hashed. Each change increments the auth revision. A caller with an older token must
-//! authenticate again, so checks always use the current permissions.
+//! Passwords are hashed before they reach this module. Each change to a user or role increments the
+//! auth revision. If a token was issued at an older revision, the caller must authenticate again.
+//! This ensures that checks always use the current permissions.
 
 mod records;
 
@@ -31,7 +32,7 @@ pub struct Auth {
 
 #[derive(Debug, Default)]
 struct User {
-    /// The hash of the user's password. If it is empty, no password matches.
+    /// The hash of the user's password. If the hash is empty, every password is rejected.
     password_hash: String,
     roles: BTreeSet<String>,
 }
@@ -68,7 +69,7 @@ impl Auth {
         self.revision
     }
 
-    /// The password hash of a user who may authenticate.
+    /// Returns a user's password hash, or an error if the user cannot authenticate.
     pub fn password_hash(&self, user: &str) -> Result<&str, Refusal> {
         if !self.enabled {
             return Err(Refusal::AuthNotEnabled);
@@ -143,7 +144,8 @@ impl Auth {
         if user.roles.contains(ROOT) { Ok(()) } else { Err(Refusal::PermissionDenied) }
     }
 
-    /// Looks up the caller's user. Certificates and signed tokens can name users that do not exist.
+    /// Looks up the calling user. The result can be `None`, because a certificate or signed token
+    /// may name a user that does not exist.
     fn user(&self, caller: Option<&Caller>) -> Result<Option<&User>, Refusal> {
         let caller = caller.filter(|caller| !caller.user.is_empty()).ok_or(Refusal::UserEmpty)?;
         if caller.auth_revision < self.revision {
@@ -306,7 +308,7 @@ impl Auth {
         self.digest
     }
 
-    /// Recomputes the digest, except for the initial state at revision 1.
+    /// Recomputes the digest. Does nothing in the initial state (auth revision 1).
     fn digest_anew(&mut self) {
         if self.revision > 1 {
             self.digest = mix(u64::from(crc32c::crc32c(&self.to_bytes())));
@@ -369,7 +371,7 @@ fn allows(kind: Type, access: Access) -> bool {
     }
 }
 
-/// Whether the union of `ranges`, which are sorted by start, covers `wanted`.
+/// Whether the union of `ranges` covers `wanted`. The ranges must be sorted by their start keys.
 fn covered(ranges: &[KeyRange<'_>], wanted: KeyRange<'_>) -> bool {
     if ranges.iter().any(|range| range.covers(&wanted)) {
         return true;

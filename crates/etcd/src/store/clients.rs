@@ -1,12 +1,15 @@
-//! The duplicate table, which makes numbered calls take effect exactly once (KV-4).
+//! The duplicate table, which ensures that a call with a sequence number takes effect exactly once
+//! (KV-4).
 //!
-//! A client id is opened through the log and has a window that starts at its first unacknowledged
-//! call. Replies within the window are cached on every replica and in snapshots. Large replies are
-//! reduced to their revision and outcome (`short`). Calls before the window have been acknowledged,
-//! and calls from unopened ids are rejected. The leader expires idle clients, and an expired id
-//! cannot be reopened.
+//! A client first registers its id with the cluster. Each client has a window of sequence numbers
+//! that starts at its first unacknowledged call. The replies to calls in this window are cached on
+//! every replica and included in snapshots. For a large reply, only the revision and the outcome
+//! are cached (`short`). The client has already acknowledged all calls before the window. Calls
+//! with an unregistered id are rejected. The leader expires idle clients, and an expired id cannot
+//! be registered again.
 //!
-//! The number of clients, the window, the size of each reply and the total cache size are all bounded.
+//! The number of clients, the window size, the size of each reply and the total cache size are all
+//! bounded.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,13 +23,13 @@ use crate::{ClientId, Refusal, Revision, Sequence};
 
 /// The maximum number of in-flight calls per client.
 pub const WINDOW: u64 = 256;
-/// The maximum number of open clients.
+/// The maximum number of registered clients.
 const CLIENTS_MAX: usize = 100_000;
 /// The maximum size of a reply that is cached in full.
 const REPLY_BYTES_MAX: usize = 1024;
-/// The maximum total size of fully cached replies.
+/// The limit on the total size of the replies that are cached in full.
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// How many expired ids to remember, so that a delayed open request cannot revive one.
+/// How many expired ids to remember, so that a delayed request cannot register such an id again.
 const EXPIRED_MAX: usize = 10_000;
 /// A client's size in a snapshot, excluding its replies.
 const CLIENT_BYTES: usize = 36;
@@ -47,7 +50,7 @@ pub(crate) struct Clients {
 /// Running totals for cached replies.
 #[derive(Debug, Default)]
 struct Sums {
-    /// The total size of fully cached replies.
+    /// The total size of the replies that are cached in full.
     whole_bytes: usize,
     /// The size of all replies in a snapshot.
     written_bytes: usize,
@@ -67,7 +70,8 @@ struct Kept {
     revision: Revision,
     /// Whether the reply was too large and only a summary is kept.
     is_short: bool,
-    /// The encoded reply. It is empty for a summary loaded from an older snapshot.
+    /// The encoded reply. It is empty if the reply was too large and was loaded from an older
+    /// snapshot, which has no summaries.
     reply: Bytes,
 }
 
@@ -77,12 +81,12 @@ pub(super) enum Admission {
     New,
     /// The call was already executed, with this outcome.
     Done(Outcome),
-    /// The call is rejected, and the table does not know whether it ran before.
+    /// The call is rejected. The table cannot tell whether an earlier attempt was executed.
     Refused(Refusal),
 }
 
 impl Clients {
-    /// Opens a client id. Opening it again before its first call is harmless.
+    /// Registers a client id. Does nothing if the id is already registered.
     pub(super) fn open(&mut self, at: LogIndex, id: ClientId) -> Result<(), Refusal> {
         if self.open.get(id).is_some() {
             return Ok(());
@@ -152,12 +156,12 @@ impl Clients {
         true
     }
 
-    /// The log index of an open client's last call.
+    /// Returns the log index of a client's last call, if the client is registered.
     pub(crate) fn last_used(&self, id: ClientId) -> Option<LogIndex> {
         self.open.get(id).map(|client| client.last_used)
     }
 
-    /// The ids of all open clients.
+    /// The ids of all registered clients.
     pub(crate) fn ids(&self) -> impl ExactSizeIterator<Item = ClientId> {
         self.open.iter().map(|(id, _)| id)
     }
@@ -220,8 +224,8 @@ impl Entry<ClientId> for Client {
         for (sequence, kept) in &self.replies {
             out.u64(sequence.0);
             out.u64(kept.revision.0 as u64);
-            // Members running the previous release ignore the bytes of a reply that is not marked
-            // as whole.
+            // Writing a summary is backward compatible, because the previous release ignores the
+            // bytes of a reply that is not marked as complete.
             out.bool(!kept.is_short);
             out.bytes(&kept.reply);
         }
@@ -243,7 +247,8 @@ impl Sums {
 }
 
 impl Client {
-    /// Drops the cached replies before `unacknowledged`, which the client has received.
+    /// Drops the cached replies to calls before `unacknowledged`, because the client has received
+    /// them.
     fn acknowledge(&mut self, unacknowledged: Sequence, sums: &mut Sums) {
         self.unacknowledged = self.unacknowledged.max(unacknowledged);
         while let Some(first) = self.replies.first_entry() {
@@ -274,7 +279,8 @@ impl Client {
 }
 
 impl Kept {
-    /// The size that counts against the limit for fully cached replies.
+    /// Returns the size of the reply if it is cached in full. Summaries do not count against the
+    /// cache limit.
     fn whole_bytes(&self) -> usize {
         if self.is_short { 0 } else { self.reply.len() }
     }
@@ -287,8 +293,8 @@ impl Kept {
         Outcome { revision: self.revision, result: kept.unwrap_or(Err(Refusal::DoneBefore)) }
     }
 
-    /// For a summarized reply, only the revision is hashed. Members running the previous release store nothing else,
-    /// and digests must match across members.
+    /// Hashes a cached reply. The content of a summary is left out, because members that run the
+    /// previous release store only its revision, and all members must compute the same digest.
     fn digest(&self, sequence: Sequence) -> u64 {
         let reply = if self.is_short { u64::MAX } else { crc32c::crc32c(&self.reply).into() };
         mix(sequence.0 ^ mix(self.revision.0 as u64 ^ mix(reply)))
@@ -345,8 +351,8 @@ mod tests {
         assert_eq!(again(&mut clients, &tag, &body), Ok(granted));
     }
 
-    /// KV-6: tables from the previous release have no summaries. They still load, and replies are reconstructed from
-    /// the request where possible.
+    /// KV-6: a table written by the previous release can still be loaded, although it has no
+    /// summaries. Where possible, a reply is reconstructed from the retried request.
     #[test]
     fn an_older_table_is_read() {
         let mut out = WireWriter::default();

@@ -1,11 +1,12 @@
-//! A B+ tree that maps each key to its latest version. It tracks the number of live keys per subtree, so ranges can be
-//! counted without a scan.
+//! A B+ tree that maps each key to its latest version. It tracks the number of live keys per
+//! subtree, so the keys in a range can be counted without a scan.
 //!
-//! A leaf is a sorted list of four-byte version ids; the keys themselves are stored in `versions`. Deleted keys remain
-//! as uncounted tombstones until compaction.
+//! A leaf is a sorted list of four-byte version ids; the keys themselves are stored in `versions`.
+//! A deleted key stays in the tree as a tombstone until compaction, but is not counted.
 //!
-//! Invariants: keys ascend from left to right. In every child but the first, all keys are at least
-//! that child's `from`. Each `live` equals the number of live keys in that subtree.
+//! Invariants: keys are in ascending order from left to right. In every child except the first, all
+//! keys are greater than or equal to the child's `from` key. Each `live` field holds the number of
+//! live keys in its subtree.
 
 use std::ops::ControlFlow;
 
@@ -57,7 +58,8 @@ impl Default for Index {
 }
 
 impl Index {
-    /// Bulk-loads an index from the latest versions, sorted by key. Used on restart.
+    /// Bulk-loads an index on restart. `newest` must contain the latest version of each key, in key
+    /// order.
     pub(crate) fn build(versions: &Versions, newest: &[VersionId]) -> Self {
         let leaf = |ids: &[VersionId]| Child {
             from: versions.key(ids[0]).into(),
@@ -118,7 +120,7 @@ impl Index {
         }
     }
 
-    /// Visits the newest versions of the keys in a range, until `visit` breaks.
+    /// Visits the newest version of each key in a range. Stops early if `visit` returns `Break`.
     pub(crate) fn walk(
         &self,
         versions: &Versions,
@@ -127,7 +129,8 @@ impl Index {
     ) -> ControlFlow<()> {
         match walk.range.end {
             RangeEnd::Before(end) if end <= walk.range.start => ControlFlow::Continue(()),
-            // Most ranges are a single key, and a lookup costs less than half as much as a scan.
+            // Fast path: most ranges contain a single key, and a lookup is more than twice as fast
+            // as a scan.
             RangeEnd::Single => {
                 let found = self.get(versions, walk.range.start);
                 let wanted = found.filter(|id| id.is_live() || !walk.live_only);
@@ -153,7 +156,8 @@ impl Node {
         }
     }
 
-    /// Inserts a version. Returns the replaced version and, if the node split, its right half.
+    /// Inserts a version. Returns the version that it replaced, if any. If the node had to be
+    /// split, also returns the new right node.
     fn set(
         &mut self,
         versions: &Versions,
@@ -229,7 +233,7 @@ impl Node {
     }
 }
 
-/// Builds the next level up during a bulk load.
+/// Builds the parent nodes for one level of the tree during a bulk load.
 fn parents(children: Vec<Child>) -> Vec<Child> {
     let mut children = children.into_iter();
     let mut parents = Vec::new();
@@ -264,8 +268,8 @@ fn child_of(children: &[Child], key: &[u8]) -> usize {
     children.partition_point(|child| *child.from <= *key).saturating_sub(1)
 }
 
-/// Where to split a full node for an insertion at `at`. An append splits the node at its end, so
-/// sequential inserts produce full nodes.
+/// Chooses where to split a full node for an insertion at index `at`. If the entry is appended, the
+/// node is split at its end, so that sequential inserts produce full nodes.
 fn split_point(len: usize, at: usize) -> usize {
     if at == len { len } else { len / 2 }
 }
@@ -294,7 +298,8 @@ fn insert_in_leaf(
     })
 }
 
-/// Inserts the right half of the split child at `at`. Returns this node's right half if it also splits.
+/// Inserts the new right sibling after the child at index `at` has been split. If this node must
+/// also be split, returns its right half.
 fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Child> {
     children[at].live -= child.live;
     if children.len() < CHILDREN_MAX {
@@ -312,8 +317,8 @@ fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Ch
     Some(Child { from: right[0].from.clone(), live, node: Node::Inner(right) })
 }
 
-/// Rebalances after a removal from the child at `at`. An empty child is deleted, and a small one is merged with a
-/// neighbour.
+/// Rebalances the tree after a key was removed from the child at index `at`. An empty child is
+/// deleted, and a small one is merged with a neighbour.
 fn tidy_up(children: &mut Vec<Child>, at: usize) {
     if children[at].node.len() == 0 {
         children.remove(at);
@@ -409,7 +414,8 @@ mod tests {
         format!("{number:05}").into_bytes()
     }
 
-    /// KV-1: lookups and counts match a reference map through splits, removals and merges.
+    /// KV-1: lookups and counts match a reference map as nodes are split and merged and keys are
+    /// removed.
     #[test]
     fn the_index_is_a_map_that_counts() {
         for (seed, removes) in [(1, 10), (2, 60), (3, 45)] {

@@ -11,7 +11,7 @@ use super::mix;
 use super::sliced::{Entry, SlicedMap};
 use crate::{LeaseId, Refusal};
 
-/// The minimum TTL in seconds, derived from one and a half election timeouts.
+/// The minimum TTL in seconds. It is based on 1.5 times the election timeout.
 pub const LEASE_TTL_MIN: i64 = 2;
 /// The maximum TTL in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
@@ -101,7 +101,7 @@ impl Leases {
     }
 }
 
-/// Attached keys are not stored, because they can be rebuilt from the versions.
+/// Snapshots omit the list of attached keys, because it can be rebuilt from the key versions.
 impl Entry<LeaseId> for Lease {
     fn write(&self, id: LeaseId, out: &mut WireWriter) {
         out.u64(id.0 as u64);

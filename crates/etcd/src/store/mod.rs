@@ -14,9 +14,10 @@
 //! | `snapshot`, `sliced` | the snapshot format, and maps with incremental snapshots |
 //! | `builder` | a store built from imported data |
 //!
-//! The store has no clock, so the leader proposes expirations. The store applies them only if they
-//! come from the leader that took over most recently ([`Body::Reign`]). An earlier leader's
-//! expiration could arrive after its successor has confirmed a renewal.
+//! The store has no clock, so the leader proposes a command whenever a lease or client expires. The
+//! store applies such a command only if it comes from the leader that took over most recently
+//! ([`Body::Reign`]). Otherwise, a delayed command from an old leader could expire a lease that the
+//! new leader has just renewed.
 
 mod archive;
 mod auth;
@@ -64,9 +65,10 @@ use clients::{Admission, Clients};
 use lease::{Lease, Leases};
 use txn::Transaction;
 
-/// The number of compacted versions freed with each command.
+/// The number of compacted versions to free each time a command is applied.
 const GARBAGE_PER_COMMAND: usize = 256;
-/// The number of versions freed by a dedicated collection command, which takes a few milliseconds.
+/// The number of versions that one garbage collection command frees. Freeing them takes a few
+/// milliseconds.
 const GARBAGE_PER_COLLECTION: usize = 8192;
 
 /// The replicated state: keys, leases, users and clients.
@@ -77,7 +79,7 @@ pub struct Store {
     auth: Auth,
     clients: Clients,
     alarms: BTreeSet<(u64, Alarm)>,
-    /// The term whose leader is responsible for expiry.
+    /// The term of the leader that is responsible for expiring leases and clients.
     reign: Term,
     /// The snapshot sections that precede the leases and the clients. They are encoded when the snapshot starts.
     head: [Bytes; 2],
@@ -86,7 +88,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// An empty store that moves superseded versions to `archive`.
+    /// Creates an empty store that moves superseded versions to `archive`.
     pub fn with_archive(archive: Arc<dyn Archive>) -> Self {
         let mut store = Self::default();
         store.mvcc.versions.pages.archive = Some(archive);
@@ -108,7 +110,7 @@ impl Store {
         &self.auth
     }
 
-    /// The alarms that are raised, as (member, alarm).
+    /// Returns the active alarms as (member id, alarm) pairs.
     pub fn alarms(&self) -> impl Iterator<Item = (u64, Alarm)> {
         self.alarms.iter().copied()
     }
@@ -129,8 +131,8 @@ impl Store {
         Ok(range(&self.mvcc, request, self.mvcc.current))
     }
 
-    /// Reads about `bytes_max` bytes of a range in key order, and returns where to continue. The first piece includes
-    /// the total key count.
+    /// Reads about `bytes_max` bytes of a range in key order, and returns the key at which to
+    /// continue. The first piece includes the total key count.
     pub(crate) fn piece(
         &self,
         request: &pb::RangeRequest,
@@ -141,7 +143,7 @@ impl Store {
         Ok(piece(&self.mvcc, request, self.mvcc.current, bytes_max, is_first))
     }
 
-    /// Measures the encoded size of a range in key order.
+    /// Measures the encoded size of a range by scanning it in key order.
     pub(crate) fn measure(
         &self,
         request: &pb::RangeRequest,
@@ -151,7 +153,7 @@ impl Store {
         Ok(measure(&self.mvcc, request, keys_max))
     }
 
-    /// A hash of the data readable at a revision, which is the same on all members (HashKV).
+    /// Hashes the data that is readable at a revision (HashKV). All members compute the same hash.
     pub fn hash(&self, revision: Revision) -> Result<u64, Refusal> {
         self.mvcc.check_readable(Some(revision))?;
         Ok(self.mvcc.hash(revision))
@@ -189,8 +191,9 @@ impl Store {
         self.reign
     }
 
-    /// Prepares a restored backup for use in a new cluster. Terms restart there, so the stored term must be reset or no
-    /// leader could expire leases. Clients must reopen their ids.
+    /// Prepares a restored backup for use in a new cluster. The stored term is reset, because the
+    /// new cluster counts terms from the beginning and its leaders could not otherwise expire
+    /// leases. Clients must register their ids again.
     pub fn begin_anew(&mut self) {
         self.reign = Term::default();
         self.clients = Clients::default();
@@ -239,7 +242,8 @@ impl StateMachine for Store {
         self.next_slice(bytes, out)
     }
 
-    /// The last slice rebuilds the whole index and history in one step.
+    /// Restores the next slice of a snapshot. After the last slice, the whole index and history are
+    /// rebuilt in one step.
     fn restore_slice(
         &mut self,
         reader: &mut dyn Read,
@@ -254,7 +258,8 @@ impl StateMachine for Store {
 }
 
 impl Store {
-    /// Executes a numbered call, or returns its cached outcome if it is a duplicate.
+    /// Executes a call that has a sequence number. If the call is a duplicate, returns the cached
+    /// outcome instead.
     fn once(
         &mut self,
         at: LogIndex,
@@ -334,14 +339,14 @@ impl Store {
         Ok(reply)
     }
 
-    /// Applies a leader's takeover or expiry command, ignoring those from deposed leaders.
+    /// Applies a leader's takeover or expiry command. Commands from deposed leaders are ignored.
     fn leader_says(&mut self, body: &Body, events: &mut Vec<Event>) {
         match body {
             Body::Reign(term) if *term > self.reign => {
                 self.reign = *term;
                 events.push(Event::Reign(*term));
             }
-            // The lease may already have been revoked.
+            // Ignore any error, because the lease may already have been revoked.
             Body::ExpireLease { lease, reign } if *reign == self.reign => {
                 drop(self.end_lease(*lease, events))
             }
@@ -400,7 +405,8 @@ impl Store {
         pb::AlarmResponse { header: None, alarms: told.into_iter().map(member).collect() }
     }
 
-    /// Rejects commands that an alarm blocks. The space alarm still allows commands that free space.
+    /// Rejects a command if an active alarm forbids it. Commands that free space are still allowed
+    /// while the space alarm is active.
     fn check_alarms(&self, body: &Body) -> Result<(), Refusal> {
         let raised = |kind| self.alarms.iter().any(|(_, alarm)| *alarm == kind);
         let is_request = matches!(
@@ -419,7 +425,8 @@ impl Store {
     }
 }
 
-/// Deleting a user or changing a password revokes tokens. As in etcd, role changes do not.
+/// Returns an event if the change revokes tokens, as deleting a user or changing a password does.
+/// As in etcd, changes to roles leave tokens valid.
 fn voids_tokens(change: &AuthChange) -> Option<Event> {
     let of = match change {
         AuthChange::UserDelete(request) => Some(request.name.clone()),

@@ -1,10 +1,11 @@
 //! Multi-version storage: the value of each key at every revision since the last compaction.
 //!
-//! `history` lists every version above `floor` in write order, for use by watches and compaction. A version can be
-//! freed once a newer version of its key is below the compaction revision. So when a version leaves the history, its
-//! predecessors are freed, and so is the version itself if it is a tombstone. Versions written at the compaction
-//! revision are kept, because a watch can start there. Compaction thus scans the history incrementally and never scans
-//! all keys.
+//! `history` lists every version above `floor` in the order of writing. Watches and compaction both
+//! use this list. A version can be freed once its key has a newer version below the compaction
+//! revision. When a version is removed from the history, the older versions of its key are
+//! therefore freed. If the removed version is a tombstone, it is freed as well. Versions written at
+//! the compaction revision are kept, because a watch can start at that revision. As a result,
+//! compaction works through the history incrementally and never has to scan all keys.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -23,7 +24,8 @@ pub(crate) struct Mvcc {
     pub(super) versions: Versions,
     index: Index,
     history: VecDeque<VersionId>,
-    /// The history contains exactly the versions above this position.
+    /// The lower bound of the history, which contains all versions after this position and no
+    /// others.
     pub(super) floor: Position,
     /// The newest revision.
     pub(super) current: Revision,
@@ -89,12 +91,12 @@ impl Mvcc {
         self.versions.read(id)
     }
 
-    /// Identifies a version without reading the archive.
+    /// Returns a version's key and position without reading the archive.
     pub(crate) fn key_and_position(&self, id: VersionId) -> (&[u8], Position) {
         (self.versions.key(id), self.versions.position(id))
     }
 
-    /// Checks that a revision is readable. `None` means the latest.
+    /// Checks that a revision is readable. `None` means the latest revision.
     pub(super) fn check_readable(&self, revision: Option<Revision>) -> Result<(), Refusal> {
         match revision {
             Some(revision) if revision > self.current => Err(Refusal::FutureRevision),
@@ -103,7 +105,7 @@ impl Mvcc {
         }
     }
 
-    /// Visits the keys of a range as they were at a revision, until `visit` breaks.
+    /// Visits the keys in a range as of the given revision. Stops early if `visit` returns `Break`.
     pub(crate) fn walk(
         &self,
         range: KeyRange<'_>,
@@ -124,8 +126,8 @@ impl Mvcc {
 
     /// Counts the keys in a range at a revision.
     ///
-    /// For an older revision, the current count is adjusted for later changes. The range is scanned only if there are
-    /// more changes than keys.
+    /// For an older revision, this starts with the current count and undoes the changes made since
+    /// that revision. If there are more changes than keys, it scans the range instead.
     pub(crate) fn count(&self, range: KeyRange<'_>, revision: Option<Revision>) -> u64 {
         let now = self.index.count(&self.versions, range);
         let Some(revision) = revision.filter(|revision| *revision < self.current) else {
@@ -144,7 +146,8 @@ impl Mvcc {
         changed.fold(now, |count, id| self.uncount(count, id, revision))
     }
 
-    /// If `id` is the first change to its key after `revision`, undoes the effect of that key's changes on `count`.
+    /// Corrects `count` for a key that changed after `revision`. To correct each key only once,
+    /// this does nothing unless `id` is the key's first change after that revision.
     fn uncount(&self, count: u64, id: VersionId, revision: Revision) -> u64 {
         let before = self.before(id);
         if before.is_some_and(|before| self.versions.position(before).revision > revision) {
@@ -162,7 +165,7 @@ impl Mvcc {
         self.versions.as_of(newest, Revision(at.revision.0 - 1))
     }
 
-    /// All versions written at or after `from`, in order. `from` must not be compacted.
+    /// All versions written at or after `from`, in order. `from` must not have been compacted.
     pub(crate) fn written_since(&self, from: Revision) -> impl ExactSizeIterator<Item = VersionId> {
         let skip = self.history.partition_point(|id| self.versions.position(*id).revision < from);
         self.history.range(skip..).copied()
@@ -217,7 +220,8 @@ impl Mvcc {
         self.history.front().is_some_and(|id| self.versions.position(*id).revision < self.compacted)
     }
 
-    /// Frees the garbage for up to `count` versions at the front of the history.
+    /// Removes up to `count` compacted versions from the front of the history, and frees the data
+    /// that is no longer needed.
     pub(super) fn collect_garbage(&mut self, count: usize) {
         for _ in 0..count {
             if !self.has_garbage() {
@@ -249,7 +253,8 @@ impl Mvcc {
         }
     }
 
-    /// A hash of the uncompacted data readable at a revision, which is the same on all members (HashKV).
+    /// Hashes the uncompacted data that is readable at a revision (HashKV). All members compute the
+    /// same hash.
     pub(crate) fn hash(&self, revision: Revision) -> u64 {
         let newer = self.written_since(revision.next()).map(|id| self.versions.digest_of(id));
         let sum = |digests: &mut dyn Iterator<Item = u64>| digests.fold(0, u64::wrapping_add);
@@ -265,8 +270,8 @@ impl Mvcc {
             .partition_point(|id| self.versions.position(*id).revision < self.compacted);
         self.history.range(..end).flat_map(|id| {
             let tombstone = Some(*id).filter(|id| id.is_tombstone());
-            // If the previous version is a tombstone, it has either been freed or is counted
-            // through its own history entry.
+            // Skip the previous version if it is a tombstone. Such a version has either been freed
+            // already or has its own entry in the history.
             [self.before(*id).filter(|before| before.is_live()), tombstone].into_iter().flatten()
         })
     }
@@ -299,8 +304,8 @@ impl Mvcc {
         self.history = all.into();
     }
 
-    /// Sorts versions by key, then by age. The sixteen bytes after the common prefix decide nearly all comparisons, so
-    /// most keys are read from memory only once.
+    /// Sorts versions by key, then by age. Nearly all comparisons need only the sixteen bytes after
+    /// the common prefix, so most keys are read from memory only once.
     fn sort_by_key(&self, ids: &mut Vec<VersionId>) {
         let key = |id: &VersionId| self.versions.key(*id);
         let common = ids.first().map_or(0, |first| {

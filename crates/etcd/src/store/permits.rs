@@ -1,4 +1,5 @@
-//! Permission checks for every key that a request reads or writes, in both branches and in nested transactions.
+//! Checks permissions for every key that a request reads or writes. For a transaction, this
+//! includes both branches and all nested transactions.
 
 use super::Store;
 use super::auth::Access::{self, Read, Write};
@@ -10,7 +11,7 @@ use crate::{KeyRange, LeaseId, Refusal};
 type Permitted = Result<(), Refusal>;
 
 impl Store {
-    /// Checks that the caller may run a command. Changes to users and roles have their own check.
+    /// Checks that the caller may run a command. Changes to users and roles are checked separately.
     pub(super) fn check_permitted(&self, caller: Option<&Caller>, body: &Body) -> Permitted {
         if !self.auth.is_enabled() {
             return Ok(());
@@ -54,7 +55,8 @@ impl Store {
         if put.prev_kv {
             self.auth.check(caller, key, Read)?;
         }
-        // Attaching a key to a lease requires write access to the keys already attached.
+        // Attaching a key to a lease requires write access to all keys that are already attached to
+        // that lease.
         self.may_write_leased(caller, LeaseId(put.lease))
     }
 
@@ -76,7 +78,7 @@ impl Store {
 
     fn may_leased(&self, caller: Option<&Caller>, lease: LeaseId, access: Access) -> Permitted {
         if self.auth.check_admin(caller).is_ok() {
-            return Ok(()); // there may be many keys
+            return Ok(()); // skip checking each key, because there may be many
         }
         let keys = self.leases.get(lease).into_iter().flat_map(|lease| &lease.keys);
         keys.into_iter().try_for_each(|key| self.auth.check(caller, KeyRange::of(key, &[]), access))

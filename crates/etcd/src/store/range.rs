@@ -1,8 +1,9 @@
 //! Range reads at one revision, with filters, sorting and limits.
 //!
-//! If a request has only a limit, the scan stops early, and the count comes from the index. Any
-//! filter, or a sort other than by key, requires a full scan, because the API applies the limit
-//! last. The count ignores filters and the limit.
+//! If a request has a limit but needs no filtering or sorting, the scan stops early and the count
+//! is taken from the index. Filtering, or sorting by anything other than the key, requires a full
+//! scan, because the API applies the limit last. The reported count is not affected by filters or
+//! the limit.
 
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
@@ -20,7 +21,7 @@ use crate::messages::mvccpb::KeyValue;
 use crate::packed::{message_bytes, number_bytes, text_bytes};
 use crate::{KeyRange, RangeEnd, Revision};
 
-/// A step of a long range ends after this much reading from the archive.
+/// The limit on the number of bytes that one step of a long range scan reads from the archive.
 const READ_COST_MAX: usize = 2 << 20;
 
 /// Reads a range. The header reports the revision `seen`, regardless of which revision is read.
@@ -72,7 +73,7 @@ pub fn is_in_order(request: &RangeRequest) -> bool {
     !needs_all(request) && !request.count_only
 }
 
-/// The request for the remainder of a range, starting at `next`.
+/// Builds a request for the remainder of a range, starting at `next`.
 pub fn rest_of(range: RangeRequest, next: &Bytes) -> RangeRequest {
     match order(&range) {
         Order::Ascending => RangeRequest { key: next.clone(), ..range },
@@ -89,7 +90,8 @@ pub(crate) struct Piece {
     pub(crate) next: Option<Bytes>,
 }
 
-/// Reads a range until the result reaches `bytes_max`, which it may slightly exceed.
+/// Reads a range until the result reaches `bytes_max` bytes. The result may be slightly larger than
+/// this limit.
 pub(crate) fn piece(
     mvcc: &Mvcc,
     request: &RangeRequest,
@@ -99,7 +101,8 @@ pub(crate) fn piece(
 ) -> Piece {
     let keys = KeyRange::of(&request.key, &request.range_end);
     let revision = readable_revision(request);
-    // Counting at an older revision may scan all keys, so do it only once.
+    // Count the keys only for the first piece, because counting at an older revision may require a
+    // full scan.
     let count = if is_first { mvcc.count(keys, revision) as i64 } else { 0 };
     let limit = if request.limit > 0 { request.limit } else { i64::MAX };
     let (mut kvs, mut bytes, mut cost, mut next) = (Vec::new(), 0, 0, None);
@@ -273,7 +276,7 @@ mod tests {
         store
     }
 
-    /// Reads a whole range in pieces, checking their sizes against the measurement.
+    /// Reads a whole range in pieces and checks that their sizes match the measured size.
     fn in_pieces(store: &Store, request: &RangeRequest, bytes_max: usize) -> Vec<KeyValue> {
         let (mut rest, mut kvs) = (request.clone(), Vec::new());
         loop {
@@ -291,8 +294,9 @@ mod tests {
         }
     }
 
-    /// KV-1, KV-7: reading in pieces gives the same result as a single read, and has the measured size. This covers old
-    /// revisions, limits, keys-only reads and descending order.
+    /// KV-1, KV-7: reading in pieces gives the same result as a single read, and the size of the
+    /// result matches the measured size. The test covers old revisions, limits, keys-only reads and
+    /// descending order.
     #[test]
     fn a_range_in_pieces_is_the_range() {
         let store = store(200);
@@ -337,7 +341,7 @@ mod tests {
         assert_eq!(bytes, whole);
     }
 
-    /// A range over archived versions yields often, even if its reply is small.
+    /// A scan of archived versions is split into short steps, even if the reply is small.
     #[test]
     fn a_step_reads_little_from_the_archive() {
         let mut mvcc = Mvcc::default();

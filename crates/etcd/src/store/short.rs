@@ -2,8 +2,8 @@
 //! outcome and omits the data that the call read.
 //!
 //! A summary takes only a few bytes, so it is always stored. The full reply can often be rebuilt
-//! from the summary and the retried request. Examples are a lease grant, and a put or delete
-//! without `prev_kv`.
+//! from the summary and the retried request. For example, this works for lease grants and for puts
+//! and deletes without `prev_kv`.
 
 use crate::command::{Body, Outcome, Reply};
 use crate::messages::etcdserverpb as pb;
@@ -26,7 +26,8 @@ pub(super) fn short(reply: &Reply) -> Reply {
     }
 }
 
-/// Reconstructs a call's outcome from its request and summary. Older snapshots have no summaries.
+/// Reconstructs a call's outcome from its request and summary. The summary is missing if the entry
+/// was loaded from an older snapshot.
 pub(super) fn outcome(revision: Revision, kept: Option<Reply>, body: &Body) -> Outcome {
     let result = match kept {
         Some(kept) => Ok(completed(kept, revision, body)),
@@ -50,7 +51,8 @@ fn completed(kept: Reply, revision: Revision, body: &Body) -> Reply {
     if is_whole { kept } else { Reply::DoneBefore(Box::new(kept)) }
 }
 
-/// The responses of a transaction that only puts keys can be reconstructed.
+/// Reconstructs the full reply of a transaction if the executed branch contains only puts without
+/// `prev_kv`.
 fn completed_txn(kept: Reply, revision: Revision, txn: &pb::TxnRequest) -> Reply {
     let Reply::Txn(pb::TxnResponse { succeeded, .. }) = kept else { return kept };
     let branch = if succeeded { &txn.success } else { &txn.failure };

@@ -1,7 +1,8 @@
-//! Maps that support incremental snapshots (RAFT-19), used for leases and clients.
+//! Maps that support incremental snapshots (RAFT-19). They store leases and clients.
 //!
-//! A snapshot writes entries in key order. The first change to an unwritten entry saves its old encoding
-//! (copy-on-write). The cost of a write therefore depends on the entries it touches, not on the size of the map.
+//! A snapshot writes entries in key order. If an entry is modified before the snapshot has reached
+//! it, the old value is encoded and saved first (copy-on-write). The cost of a write therefore
+//! depends on the entries it touches, not on the size of the map.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -9,8 +10,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use bytes::Bytes;
 use quorate_contracts::{Progress, WireWriter};
 
-/// A fixed cost charged for each visited entry. It bounds the work per slice even if every entry is
-/// new and therefore skipped.
+/// The fixed number of bytes that each visited entry counts against a slice's budget. This bounds
+/// the work per slice even if all entries are new and are therefore skipped.
 const STEP_BYTES: usize = 8;
 
 /// A value that can be written to a snapshot.
@@ -33,7 +34,8 @@ struct Snapshotting<K> {
     passed: Option<K>,
     /// The number of entries left to write.
     left: usize,
-    /// The saved encodings of changed entries, or `None` for new entries.
+    /// The original encoding of each entry that has changed since the snapshot started. `None`
+    /// marks an entry that did not exist then.
     aside: BTreeMap<K, Option<Bytes>>,
 }
 
@@ -56,7 +58,8 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
         self.entries.iter().map(|(key, value)| (*key, value))
     }
 
-    /// Returns a value for modification, first saving it for any snapshot in progress.
+    /// Returns a mutable reference to a value. If a snapshot in progress still needs the old value,
+    /// that value is saved first.
     pub(super) fn get_mut(&mut self, key: K) -> Option<&mut V> {
         let value = self.entries.get_mut(&key)?;
         set_aside(&mut self.snapshotting, key, Some(&*value));
@@ -80,7 +83,8 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
         self.snapshotting = Some(Snapshotting { passed: None, left, aside: BTreeMap::new() });
     }
 
-    /// Appends roughly the next `bytes` bytes of the snapshot to `out`.
+    /// Appends the next slice of the snapshot to `out`. `bytes` is the approximate size of the
+    /// slice.
     pub(super) fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         let Some(snapshotting) = &mut self.snapshotting else { return Progress::Done };
         let (mut slice, mut steps) = (WireWriter::default(), 0);
@@ -98,7 +102,8 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
 }
 
 impl<K: Copy + Ord> Snapshotting<K> {
-    /// Writes the next entry as of the snapshot's start, or skips it if it is new.
+    /// Writes the next entry with the value that it had when the snapshot started. An entry that
+    /// was added later is skipped.
     fn step<V: Entry<K>>(&mut self, entries: &BTreeMap<K, V>, out: &mut WireWriter) {
         let from = self.passed.map_or(Unbounded, Excluded);
         let next = entries.range::<K, _>((from, Unbounded)).next();
@@ -119,7 +124,8 @@ impl<K: Copy + Ord> Snapshotting<K> {
     }
 }
 
-/// Saves an entry's old value on its first change, unless the snapshot has already written it.
+/// Saves an entry's old value the first time it changes during a snapshot, unless the entry has
+/// already been written.
 fn set_aside<K: Copy + Ord, V: Entry<K>>(
     snapshotting: &mut Option<Snapshotting<K>>,
     key: K,
@@ -183,8 +189,9 @@ mod tests {
         }
     }
 
-    /// RAFT-19: a write saves only the entry it changes, at most once and only if the snapshot has
-    /// not yet written it. The cost is the same for a hundred entries as for fifty thousand.
+    /// RAFT-19: a write copies only the entry that it changes. An entry is copied at most once, and
+    /// only if the snapshot has not yet written it. The cost is the same for a hundred entries as
+    /// for fifty thousand.
     #[test]
     fn no_write_pays_for_the_size_of_the_map() {
         let work = |count| {

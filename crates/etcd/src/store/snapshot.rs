@@ -1,5 +1,6 @@
-//! Incremental snapshots. Counters, alarms, users and roles are encoded when a snapshot starts. Leases, clients and
-//! versions can be numerous, so they are encoded in slices, as of that same moment (`sliced`, `versions`).
+//! Incremental snapshots. Counters, alarms, users and roles are encoded when a snapshot starts.
+//! There can be many leases, clients and versions, so these are encoded in slices. Every slice
+//! reflects the state at the start of the snapshot (`sliced`, `versions`).
 //!
 //! ```text
 //! version 4 | bytes of the head 4
@@ -63,8 +64,8 @@ impl Store {
         progress
     }
 
-    /// Continues writing the sections before the versions until `out` has about `end` bytes. Finished sections are
-    /// skipped.
+    /// Continues writing the sections that precede the versions, until `out` is about `end` bytes
+    /// long. Sections that are already complete are skipped.
     fn next_of_head(&mut self, end: usize, out: &mut Vec<u8>) -> Progress {
         let [before_leases, before_clients] = &mut self.head;
         let is_done = write_part(before_leases, room(end, out), out) == Progress::Done
@@ -101,7 +102,7 @@ fn encode_numbers(store: &Store) -> WireWriter {
     out
 }
 
-/// A key length and a version in the encoding that `versions` uses.
+/// A key's length together with an encoded version, in the format of the `versions` module.
 type Kept = (u32, Box<[u8]>);
 
 /// Reads a snapshot's versions sequentially.
@@ -111,7 +112,7 @@ pub(crate) struct VersionReader {
 }
 
 impl VersionReader {
-    /// Reads the snapshot's head and returns a store that lacks only the keys.
+    /// Reads the snapshot's head and returns a store that contains everything except the keys.
     pub(crate) fn begin(reader: &mut dyn Read) -> Result<(Store, Self), BadSnapshot> {
         let mut items = Items::default();
         let found = items.next(reader, |input| input.u32())?;
@@ -190,7 +191,7 @@ mod tests {
     use crate::command::{Outcome, Reply, Tag};
     use crate::{ClientId, Sequence};
 
-    /// Builds a store with `count` leases and `count` clients that have each made one call.
+    /// Builds a store with `count` leases and `count` clients. Each client has made one call.
     fn store(count: u64) -> Store {
         let mut store = Store::default();
         for at in 1..=count {

@@ -1,7 +1,8 @@
 //! Transactions. Every write runs as a transaction.
 //!
-//! All comparisons are evaluated first, including nested ones. The selected operations are then validated before
-//! anything is written, so a rejected transaction has no effect.
+//! All comparisons are evaluated first, including those of nested transactions. The selected
+//! operations are then validated before anything is written, so a rejected transaction has no
+//! effect.
 
 use std::ops::ControlFlow;
 
@@ -18,8 +19,8 @@ use crate::messages::etcdserverpb::request_op::Request;
 use crate::messages::etcdserverpb::response_op::Response;
 use crate::{KeyRange, LeaseId, Refusal, Revision};
 
-/// The comparison results, in order, for a transaction and for the transactions nested in its
-/// chosen branch.
+/// Records whether the comparisons succeeded, first for a transaction and then for each transaction
+/// nested in its chosen branch.
 type Path = Vec<bool>;
 
 /// A transaction that writes.
@@ -43,7 +44,7 @@ impl<'a> Transaction<'a> {
         self.mvcc.current = self.seen();
     }
 
-    /// The revision as the transaction sees it.
+    /// The revision that is visible inside the transaction.
     fn seen(&self) -> Revision {
         if self.written > 0 { self.revision } else { self.mvcc.current }
     }
@@ -218,7 +219,7 @@ fn read_op(
     Ok(pb::ResponseOp { response })
 }
 
-/// Whether neither branch of a transaction writes.
+/// Whether both branches of a transaction are read-only.
 pub(crate) fn is_read_only(txn: &pb::TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
         Some(Request::RequestRange(_)) => true,
@@ -227,7 +228,8 @@ pub(crate) fn is_read_only(txn: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Whether every read of a transaction may be stale.
+/// Whether all reads in a transaction are serializable, which means that they may return stale
+/// data.
 pub(crate) fn is_serializable(txn: &pb::TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
         Some(Request::RequestRange(range)) => range.serializable,
@@ -236,7 +238,8 @@ pub(crate) fn is_serializable(txn: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Evaluates the comparisons along the chosen branches against the state before the transaction.
+/// Chooses the branch of a transaction and of each transaction nested in that branch. All
+/// comparisons see the state from before the transaction.
 fn choose(mvcc: &Mvcc, txn: &pb::TxnRequest, path: &mut Path) {
     let succeeded = txn.compare.iter().all(|compare| holds(mvcc, compare));
     path.push(succeeded);
@@ -255,8 +258,8 @@ fn branch<'t>(
     (succeeded, if succeeded { &txn.success } else { &txn.failure })
 }
 
-/// Whether all keys in a comparison's range satisfy it. A missing key has zero in every numeric field and fails all
-/// value comparisons.
+/// Whether a comparison is true for every key in its range. If a key does not exist, its numeric
+/// fields are treated as zero and any comparison of its value fails.
 fn holds(mvcc: &Mvcc, compare: &pb::Compare) -> bool {
     let keys = KeyRange::of(&compare.key, &compare.range_end);
     let (mut all, mut any) = (true, false);
@@ -294,7 +297,7 @@ fn satisfies(compare: &pb::Compare, version: &Version<'_>) -> bool {
     }
 }
 
-/// The comparison's numeric operand, if its type matches the target.
+/// Returns the comparison's numeric operand, or 0 if the operand's type does not match the target.
 fn wanted_number(compare: &pb::Compare) -> i64 {
     match (compare.target(), &compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(n)))

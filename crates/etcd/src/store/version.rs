@@ -21,11 +21,11 @@ pub(crate) struct Position {
 pub(crate) struct Version<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
-    /// The mod revision and the position within that transaction.
+    /// The revision that wrote this version, and the position of the write within its transaction.
     pub(crate) at: Position,
     /// The revision at which the key was created.
     pub(crate) created: Revision,
-    /// The number of puts since creation, or 0 for a tombstone.
+    /// The number of puts since the key was created, or 0 for a tombstone.
     pub(crate) version: u64,
     pub(crate) lease: LeaseId,
 }

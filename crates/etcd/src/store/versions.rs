@@ -1,12 +1,12 @@
-//! Compact storage for key versions, with one allocation for the key, value and metadata.
+//! Compact storage for key versions. A version's key, value and metadata share one allocation.
 //!
 //! ```text
 //! slot   data 16 | length of the key 4 | chain 4
 //! ```
 //!
 //! Versions are immutable, so an incremental snapshot needs to save only the versions that are
-//! freed while it runs. These are moved, not copied. A key's older versions form a chain, oldest
-//! first; most keys have none.
+//! freed while it runs. Those versions are moved rather than copied. A key's older versions form a
+//! chain that starts with the oldest. Most keys have no older versions.
 //!
 //! `index` maps keys to versions, and `mvcc` decides when to free a version.
 
@@ -36,7 +36,8 @@ struct Slot {
 
 #[derive(Debug)]
 enum Data {
-    /// Empty if the slot is free. A key's latest version is always in memory.
+    /// The encoded version, which is empty if the slot is free. A key's latest version is always in
+    /// memory.
     Memory(Box<[u8]>),
     Archived(Location),
 }
@@ -49,7 +50,8 @@ struct Chain {
 }
 
 const NO_CHAIN: u32 = u32::MAX;
-/// Slots are allocated in chunks, so growth never moves existing slots.
+/// The number of slots per chunk. Allocating slots in chunks lets the storage grow without moving
+/// existing slots.
 const CHUNK: usize = 4096;
 
 /// All stored versions.
@@ -74,7 +76,8 @@ struct Snapshotting {
     cursor: u32,
     /// The number of slots when the snapshot started.
     end: u32,
-    /// The original contents of changed slots, or `None` if they were free.
+    /// The original content of each slot that has changed since the snapshot started. `None` marks
+    /// a slot that was free.
     aside: BTreeMap<u32, Option<Content>>,
 }
 
@@ -111,7 +114,8 @@ impl Versions {
             decode(&data, key_bytes as usize).filter(|version| !version.key.is_empty())?;
         let (tombstone, is_first) = (version.version == 0, version.version == 1);
         let id = self.add_encoded(data, key_bytes, tombstone);
-        // Most keys are written only once, so a first version is not worth a lookup.
+        // Skip the search for other versions if this is the key's first version, because most keys
+        // are written only once.
         if !is_first {
             self.archive_during_restore(id);
         }
@@ -144,7 +148,7 @@ impl Versions {
         slot
     }
 
-    /// Frees a version, which must have no chain.
+    /// Frees a version. The version must not have a chain.
     pub(crate) fn drop_version(&mut self, id: VersionId) {
         let (checksum, bytes) = self.checksum_and_size(id);
         self.bytes -= bytes as u64;
@@ -158,7 +162,7 @@ impl Versions {
         self.free.push(id.slot());
     }
 
-    /// Decodes a key's latest version. Older versions need [`read`](Self::read).
+    /// Decodes a key's latest version. Use [`read`](Self::read) for older versions.
     pub(crate) fn get(&self, newest: VersionId) -> Version<'_> {
         let Slot { data: Data::Memory(data), key_bytes, .. } = self.slot(newest.slot()) else {
             unreachable!("a key's latest version is never archived")
@@ -183,7 +187,8 @@ impl Versions {
         }
     }
 
-    /// The disk work of [`read`](Self::read) in bytes, including a fixed amount for the access.
+    /// Estimates the disk I/O cost of [`read`](Self::read) in bytes, including a fixed overhead per
+    /// access.
     pub(crate) fn read_cost(&self, id: VersionId) -> usize {
         match self.slot(id.slot()).data {
             Data::Memory(_) => 0,
@@ -230,7 +235,8 @@ impl Versions {
         self.archive_later(old);
     }
 
-    /// Points `other` at the chain of `newest`, and creates that chain if necessary.
+    /// Makes `other` refer to the same chain as `newest`. The chain is created if it does not exist
+    /// yet.
     fn share_chain(&mut self, newest: VersionId, other: VersionId) -> &mut Chain {
         let mut chain = self.slot(newest.slot()).chain;
         if chain == NO_CHAIN {
@@ -245,7 +251,8 @@ impl Versions {
         &mut self.chains[chain as usize]
     }
 
-    /// Builds the chains after a restore, given all versions sorted by key and age. Returns each key's latest version.
+    /// Builds the chains after a restore. `sorted` must contain all versions, ordered by key and
+    /// then by age. Returns each key's latest version.
     pub(crate) fn rebuild_chains(&mut self, sorted: &[VersionId]) -> Vec<VersionId> {
         let keys: Vec<_> = sorted.chunk_by(|a, b| self.key(*a) == self.key(*b)).collect();
         (self.chains, self.free_chains, self.queue) = Default::default();
@@ -266,7 +273,8 @@ impl Versions {
         after.checked_sub(1).map(|at| older[at])
     }
 
-    /// Frees a key's versions before `position`, given its latest version.
+    /// Frees the versions of a key that are older than `position`. `newest` is the key's latest
+    /// version.
     pub(crate) fn drop_before(&mut self, newest: VersionId, position: Position) {
         let chain = self.slot(newest.slot()).chain;
         if chain == NO_CHAIN {
@@ -294,7 +302,7 @@ impl Versions {
         self.bytes + self.count * (size_of::<Slot>() as u64 + 16)
     }
 
-    /// A hash of all versions, independent of their slots.
+    /// A hash of all versions. It does not depend on which slots they occupy.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
@@ -343,7 +351,7 @@ impl Versions {
             .for_each(|content| self.release(content));
     }
 
-    /// Saves a slot's old content on its first change during a snapshot.
+    /// Saves a slot's old content the first time the slot changes during a snapshot.
     fn set_aside(&mut self, slot: u32, old: Option<Content>) {
         if let Some(snapshotting) = &mut self.snapshotting
             && (snapshotting.cursor..snapshotting.end).contains(&slot)
@@ -361,7 +369,7 @@ impl Versions {
         }
     }
 
-    /// Passes roughly the next `bytes` bytes of versions to `write`.
+    /// Passes the next slice of versions to `write`. `bytes` is the approximate size of the slice.
     pub(crate) fn snapshot_slice(
         &mut self,
         bytes: usize,
@@ -372,7 +380,7 @@ impl Versions {
         while written < bytes && snapshotting.cursor < snapshotting.end {
             let slot = snapshotting.cursor;
             snapshotting.cursor += 1;
-            // Charge for free slots too, so that the work per slice stays bounded.
+            // Free slots also count against the budget, so that the work per slice stays bounded.
             written += 8;
             match snapshotting.aside.remove(&slot) {
                 Some(None) => {}
@@ -455,8 +463,9 @@ mod tests {
         assert_eq!(found, [Some(1), Some(3), Some(4)]);
     }
 
-    /// RAFT-19: during a snapshot, writes set no versions aside, and compaction sets aside only the
-    /// versions that it frees. The cost is the same for a hundred versions as for fifty thousand.
+    /// RAFT-19: writes do not have to save any versions for a running snapshot, and compaction
+    /// saves only the versions that it frees. The cost is the same for a hundred versions as for
+    /// fifty thousand.
     #[test]
     fn no_write_pays_for_the_size_of_the_store() {
         let aside = |versions: &Versions| {

@@ -1,7 +1,8 @@
 //! Adler-32 (RFC 1950), the checksum of ZooKeeper's files.
 
 const MODULUS: u32 = 65_521;
-/// The maximum number of bytes that can be summed without overflow before taking the modulus.
+/// The maximum number of bytes to process between modulo reductions. A longer run could overflow
+/// the sums.
 const RUN: usize = 5_552;
 
 /// A running checksum.
@@ -27,7 +28,7 @@ impl Adler {
         }
     }
 
-    /// The checksum as a long, which is how ZooKeeper stores it.
+    /// The checksum as a 64-bit integer, which is how ZooKeeper stores it.
     pub(super) fn value(self) -> i64 {
         i64::from(self.high << 16 | self.low)
     }
@@ -44,7 +45,7 @@ pub(super) fn adler(bytes: &[u8]) -> i64 {
 mod tests {
     use super::*;
 
-    /// Checks a known value and an input long enough to need a reduction.
+    /// Checks a known value and an input long enough to need a modulo reduction.
     #[test]
     fn it_is_adler_32() {
         assert_eq!(adler(b"Wikipedia"), 0x11e6_0398);

@@ -10,13 +10,13 @@ use crate::command::Zxid;
 /// The files to read, in order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Files {
-    /// Snapshots, newest first. Older ones are fallbacks in case of damage.
+    /// Snapshots, newest first. An older snapshot is used if the newer ones are damaged.
     pub snapshots: Vec<(Zxid, String)>,
     /// Transaction logs, oldest first.
     pub logs: Vec<(Zxid, String)>,
 }
 
-/// Picks out and sorts the snapshots and logs among these file names.
+/// Selects the snapshots and logs from a list of file names and sorts them.
 pub fn choose(names: impl IntoIterator<Item = String>) -> Files {
     let mut files = Files::default();
     for name in names {
@@ -39,7 +39,7 @@ fn numbered(name: &str, prefix: &str) -> Option<Zxid> {
 
 impl Files {
     /// The logs that may contain transactions after the snapshot. The list begins with the newest
-    /// log that starts at or before the next zxid.
+    /// log that starts at or before the first zxid after the snapshot.
     pub fn logs_after(&self, snapshot: Zxid) -> &[(Zxid, String)] {
         let later = self.logs.partition_point(|(first, _)| first.0 <= snapshot.0.saturating_add(1));
         &self.logs[later.saturating_sub(1)..]
@@ -70,7 +70,8 @@ mod tests {
         let logs = |zxid| -> Vec<&str> {
             files.logs_after(Zxid(zxid)).iter().map(|(_, name)| name.as_str()).collect()
         };
-        // A log that starts at the snapshot's zxid also contains later transactions.
+        // A log that starts at the snapshot's zxid is needed, because it also contains later
+        // transactions.
         assert_eq!(logs(0x1_0000_0020), ["log.100000020", "log.200000001"]);
         assert_eq!(logs(0x1_0000_000f), ["log.100000001", "log.100000020", "log.200000001"]);
         assert_eq!(logs(0), ["log.1", "log.100000001", "log.100000020", "log.200000001"]);

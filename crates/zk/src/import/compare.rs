@@ -1,7 +1,7 @@
 //! Compares two trees to verify an import.
 //!
-//! The comparison skips data that an import drops or rebuilds: ephemerals and their effect on parents, the ensemble
-//! configuration, and quota usage.
+//! The comparison skips data that an import drops or rebuilds. This includes ephemeral znodes,
+//! their effect on their parents, the ensemble configuration and quota usage.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +16,7 @@ use crate::tree::{anyone, perms};
 pub struct Difference {
     /// The znode.
     pub path: String,
-    /// A description of the difference, with the source's value first.
+    /// A description of the difference. The value from the source tree is given first.
     pub what: String,
 }
 

@@ -6,8 +6,9 @@
 //! record: session 8 | cxid 4 | zxid 8 | time 8 | type 4 | body, and since 3.6 a digest of the tree
 //! ```
 //!
-//! A crash during a write leaves a torn record: its end is missing and nothing follows it. Any other invalid record
-//! counts as damage. Zxids are consecutive, so a missing log is detected.
+//! A crash during a write leaves a torn record, which is an incomplete record with no data after
+//! it. Any other invalid record is treated as corruption. A missing log file is detected by the gap
+//! that it leaves in the zxids.
 
 use super::adler::adler;
 use super::{BadFile, ImportedTree};
@@ -31,9 +32,10 @@ pub struct LogRead {
     pub skipped: u64,
     /// The last transaction in the log, whether or not it was replayed.
     pub last: Option<Zxid>,
-    /// Where a torn record begins, if the log ends with one.
+    /// The offset of the torn record, if the log ends with one.
     pub torn_at: Option<u64>,
-    /// The offset of a record cut off by the end of the file, which indicates an incomplete copy.
+    /// The offset of the last record if the file ends in the middle of it. This indicates that the
+    /// file was not copied completely.
     pub cut_at: Option<u64>,
     /// If transactions are missing, the zxids just before and after the gap.
     pub gap: Option<(Zxid, Zxid)>,
@@ -48,10 +50,12 @@ pub(super) struct Header {
     pub(super) kind: i32,
 }
 
-/// Replays the transactions later than `after` onto a tree. On error, the tree keeps the transactions replayed so far.
+/// Applies all transactions with a zxid greater than `after` to a tree. If an error occurs, the
+/// transactions that were already applied are not undone.
 pub fn read_log(after: Zxid, bytes: &[u8], tree: &mut ImportedTree) -> Result<LogRead, BadFile> {
     let mut read = LogRead::default();
-    // A crash right after creating a log leaves it without a header.
+    // Treat a log without a header as empty. This happens if the server crashed right after
+    // creating the file.
     if bytes.iter().take(HEADER_BYTES).all(|byte| *byte == 0) {
         return Ok(read);
     }
@@ -118,14 +122,14 @@ fn whole_record(rest: &[u8]) -> Result<&[u8], Broken> {
     }
 }
 
-/// Whether a valid record starts after the first byte, which would mean that the log does not end here.
+/// Whether a valid record starts at any later offset in `rest`. If so, the log does not end here.
 fn hides_a_record(rest: &[u8]) -> bool {
     let written = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let is_record = |at: usize| {
         let rest = &rest[at..written];
         let length = rest.get(8..FRAME_BYTES).and_then(|length| length.try_into().ok());
         let length = length.map_or(0, u32::from_be_bytes) as usize;
-        // These two cheap checks rule out most offsets.
+        // Run the two cheap checks first, because they rule out most offsets.
         length >= RECORD_BYTES_MIN
             && rest.get(FRAME_BYTES + length) == Some(&END_OF_RECORD)
             && whole_record(rest).is_ok()
@@ -159,7 +163,8 @@ fn replay_record(
     Ok(())
 }
 
-/// Whether two zxids are consecutive. The upper half of a zxid is the leader's epoch, and each leader counts from 1.
+/// Whether two zxids are consecutive. The upper half of a zxid is the leader's epoch, and the lower
+/// half restarts at 1 in each epoch.
 fn follows(before: Zxid, next: Zxid) -> bool {
     let begins = next.0 >> 32 > before.0 >> 32 && next.0 as u32 == 1;
     begins || next.0 <= before.0.saturating_add(1)

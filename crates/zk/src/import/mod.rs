@@ -1,5 +1,5 @@
-//! Imports ZooKeeper's data files (ZK-19): reads a snapshot, which may be fuzzy, and replays the transaction logs onto
-//! it.
+//! Imports ZooKeeper's data files (ZK-19). The import reads a snapshot, which may be fuzzy, and
+//! then replays the transaction logs on top of it.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -10,15 +10,15 @@
 //! | `choose` | which files of a directory belong together |
 //! | `compare` | comparison of two trees |
 //!
-//! All input is untrusted. Lengths are checked before allocation. A damaged file is rejected with the offset of the
-//! error and is never partially imported.
+//! All input is untrusted. Lengths are checked before allocation. A damaged file is never partially
+//! imported. It is rejected with an error that gives the offset of the damage.
 //!
 //! **Fuzzy snapshots.** ZooKeeper writes snapshots while it applies transactions, so a file may include changes later
 //! than the zxid in its name. Replaying all transactions after that zxid makes the tree consistent. Replay is
 //! idempotent, because transactions record resulting values, such as the new version, rather than deltas.
 //!
-//! The caller handles files, directories and compression. Copying from a live server over the client protocol also
-//! happens elsewhere, and produces the same [`ImportedTree`].
+//! The caller handles files, directories and compression. Copying from a live server over the
+//! client protocol is implemented outside this module, but produces the same [`ImportedTree`].
 
 mod adler;
 mod choose;
@@ -59,7 +59,8 @@ pub enum Owner {
     Session(SessionId),
     /// A container.
     Container,
-    /// A znode that expires once it is childless and unmodified for this many milliseconds.
+    /// A znode that expires when it has no children and has not been modified for this many
+    /// milliseconds.
     Ttl(i64),
 }
 
@@ -79,13 +80,15 @@ impl Owner {
 /// An imported znode.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImportedZnode {
-    /// The znode's data. `None` represents the protocol's null.
+    /// The znode's data, or `None` if the data is null.
     pub data: Option<Vec<u8>>,
-    /// The ACL. `None` if a fuzzy snapshot refers to an ACL that it lacks; replaying the log fills it in.
+    /// The znode's ACL. It is `None` if the ACL is missing from a fuzzy snapshot, in which case
+    /// replaying the log supplies it.
     pub acl: Option<AclList>,
     /// The znode's owner or kind.
     pub owner: Owner,
-    /// Zxids, times and versions. `cversion`, lengths and counts are derived later and are 0 here.
+    /// The znode's zxids, timestamps and versions. `cversion`, the data length and the child count
+    /// are 0 here, because they are computed later.
     pub stat: Stat,
     /// The number of children ever created, which is also the next sequential suffix.
     pub created: u64,
@@ -94,15 +97,15 @@ pub struct ImportedZnode {
 /// An imported tree.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImportedTree {
-    /// All znodes by path, so a parent sorts before its children.
+    /// All znodes, sorted by path. A parent therefore comes before its children.
     pub znodes: BTreeMap<String, ImportedZnode>,
     /// Sessions and their timeouts in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
     /// The highest zxid seen.
     pub last_zxid: Zxid,
-    /// The tree includes all transactions up to this one.
+    /// The zxid up to which the tree includes every transaction.
     replayed: Zxid,
-    /// The ephemerals of each session.
+    /// The ephemeral znodes of each session.
     ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
 }
 
@@ -151,8 +154,8 @@ impl ImportedTree {
         summary
     }
 
-    /// Describes the first znode with a missing parent or ACL. Such a znode means that the files do not belong
-    /// together.
+    /// Describes the first znode with a missing parent or ACL. Such a znode indicates that the
+    /// snapshot and the logs do not match.
     pub fn flaw(&self) -> Option<String> {
         self.znodes.iter().find_map(|(path, znode)| {
             let orphan = path::parent(path).is_some_and(|parent| !self.znodes.contains_key(parent));

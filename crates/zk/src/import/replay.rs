@@ -1,7 +1,9 @@
-//! Replays a ZooKeeper transaction onto a snapshot that may already include it.
+//! Replays a ZooKeeper transaction on top of a snapshot, which may already include that
+//! transaction.
 //!
-//! Transactions record resulting values. If a create finds an existing znode or a delete finds none, the snapshot
-//! already includes the change and only the parent is updated.
+//! Transactions record the resulting values rather than deltas. If the znode to create already
+//! exists, or the znode to delete is already gone, the snapshot includes the change. In that case,
+//! only the parent is updated.
 
 use super::log::Header;
 use super::{ImportedTree, ImportedZnode, Owner};
@@ -19,7 +21,7 @@ mod kind {
 }
 
 impl ImportedTree {
-    /// Replays the transaction whose body starts at `input`.
+    /// Reads the body of a transaction from `input` and replays it.
     pub(super) fn replay(
         &mut self,
         header: Header,
@@ -85,14 +87,15 @@ impl ImportedTree {
             _ if input.bool()? => Owner::Session(header.session),
             _ => Owner::Nobody,
         };
-        // Records from before ZooKeeper 3.4 end here.
+        // This field is missing from records written before ZooKeeper 3.4.
         let parent_created = if input.is_empty() { -1 } else { input.int()? };
         if let Owner::Ttl(ttl) = &mut owner {
             *ttl = input.long()?;
         }
         self.count_new_child(header, &path, parent_created);
         match self.znodes.get_mut(&path) {
-            // The snapshot's ACL table may be older than its znodes.
+            // Fill in the ACL if it is missing. The snapshot's ACL table may have been written
+            // before this znode was created.
             Some(there) => {
                 there.acl.get_or_insert(acl);
             }
@@ -108,8 +111,8 @@ impl ImportedTree {
         Ok(())
     }
 
-    /// Updates the parent of a new child. `created` is the new total of children ever created, or
-    /// -1 to increment the total.
+    /// Updates a parent after a child has been created. `created` is the number of children ever
+    /// created under this parent. If it is -1, the stored number is incremented instead.
     fn count_new_child(&mut self, header: Header, path: &str, created: i32) {
         let parent = path::parent(path).and_then(|parent| self.znodes.get_mut(parent));
         let Some(parent) = parent else { return };

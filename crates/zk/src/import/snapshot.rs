@@ -9,7 +9,8 @@
 //! Adler-32 of all before, 8 | "/"       then, since 3.6 and 3.9, blocks with their own checksums, which are not read
 //! ```
 //!
-//! The root's path is empty. In the file, `cversion` counts only child creations, unlike the value that clients see.
+//! In the file, the root has an empty path and `cversion` counts only child creations. The
+//! `cversion` that clients see also counts deletions.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ const VERSION: i32 = 2;
 /// The id of the open ACL, which is not stored in the table.
 const OPEN: i64 = -1;
 
-/// Reads a snapshot whose file name contains `zxid`. Fails if any part is damaged.
+/// Reads a snapshot. `zxid` is the zxid in the file name. Fails if any part of the snapshot is
+/// damaged.
 pub fn read_snapshot(zxid: Zxid, bytes: &[u8]) -> Result<ImportedTree, BadFile> {
     let mut input = JuteReader::new(bytes);
     let mut tree = ImportedTree { last_zxid: zxid, replayed: zxid, ..ImportedTree::default() };

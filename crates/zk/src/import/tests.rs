@@ -70,7 +70,7 @@ fn snapshot(znodes: impl FnOnce(&mut JuteWriter)) -> Vec<u8> {
     bytes
 }
 
-/// Builds a log from transactions, each given as session, zxid, type and body.
+/// Builds a log from a list of (session, zxid, type, body) tuples.
 fn log(transactions: &[(i64, i64, i32, Vec<u8>)]) -> Vec<u8> {
     let mut bytes = record(|out| {
         out.int(i32::from_be_bytes(*b"ZKLG"));
@@ -177,7 +177,8 @@ fn a_fuzzy_snapshot_is_repaired_by_the_log() {
     assert_eq!((exact.znodes["/a"].created, exact.znodes["/a"].stat.pzxid), (1, Zxid(0x14)));
     assert_eq!(exact.znodes["/"].created, 6);
 
-    // The snapshot was written between 0x12 and 0x16, and its table lacks the ACL of /a.
+    // This snapshot was written between zxids 0x12 and 0x16. The ACL of /a is missing from its ACL
+    // table.
     let fuzzy = replayed(snapshot(|out| {
         out.str("/a");
         out.buffer(Some(b"2"));
@@ -252,8 +253,8 @@ fn every_type_of_transaction_is_replayed() {
     assert_eq!(tree.sessions.keys().copied().collect::<Vec<_>>(), [SessionId(0x77)]);
 }
 
-/// A torn final record is skipped and reported, and a truncated file is reported as an incomplete copy. Anything else
-/// is damage.
+/// A torn final record is skipped and reported, and a truncated file is reported as an incomplete
+/// copy. Any other invalid record is reported as corruption.
 #[test]
 fn a_torn_tail_is_cut_and_damage_is_refused() {
     let whole = log(&[
@@ -288,7 +289,8 @@ fn a_torn_tail_is_cut_and_damage_is_refused() {
     assert!(read(b"ZKSN, not a log at all").is_err());
 }
 
-/// Gaps in the zxids reveal missing transactions. A new leader starts counting at 1.
+/// Gaps in the zxids reveal missing transactions. The zxid counter restarts at 1 with each new
+/// leader.
 #[test]
 fn gaps_between_logs_are_seen() {
     let read = |zxids: &[&[i64]]| {
@@ -307,14 +309,15 @@ fn gaps_between_logs_are_seen() {
     assert_eq!(read(&[&[0x11, 0x1_0000_0002]]), [second]);
 }
 
-/// A corrupt or missing byte at any offset is rejected without hanging or excessive allocation.
+/// A file with a corrupt or missing byte at any offset is rejected. Reading it must not hang or
+/// allocate excessive memory.
 #[test]
 fn no_broken_file_is_taken_for_a_whole_one() {
     let whole = snapshot(|out| znode(out, "/a", b"one", 1, 0, 7, 5));
     for at in 0..whole.len() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x80;
-        // The database id is unused, but the checksum covers it.
+        // Even a change to the unused database id is detected, because the checksum covers it.
         assert!(read_snapshot(Zxid(3), &bytes).is_err(), "byte {at} flipped");
         assert!(read_snapshot(Zxid(3), &whole[..at]).is_err(), "cut at {at}");
     }
@@ -327,7 +330,8 @@ fn no_broken_file_is_taken_for_a_whole_one() {
     }
 }
 
-/// ZK-19: the new cluster's zxids start above the old ones. Ephemerals are dropped and their parents are updated.
+/// ZK-19: the new cluster's zxids are higher than those of the old cluster. Ephemeral znodes are
+/// dropped and their parents are updated.
 #[test]
 fn a_founded_tree_goes_on_above_the_imported_one() {
     let bytes = snapshot(|out| {

@@ -55,7 +55,8 @@ pub fn admin_commands() -> impl Iterator<Item = &'static str> {
 }
 
 impl Server {
-    /// Runs a command and returns a JSON object with its name, an error or null, and its fields.
+    /// Runs a command and returns a JSON object that contains the command's name, the error (null
+    /// on success) and the result fields.
     pub(super) fn answer_admin(&mut self, now: Time, name: &str, tree: &Tree) -> String {
         let command = COMMANDS.iter().find(|names| names.contains(&name)).map(|names| names[0]);
         let mut answer = Map::from_iter([("error".to_string(), Value::Null)]);
@@ -273,7 +274,7 @@ impl Server {
         self.server_lines(tree).into_iter().find(|line| line.id == id)
     }
 
-    /// The ensemble's servers. The client address is empty if a server publishes none.
+    /// The ensemble's servers. The client address is empty if a server does not publish one.
     fn server_lines(&self, tree: &Tree) -> Vec<ServerLine> {
         let parse = |line: &str| {
             let bare = || ServerLine::parse(&format!("{line};0"));
@@ -354,7 +355,7 @@ fn addresses(host: &str, port: u16) -> Value {
     })
 }
 
-/// `clientPort` becomes `client_port`.
+/// Converts a name to snake case. For example, `clientPort` becomes `client_port`.
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {

@@ -1,7 +1,8 @@
-//! Turns applied outcomes into replies and events into watch notifications.
+//! Sends the replies and watch notifications for applied log entries.
 //!
-//! Ordering (ZK-12): for each entry, notifications are sent first, then the reply to the write, then the replies to
-//! reads queued behind it. Those reads see exactly the state after the write.
+//! Ordering (ZK-12): for each entry, notifications are sent first. They are followed by the reply
+//! to the write, and then by the replies to the reads that were queued behind the write. Those
+//! reads see exactly the state after the write.
 
 use bytes::Bytes;
 use quorate_contracts::{RequestId, ServiceOutput, Time};
@@ -93,9 +94,9 @@ impl Server {
         }
     }
 
-    /// Proposes all pending writes again, in order, after one was lost. None of the later writes
-    /// took effect. Copies that were proposed earlier may report the same gap for a while, and
-    /// those reports are ignored.
+    /// Handles a lost write by proposing all pending writes again, in order. None of the writes
+    /// after the lost one took effect. Proposals that were already in flight may report the same
+    /// gap, so further reports are ignored for a short time.
     fn fill_gap(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         if let Some(known) = self.connections.get_mut(&connection)
             && !known.is_probing()
@@ -105,7 +106,8 @@ impl Server {
         }
     }
 
-    /// Proposes deferred writes after a refused proposal has succeeded or the blocking reads have been answered.
+    /// Proposes the writes that were held back. This happens once a refused proposal has been
+    /// retried successfully, or once the reads that blocked them have been answered.
     fn release_held(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if known.resume() {
@@ -117,7 +119,7 @@ impl Server {
         self.take_waiting(connection, |known| known.take_write(id))
     }
 
-    /// Removes a request from a connection's queue and updates the server's byte count.
+    /// Removes a request from a connection's queue and updates the server's count of queued bytes.
     pub(super) fn take_waiting<T>(
         &mut self,
         connection: ConnectionId,
@@ -144,7 +146,8 @@ impl Server {
         self.with(connection, |c| c.statistics.record_answer(now, arrived, last));
     }
 
-    /// Replies to an applied write, successful or not, and to the reads queued behind it.
+    /// Replies to a write that has been applied, whether or not it succeeded. Then answers the
+    /// reads that were queued behind it.
     fn answer_write(
         &mut self,
         now: Time,

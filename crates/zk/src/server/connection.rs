@@ -20,20 +20,22 @@ use crate::wire::{ConnectRequest, RequestHeader};
 pub(super) enum Stage {
     /// Waiting for the connect request.
     Fresh,
-    /// The client has seen a newer zxid and waits briefly for this server to catch up.
+    /// The client has seen a zxid that this server has not applied yet, so the handshake waits
+    /// briefly for the server to catch up.
     Ahead { request: ConnectRequest, until: Time },
     /// The session is being created or attached.
     Joining { request: ConnectRequest, proposal: Proposal, proposed: Time, timeout_ms: u32 },
     /// The session is established.
     Attached { session: SessionId, attachment: Attachment },
-    /// The client reads local state while there is no quorum. Other servers do not know about it.
+    /// The client reads local state while there is no quorum. Other servers do not know about this
+    /// client.
     ReadOnly,
 }
 
 /// A connection.
 ///
-/// Invariant: in [`Pipeline::Open`], a read with an open gate is queued only if another request is
-/// ahead of it. In [`Pipeline::Stalled`], reads wait at the front of the queue, and later writes
+/// Invariant: in [`Pipeline::Open`], a read with [`Gate::Open`] is queued only if another request
+/// is ahead of it. In [`Pipeline::Stalled`], reads wait at the front of the queue, and later writes
 /// are not proposed until those reads are answered.
 #[derive(Clone, Debug)]
 pub(super) struct Connection {
@@ -45,7 +47,7 @@ pub(super) struct Connection {
     pub(super) timeout_ms: u32,
     /// The client's authenticated identities.
     pub(super) identities: Vec<Identity>,
-    /// The pending SASL challenge, which can be answered once.
+    /// The pending SASL challenge. The client has only one attempt to answer it.
     pub(super) sasl: Option<Exchange>,
     /// Packets received before the session was established.
     pub(super) early: Vec<Bytes>,
@@ -54,24 +56,26 @@ pub(super) struct Connection {
     /// The memory used by the queued requests.
     pub(super) waiting_bytes: usize,
     waiting_writes: usize,
-    /// The sequence number of this attachment's next write.
+    /// The sequence number for the next write on this connection.
     pub(super) next_sequence: u64,
     /// Whether the driver was told to stop reading from the socket.
     pub(super) paused: bool,
     /// Whether the client has closed its sending side.
     pub(super) half_closed: bool,
-    /// When the client was last active, on the session clock.
+    /// The time of the client's last activity, measured on the session clock.
     pub(super) heard: Time,
-    /// Bytes written that the driver has not yet confirmed as sent.
+    /// The number of bytes that have been passed to the driver but not yet confirmed as sent.
     pub(super) unread_bytes: usize,
-    /// The part of `unread_bytes` covered by the pending `TellWhenOut`, if there is one.
+    /// If a `TellWhenOut` request is pending, the number of bytes in `unread_bytes` that it will
+    /// confirm.
     pub(super) asked_about: Option<usize>,
     pipeline: Pipeline,
     /// The number of queued requests that block later writes.
     gates: usize,
     /// The reconfig in progress.
     pub(super) reconfiguring: Option<Reconfiguring>,
-    /// Whether reads see all writes acknowledged to any client before they arrived (ZK-8).
+    /// Whether reads are linearizable (ZK-8). Such a read sees every write that was acknowledged to
+    /// any client before the read arrived.
     pub(super) linearizable: bool,
     proposing: Proposing,
     /// The number of retries since a proposal was last answered.
@@ -93,11 +97,12 @@ pub(super) enum Waiting {
 /// Whether a queued read blocks later writes from being proposed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Gate {
-    /// The read blocks nothing and is answered right after the earlier requests.
+    /// The read does not block any writes and is answered right after the earlier requests.
     Open,
     /// A linearizable read that waits for this barrier. Later writes must not overtake it.
     Barrier(RequestId),
-    /// A linearizable read whose barrier has completed, or a reconfig. Later writes stay blocked.
+    /// A reconfig request, or a linearizable read that has passed its barrier. Later writes remain
+    /// blocked.
     Turn,
 }
 
@@ -109,14 +114,14 @@ pub(super) struct PendingWrite {
     pub(super) opcodes: Vec<i32>,
     pub(super) proposal: Proposal,
     pub(super) proposed: Time,
-    /// Whether the write was proposed more than once. If so, a refusal does not prove that it
-    /// failed.
+    /// Whether the write was proposed more than once. If so, a refusal does not prove that the
+    /// write had no effect.
     pub(super) again: bool,
     pub(super) arrived: Time,
 }
 
 impl Waiting {
-    /// The approximate memory size of the request.
+    /// The approximate amount of memory that the request uses.
     fn bytes(&self) -> usize {
         const OVERHEAD: usize = 100;
         match self {
@@ -182,7 +187,7 @@ impl Connection {
         matches!(self.stage, Stage::Attached { .. } | Stage::ReadOnly)
     }
 
-    /// When the connection times out without further activity, on the session clock.
+    /// The time on the session clock at which the connection will time out if it stays idle.
     pub(super) fn silent_at(&self) -> Time {
         let timeout = Duration::from_millis(self.timeout_ms.into());
         self.heard + if self.has_come_in() { timeout + SILENCE_MARGIN } else { HELLO_MAX }
@@ -206,8 +211,8 @@ impl Connection {
         self.waiting.len()
     }
 
-    /// Returns whether a new read can be answered immediately. Stalls the pipeline if the read is first in line but
-    /// replies are blocked.
+    /// Returns whether a new read can be answered immediately. If the queue is empty but replies
+    /// are blocked, this also stalls the pipeline.
     pub(super) fn admit_read(&mut self) -> bool {
         if self.waiting.is_empty() && self.are_replies_blocked() {
             self.pipeline.stall();
@@ -215,12 +220,14 @@ impl Connection {
         self.waiting.is_empty() && !self.pipeline.is_stalled()
     }
 
-    /// Whether replies must wait for a slow client or a reconfig.
+    /// Whether replies are held back because the client is reading slowly or a reconfig is in
+    /// progress.
     fn are_replies_blocked(&self) -> bool {
         self.asked_about.is_some() || self.reconfiguring.is_some()
     }
 
-    /// Returns whether a new write can be proposed immediately. If not, records that it is deferred.
+    /// Returns whether a new write can be proposed immediately. If not, records that the write is
+    /// deferred.
     pub(super) fn admit_write(&mut self) -> bool {
         let may = self.can_propose() && self.gates == 0;
         if !may {
@@ -267,7 +274,7 @@ impl Connection {
         self.joining().into_iter().chain(self.waiting.iter().filter_map(Waiting::proposal))
     }
 
-    /// Returns the proposals that are not blocked by a gate, in order.
+    /// Returns the queued proposals in order, up to the first request that blocks later writes.
     fn sendable(&self) -> impl Iterator<Item = &Proposal> {
         let before = self.waiting.iter().take_while(|waiting| !waiting.is_gate());
         self.joining().into_iter().chain(before.filter_map(Waiting::proposal))
@@ -309,7 +316,8 @@ impl Connection {
         self.sendable().filter(move |_| may)
     }
 
-    /// Records a retry and returns only the first proposal, to test whether it is still refused.
+    /// Records a retry and returns only the first proposal, which is resent to find out whether
+    /// proposals are being accepted again.
     pub(super) fn probe(&mut self, now: Time) -> Option<&Proposal> {
         self.record_retry(now);
         self.sendable().next()
@@ -326,8 +334,8 @@ impl Connection {
         }
     }
 
-    /// Whether all proposals were resent within the last `moment`. Copies that were sent earlier
-    /// may still report a gap.
+    /// Whether less than `moment` has passed since all proposals were resent. During this time,
+    /// older copies of the proposals may still report a gap.
     pub(super) fn was_repeated(&self, now: Time, moment: Duration) -> bool {
         self.repeated.is_some_and(|at| now < at + moment)
     }
@@ -349,8 +357,8 @@ impl Connection {
         }
     }
 
-    /// Withdraws a write and frees its sequence number, provided that no other server has seen it and nothing else is
-    /// queued.
+    /// Withdraws a write and frees its sequence number. This is possible only if no other server
+    /// has seen the write and no other request is queued.
     pub(super) fn take_back(&mut self, id: RequestId) -> Option<Box<PendingWrite>> {
         let alone = self.waiting.len() == 1 && !self.is_probing();
         let Some(Waiting::Write(write)) = self.waiting.front().filter(|_| alone) else {
@@ -371,8 +379,9 @@ impl Connection {
         }
     }
 
-    /// Removes the read at the front of the queue if it can be answered. A slow client's reads are deferred. The
-    /// exception is a read ahead of a proposed write, which must see the current state.
+    /// Removes the read at the front of the queue if it can be answered. Reads from a slow client
+    /// are normally deferred. However, if a later write has already been proposed, the read is
+    /// answered now so that it does not see that write.
     pub(super) fn take_read(&mut self) -> Option<(Bytes, Time)> {
         if self.are_replies_blocked() && self.waiting_writes == 0 {
             self.pipeline.stall();
@@ -389,7 +398,8 @@ impl Connection {
         }
     }
 
-    /// Stops probing, and ends a stall if no read is blocked. Returns whether deferred writes must be proposed.
+    /// Returns to normal proposing after a refusal, and resumes a stalled pipeline if no read is
+    /// blocked. Returns whether the deferred writes must now be proposed.
     pub(super) fn resume(&mut self) -> bool {
         let was_probing = self.is_probing();
         self.proposing = Proposing::Streaming;
@@ -402,7 +412,7 @@ impl Connection {
         was_probing || !was_open
     }
 
-    /// Whether a refused proposal is holding back later ones.
+    /// Whether later proposals are being held back because an earlier one was refused.
     pub(super) fn is_probing(&self) -> bool {
         self.proposing == Proposing::Probing
     }
@@ -412,7 +422,7 @@ impl Connection {
         self.proposing = Proposing::Probing;
     }
 
-    /// Stops probing if no request is left to retry.
+    /// Stops holding back proposals if there is no request left to retry.
     pub(super) fn stop_probing_if_idle(&mut self) {
         if self.waiting.is_empty() {
             self.proposing = Proposing::Streaming;

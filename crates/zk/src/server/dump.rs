@@ -1,4 +1,5 @@
-//! The `dump` command, which lists session and connection expiry times and each session's ephemeral znodes.
+//! The `dump` command, which lists when sessions and connections will expire. It also lists the
+//! ephemeral znodes of each session.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -12,7 +13,8 @@ use crate::tree::Tree;
 type Expiries<T> = BTreeMap<u64, Vec<T>>;
 
 impl Server {
-    /// Sessions by expiry time, in milliseconds on the session clock. Empty except on the leader.
+    /// Groups sessions by their expiry time, in milliseconds on the session clock. The result is
+    /// empty unless this server is the leader.
     pub(super) fn session_expiries(&self) -> Expiries<i64> {
         let mut expiries = Expiries::new();
         for (session, at) in self.liveness.expiries() {
@@ -80,7 +82,7 @@ fn whole_seconds(at: Time) -> u64 {
     at.as_nanos().div_ceil(1_000_000_000) * 1_000
 }
 
-/// A time of day in UTC as Java prints it: `Thu Dec 24 01:28:51 UTC 2026`.
+/// Formats a UTC timestamp as Java does, for example `Thu Dec 24 01:28:51 UTC 2026`.
 fn date(unix_ms: i64) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [&str; 12] =
@@ -93,8 +95,8 @@ fn date(unix_ms: i64) -> String {
     format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
 }
 
-/// Converts days since 1970 to a Gregorian year, zero-based month and day. The calculation starts years in March, so
-/// that the leap day comes last.
+/// Converts days since 1970 to a Gregorian year, zero-based month and day. The calculation treats
+/// March as the first month of the year, so that the leap day comes last.
 fn civil(days: i64) -> (i64, usize, i64) {
     const DAYS_IN_400_YEARS: i64 = 146_097;
     let days = days + 719_468; // since 1 March of the year 0

@@ -1,4 +1,5 @@
-//! The four-letter admin commands, with the output that existing scripts and dashboards expect.
+//! The four-letter admin commands. Their output has the format that existing scripts and dashboards
+//! expect.
 
 use std::fmt::Write;
 
@@ -11,7 +12,8 @@ use super::words::Word;
 use super::{ConnectionId, Part, Server};
 use crate::tree::{CONFIG, Tree};
 
-/// The ZooKeeper version that this server reports. Clients parse its digits.
+/// The ZooKeeper version that this server reports. Clients parse the version number from this
+/// string.
 pub(super) const VERSION: &str = concat!("3.9.3-quorate-", env!("CARGO_PKG_VERSION"));
 
 /// Host information supplied by the driver.
@@ -27,20 +29,20 @@ pub struct HostFacts {
     pub environment: Vec<(String, String)>,
     /// The number of voting members.
     pub voters: usize,
-    /// The state of the local disk space. A leader that is low on space refuses writes. A server
-    /// that has only its reserved space left accepts no entries or new clients.
+    /// The state of the local disk space. A leader that is low on space refuses writes. If only the
+    /// reserved space is left, the server stops accepting log entries and new clients.
     pub room: Room,
     /// The size of the log in bytes.
     pub log_bytes: u64,
     /// The size of the snapshots in bytes.
     pub snapshot_bytes: u64,
-    /// How long the log's fdatasyncs took.
+    /// The durations of the `fdatasync` calls on the log.
     pub fsyncs: Histogram,
 }
 
 impl Server {
-    /// Runs a four-letter command for a client if it is allowed. With read-only mode enabled, `isro` is always allowed,
-    /// because clients need it to find a server.
+    /// Runs a four-letter command for a client if the command is allowed. With read-only mode
+    /// enabled, `isro` is always allowed, because clients need it to find a server.
     pub(super) fn answer_client(&mut self, now: Time, word: Word, tree: &Tree) -> String {
         let is_open =
             self.config.open_words.contains(word) || word == *b"isro" && self.config.read_only_mode;
@@ -51,8 +53,8 @@ impl Server {
         }
     }
 
-    /// Runs a four-letter command. As in ZooKeeper, most commands report that the server is not serving while it has no
-    /// leader.
+    /// Runs a four-letter command. If there is no leader, most commands only report that the server
+    /// is not serving requests, as in ZooKeeper.
     pub(super) fn answer_word(
         &mut self,
         now: Time,
@@ -132,7 +134,8 @@ impl Server {
         text + &format!("peerType={role}\nmembership: \n{}", self.servers(tree))
     }
 
-    /// The published server list, or the configured one if none is published.
+    /// Returns the published server list. Falls back to the configured list if none has been
+    /// published.
     pub(super) fn servers(&self, tree: &Tree) -> String {
         let published = tree.znode(CONFIG).and_then(|znode| znode.data()).unwrap_or_default();
         let text = String::from_utf8_lossy(published);
@@ -228,7 +231,8 @@ fn lines(pairs: &[(String, String)], separator: &str) -> String {
     pairs.iter().map(|(key, value)| format!("{key}{separator}{value}\n")).collect()
 }
 
-/// Formats a connection. The long form adds its session and last request.
+/// Formats the line that describes a connection. The long form also shows the session and the last
+/// request.
 fn client_line(connection: &Connection, brief: bool) -> String {
     let counted = &connection.statistics;
     let mut text = format!(
@@ -268,7 +272,8 @@ fn client_line(connection: &Connection, brief: bool) -> String {
     text
 }
 
-/// Rounds a number to four decimal places and formats it as Java does, such as `0.0` or `8.625`.
+/// Rounds a number to four decimal places and formats it as Java does, for example as `0.0` or
+/// `8.625`.
 pub(super) fn decimal(number: f64) -> String {
     format!("{:?}", (number * 10_000.0).round() / 10_000.0)
 }

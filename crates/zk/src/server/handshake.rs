@@ -1,4 +1,5 @@
-//! The connection handshake, which creates or attaches a session (ZK-11) unless this server's disk is full.
+//! The connection handshake, which creates or attaches a session (ZK-11). The handshake fails if
+//! this server's disk is full.
 
 use std::time::Duration;
 
@@ -10,11 +11,13 @@ use crate::command::{Attachment, Body, Outcome, SessionId};
 use crate::tree::Tree;
 use crate::wire::{ConnectRequest, ConnectResponse};
 
-/// How long a client that has seen a newer state may wait for this server to catch up.
+/// How long a client may wait for this server to catch up with the state that the client has
+/// already seen.
 const AHEAD_MAX: Duration = Duration::from_millis(1_000);
 
 impl Server {
-    /// Handles a connect request. A client never gets state older than it has already seen (ZK-7).
+    /// Handles a connect request. A client is never served a state older than one it has already
+    /// seen (ZK-7).
     pub(super) fn connect(
         &mut self,
         now: Time,
@@ -137,10 +140,12 @@ impl Server {
         self.write(connection, response.encode(), out);
     }
 
-    /// Expires a new session whose client disconnected before receiving the password.
+    /// Expires a newly created session if its client disconnected before receiving the session
+    /// password.
     pub(super) fn end_orphan(&mut self, id: RequestId, session: SessionId, out: &mut Outputs) {
         let first = self.config.first_request.0;
-        // Skip proposals from before a restart, because their clients may have received the response.
+        // Skip sessions that were proposed before this server restarted, because their clients may
+        // have received the response.
         let of_this_life = id.0.wrapping_sub(first) < self.next_request.0.wrapping_sub(first);
         if of_this_life && !self.pending.contains_key(&id) {
             let proposal =

@@ -1,8 +1,9 @@
 //! Session liveness and expiry (ZK-11).
 //!
-//! Every server reports its active sessions to the leader, which expires sessions that stay silent for their timeout. A
-//! new leader grants every session a full timeout. A server that loses contact with the leader disconnects its clients
-//! while they still have time to reconnect elsewhere.
+//! Every server reports its active sessions to the leader, which expires sessions that have been
+//! inactive for longer than their timeout. A new leader grants every session a full timeout. A
+//! server that loses contact with the leader disconnects its clients while they still have time to
+//! reconnect elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,23 +15,24 @@ use super::{ConnectionId, Outputs, Server, ServerMessage};
 use crate::command::{Body, SessionId};
 use crate::tree::Tree;
 
-/// The maximum amount by which the session clock advances in one step. After a pause, this gives
-/// the server time to process queued pings before sessions expire.
+/// The maximum amount by which the session clock advances in one step. If the process was paused,
+/// this limit gives the server time to handle queued pings before sessions expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
 /// A server's session tracking state.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    /// Sessions that were active here since the last report to the leader.
+    /// The sessions that have been active on this server since the last report to the leader.
     touched: BTreeSet<SessionId>,
-    /// When a leader last acknowledged this server.
+    /// The time at which this server last received an acknowledgement from a leader.
     acknowledged: Time,
-    /// The session clock, which skips long pauses.
+    /// The clock used for session timeouts. Long process pauses are not counted.
     steady: Time,
     last: Time,
-    /// The expiry time of each session, tracked only by the leader.
+    /// The expiry time of each session. Only the leader tracks these times.
     expires: BTreeMap<SessionId, Expiry>,
-    /// The queue of expiry checks. Activity updates only `expires`, and the check is rescheduled when it comes due.
+    /// The queue of expiry checks. When a session is active, only `expires` is updated. Its check
+    /// is rescheduled later, when the old deadline is reached.
     due: BTreeSet<(Time, SessionId)>,
 }
 
@@ -38,7 +40,8 @@ pub(super) struct Liveness {
 #[derive(Clone, Copy, Debug)]
 struct Expiry {
     at: Time,
-    /// The session's key in `due`. If it is earlier than `at`, the check only reschedules itself.
+    /// The time of the session's next check in the `due` queue. If this is earlier than `at`, the
+    /// check will simply be rescheduled.
     due: Time,
 }
 
@@ -53,7 +56,7 @@ impl Liveness {
         self.last = now;
     }
 
-    /// Records local activity for a session.
+    /// Records that a session was active on this server.
     pub(super) fn touch(&mut self, session: SessionId) {
         self.touched.insert(session);
     }
@@ -64,7 +67,8 @@ impl Liveness {
         self.due.clear();
     }
 
-    /// The expiry time of each session on the session clock. Empty except on the leader.
+    /// The expiry time of each session on the session clock. The result is empty unless this server
+    /// is the leader.
     pub(super) fn expiries(&self) -> impl Iterator<Item = (SessionId, Time)> {
         self.expires.iter().map(|(session, expiry)| (*session, expiry.at))
     }
@@ -76,7 +80,8 @@ impl Liveness {
         }
     }
 
-    /// Restarts a session's timeout. A shorter timeout can make the session expire earlier.
+    /// Restarts a session's timeout. If the new timeout is shorter than the old one, the expiry
+    /// time can move earlier.
     fn grant(&mut self, session: SessionId, timeout_ms: u32) {
         let at = self.steady + Duration::from_millis(timeout_ms.into());
         match self.expires.get_mut(&session) {
@@ -140,7 +145,8 @@ impl Server {
         self.propose_all_again(now, out);
     }
 
-    /// On the leader, grants every session a full timeout. Other servers do not track expiry.
+    /// Restarts the timeout of every session if this server is the leader. Other servers do not
+    /// track expiry.
     pub(super) fn watch_over_sessions(&mut self, tree: &Tree) {
         self.liveness.forget_expiries();
         if self.leads() {
@@ -159,10 +165,10 @@ impl Server {
         self.liveness.remove(session);
     }
 
-    /// Reports active sessions to the leader. Even an empty report is sent, because this server
-    /// disconnects its clients if it gets no acknowledgements.
+    /// Reports active sessions to the leader. The report is sent even if it is empty, because this
+    /// server disconnects its clients if it stops receiving acknowledgements.
     pub(super) fn report_touched(&mut self, out: &mut Outputs) {
-        // A client that the server has paused counts as active.
+        // Treat paused clients as active, because the server is not reading their pings.
         let paused = self.connections.values().filter(|c| c.is_unheard());
         let paused = paused.filter_map(Connection::session);
         self.liveness.touched.extend(paused);
@@ -208,8 +214,8 @@ impl Server {
         unsustained.into_iter().for_each(|connection| self.close(connection, out));
     }
 
-    /// Closes idle connections that session expiry does not cover: those without a handshake, and those whose session
-    /// has moved or ended.
+    /// Closes idle connections that would not be closed by session expiry. Such a connection either
+    /// has not completed the handshake or belongs to a session that has moved or ended.
     pub(super) fn close_silent(&mut self, out: &mut Outputs) {
         let steady = self.liveness.steady;
         let is_silent = |c: &Connection| {
@@ -281,7 +287,8 @@ mod tests {
         }
     }
 
-    /// An active session's check is rescheduled, and a shorter timeout takes effect immediately.
+    /// The expiry check of an active session is rescheduled, and a shorter timeout takes effect
+    /// immediately.
     #[test]
     fn when_a_session_is_silent() {
         let mut liveness = Liveness::default();

@@ -1,10 +1,11 @@
-//! Messages that ZooKeeper services exchange outside the log.
+//! Messages that the servers' ZooKeeper services exchange directly, without going through the log.
 
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
 use crate::command::SessionId;
 
-/// A message between two servers' services. Losing one is harmless, because they are sent periodically.
+/// A message between two servers' services. Losing one is harmless, because these messages are sent
+/// periodically.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ServerMessage {
     /// Reports to the leader which sessions were active since the last report.

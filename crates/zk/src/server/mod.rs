@@ -22,9 +22,10 @@
 //! | `monitor` | the `mntr` metrics |
 //! | `views` | clients and watches for status pages |
 //!
-//! Writes are proposed immediately and pipelined. A read waits only for earlier writes on its connection and sees the
-//! state right after them. Replies are sent in request order, except for pings and authentication, which clients
-//! recognize by their xids.
+//! Writes are proposed immediately, without waiting for earlier writes. A read waits only for the
+//! earlier writes on its connection, and sees the state immediately after those writes. Replies are
+//! sent in request order. The exceptions are replies to pings and authentication requests, which
+//! clients recognize by their xids.
 //!
 //! The driver handles sockets, framing and the log.
 
@@ -78,7 +79,7 @@ pub use views::{ClientView, WatchView};
 use watches::Watches;
 pub use words::{OpenWords, Word};
 
-/// A client connection's id, assigned by the driver and never reused.
+/// The id of a client connection. The driver assigns ids and never reuses them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
@@ -120,14 +121,16 @@ pub enum ClientRequest {
         /// The connection.
         connection: ConnectionId,
     },
-    /// An AdminServer command. Its JSON reply goes to an unregistered connection.
+    /// An AdminServer command. The reply is in JSON, and the connection is not registered with the
+    /// service.
     AdminCommand {
         /// The connection.
         connection: ConnectionId,
         /// The command's name or an alias.
         name: String,
     },
-    /// The client half-closed the connection, as `nc -N` does. It can still receive replies.
+    /// The client half-closed the connection, as `nc -N` does. The client can still receive
+    /// replies.
     HalfClosed {
         /// The connection.
         connection: ConnectionId,
@@ -144,7 +147,8 @@ pub enum ClientRequest {
     },
     /// Host information, sent about once a second.
     HostFacts(Box<HostFacts>),
-    /// The replica has caught up and can serve clients. Sent once, if clients were admitted early.
+    /// The replica has caught up and can serve clients. The driver sends this once, and only if
+    /// clients were admitted before the replica had caught up.
     Serving,
     /// The ensemble has changed.
     Ensemble {
@@ -193,9 +197,9 @@ pub enum ClientReply {
     },
     /// Change the ensemble. The driver must respond with [`ClientRequest::Reconfigured`].
     Reconfigure {
-        /// Echoed in the response.
+        /// The request id, which the driver echoes in its response.
         id: RequestId,
-        /// The requested change, already authorized.
+        /// The requested change. The client's permissions have already been checked.
         wanted: Reconfiguration,
     },
 }
@@ -209,9 +213,10 @@ pub struct ServerConfig {
     pub session_timeout_min_ms: u32,
     /// The maximum session timeout, in milliseconds.
     pub session_timeout_max_ms: u32,
-    /// `user:hash` of the superuser, if there is one.
+    /// The superuser's digest identity in the form `user:hash`, if one is configured.
     pub super_digest: Option<String>,
-    /// SASL DIGEST-MD5 passwords by user. If empty, SASL authentication always fails.
+    /// The SASL DIGEST-MD5 password of each user. If the map is empty, SASL authentication always
+    /// fails.
     pub sasl_passwords: BTreeMap<String, String>,
     /// The SASL user with superuser rights, if any.
     pub sasl_super_user: Option<String>,
@@ -219,33 +224,38 @@ pub struct ServerConfig {
     pub x509_super_user: Option<String>,
     /// The four-letter commands that clients may run.
     pub open_words: OpenWords,
-    /// Maximum connections per client address. 0 means unlimited.
+    /// The maximum number of connections per client address, or 0 for no limit.
     pub connections_per_address_max: usize,
     /// The number of queued requests at which a connection is paused.
     pub requests_in_flight_max: usize,
-    /// The size of queued requests at which a connection is paused.
+    /// A connection is paused when its queued requests reach this size in bytes.
     pub bytes_in_flight_max: usize,
-    /// The total size of queued requests at which any connection with a backlog is paused.
+    /// When the queued requests of all connections reach this size in bytes, any connection with a
+    /// backlog is paused.
     pub bytes_in_flight_total_max: usize,
     /// A slow client's reads are deferred when its unsent replies exceed this many bytes.
     pub unread_bytes_quiet: usize,
     /// A slow client is disconnected when its unsent replies exceed this many bytes.
     pub unread_bytes_max: usize,
-    /// The size limit for listing replies, including the length prefix. A reply larger than the
-    /// client's buffer would make the client disconnect and retry forever. 0 means unlimited.
+    /// The maximum size of a reply that lists znodes, including the length prefix, or 0 for no
+    /// limit. If a reply exceeded the client's buffer, the client would disconnect and retry
+    /// forever.
     pub listing_bytes_max: usize,
-    /// Maximum memory for one connection's watches, in bytes. Further watches are refused.
+    /// The maximum memory that one connection's watches may use, in bytes. New watches are refused
+    /// once this limit is reached.
     pub watch_bytes_max: usize,
-    /// How often the leader checks for emptied containers and expired TTL znodes.
+    /// How often the leader checks for expired TTL znodes and for containers that have become
+    /// empty.
     pub reap_interval: Duration,
-    /// The content of `/zookeeper/config`, one line per server. Some clients connect only to these
-    /// addresses, so the content is left empty if the addresses may be unreachable.
+    /// The content of `/zookeeper/config`, one line per server. It is left empty if the addresses
+    /// might be unreachable, because some clients connect only to the addresses listed there.
     pub ensemble: String,
-    /// The server list for the `conf` command, set even if `ensemble` is empty.
+    /// The server list for the `conf` command. It is set even if `ensemble` is empty.
     pub servers: String,
-    /// Whether clients may change the servers (ZooKeeper's `reconfigEnabled`).
+    /// Whether clients may change the ensemble's membership (ZooKeeper's `reconfigEnabled`).
     pub reconfig_enabled: bool,
-    /// Whether all reads are linearizable. Otherwise each client can opt in (ZK-8).
+    /// Whether all reads are linearizable. If this is false, individual clients can still opt in
+    /// (ZK-8).
     pub linearizable_reads: bool,
     /// Whether read-only clients are served from local state while there is no quorum.
     pub read_only_mode: bool,
@@ -256,7 +266,7 @@ pub struct ServerConfig {
 }
 
 impl ServerConfig {
-    /// ZooKeeper's defaults, with a tick of two seconds.
+    /// Creates a configuration with ZooKeeper's defaults, assuming a tick time of two seconds.
     pub fn new(node: NodeId, first_request: RequestId) -> Self {
         Self {
             node,
@@ -289,14 +299,14 @@ impl ServerConfig {
 
 type Outputs = Vec<ServiceOutput<Server>>;
 
-/// The service of one server.
+/// One server's instance of the ZooKeeper service.
 #[derive(Debug)]
 pub struct Server {
     config: ServerConfig,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The sessions that are attached to this server.
     sessions: BTreeMap<SessionId, ConnectionId>,
-    /// The connection waiting for each pending proposal.
+    /// Maps each pending proposal to the connection that is waiting for it.
     pending: BTreeMap<RequestId, ConnectionId>,
     watches: Watches,
     liveness: Liveness,
@@ -309,7 +319,7 @@ pub struct Server {
     leader: Option<NodeId>,
     /// When this server became leader.
     leads_since: Option<Time>,
-    /// Clients waiting for this server to catch up, ordered by their last seen zxid.
+    /// Clients waiting for this server to catch up, ordered by the last zxid that each has seen.
     ahead: BTreeSet<(i64, ConnectionId)>,
     /// The number of connections from each address.
     per_address: BTreeMap<IpAddr, usize>,
@@ -341,7 +351,7 @@ pub struct Server {
 enum Part {
     Voter,
     Observer,
-    /// The server was removed or has not been added yet, and accepts no clients.
+    /// The server was removed or has not been added yet, so it does not accept clients.
     Stranger,
 }
 
@@ -355,7 +365,7 @@ const PROBE_AGAIN: Duration = Duration::from_millis(200);
 const REAP_MAX: usize = 1_000;
 /// The handshake timeout.
 const HELLO_MAX: Duration = Duration::from_secs(10);
-/// The grace period after the session timeout before an idle connection is closed.
+/// How long an idle connection stays open after its session timeout has passed.
 const SILENCE_MARGIN: Duration = Duration::from_secs(2);
 
 impl Server {
@@ -402,7 +412,7 @@ impl Server {
         self.connections.len()
     }
 
-    /// How many watches are set here.
+    /// The number of watches on this server.
     pub fn watches(&self) -> usize {
         self.watches.len()
     }
@@ -427,7 +437,8 @@ impl Server {
         self.statistics.sent += 1;
         known.statistics.sent += 1;
         self.statistics.responses.add(bytes.len());
-        // A single reply may exceed the limit, but nothing more is queued behind it.
+        // Check the limit before adding this reply, so that a single oversized reply can still be
+        // sent.
         if known.unread_bytes > self.config.unread_bytes_max {
             return self.close(connection, out);
         }
@@ -440,7 +451,7 @@ impl Server {
         }
     }
 
-    /// Resumes replies after a slow client has drained its backlog.
+    /// Resumes sending replies after a slow client has read its backlog.
     fn handle_drained(
         &mut self,
         now: Time,
@@ -473,7 +484,8 @@ impl Server {
         }
     }
 
-    /// Drops a closed connection's pending requests and watches. Its session remains until it expires.
+    /// Drops a closed connection's pending requests and watches. The session stays alive until it
+    /// expires.
     fn forget(&mut self, connection: ConnectionId) {
         let Some(gone) = self.connections.remove(&connection) else { return };
         self.watches.forget(connection);
@@ -505,8 +517,8 @@ impl Server {
         all.into_iter().for_each(|connection| self.close(connection, out));
     }
 
-    /// Resends all pending proposals to a new leader, in order. Sequence numbers filter out those
-    /// already applied.
+    /// Resends all pending proposals to a new leader, in order. Writes that were already applied
+    /// are recognized by their sequence numbers and ignored.
     fn propose_all_again(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.connections.values_mut() {
             connection.forget_retries();
@@ -514,7 +526,8 @@ impl Server {
         }
     }
 
-    /// Retries overdue proposals. After a refusal, only the first is retried until it succeeds.
+    /// Retries proposals that have timed out. After a refusal, a connection retries only its oldest
+    /// proposal until that one succeeds.
     fn propose_overdue_again(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.connections.values_mut() {
             let patience = if connection.is_probing() { PROBE_AGAIN } else { PROPOSE_AGAIN };
@@ -530,7 +543,8 @@ impl Server {
         }
     }
 
-    /// Handles a refused proposal. Later proposals are held back to avoid a sequence gap (ZK-6).
+    /// Handles a refused proposal. Later proposals are held back to avoid a gap in the sequence
+    /// numbers (ZK-6).
     fn handle_refusal(
         &mut self,
         now: Time,
@@ -546,7 +560,8 @@ impl Server {
         self.with(connection, Connection::start_probing);
     }
 
-    /// Proposes deleting a batch of expired containers and TTL znodes. Any remainder follows on the next tick.
+    /// Proposes the deletion of a batch of expired containers and TTL znodes. If more remain, they
+    /// are handled on the next tick.
     fn reap(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
         if now < self.reap_at {
             return;
@@ -573,14 +588,15 @@ impl Server {
         }
     }
 
-    /// Retries failed barriers that still have a waiting connection.
+    /// Retries each failed barrier if a connection is still waiting for it.
     fn ask_barriers_again(&mut self, out: &mut Outputs) {
         let refused = std::mem::take(&mut self.refused_barriers).into_iter();
         let wanted = refused.filter(|id| self.barriers.contains_key(id));
         out.extend(wanted.map(|id| ServiceOutput::ReadBarrier { id }));
     }
 
-    /// Updates this server's role in the ensemble. A non-member disconnects all clients.
+    /// Updates this server's role in the ensemble. If the server is not a member, it disconnects
+    /// all clients.
     fn set_members(&mut self, voters: &[NodeId], learners: &[NodeId], out: &mut Outputs) {
         (self.voters, self.observers) = (voters.len(), learners.len());
         let node = self.config.node;

@@ -1,4 +1,4 @@
-//! The `mntr` command, with the metric names that dashboards and scrapers expect.
+//! The `mntr` command. It uses the metric names that dashboards and scrapers expect.
 
 use std::fmt::{Display, Write};
 
@@ -35,8 +35,8 @@ impl Lines {
         }
     }
 
-    /// Writes a distribution in ZooKeeper's format, in milliseconds. Quantiles, minimum and maximum are accurate to
-    /// 25%.
+    /// Writes a distribution in ZooKeeper's format, in milliseconds. The quantiles, the minimum and
+    /// the maximum are accurate to within 25%.
     fn distribution(&mut self, name: &str, of: &Histogram) {
         let mean = of.sum_us() as f64 / 1_000.0 / of.count().max(1) as f64;
         self.line(&format!("avg_{name}"), decimal(mean));

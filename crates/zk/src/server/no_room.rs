@@ -1,15 +1,17 @@
 //! Client-visible behaviour while the leader's disk is full.
 //!
-//! Writes fail immediately with `THROTTLEDOP` (-127). Such a write has no effect and can be retried in the same
-//! session. Reads continue. Sessions can still be created, moved, closed and expired while the leader has a little
-//! space left.
+//! Writes fail immediately with `THROTTLEDOP` (-127). Such a write has no effect and can be retried
+//! in the same session. Reads are still served. Sessions can still be created, moved, closed and
+//! expired while the leader has a little space left.
 //!
-//! A write that was already forwarded may or may not be in the log. If no space is freed soon, the
-//! write's connection is closed, which clients correctly treat as an unknown outcome.
+//! A write that was already forwarded to the leader may or may not be in the log. Unless space is
+//! freed soon, the server closes the connection that sent the write. The client then correctly
+//! treats the outcome as unknown.
 //!
-//! A server that has only its reserved disk space left accepts no entries and serves existing
-//! sessions from its stale state. A handshake could never complete there, so the server closes new
-//! and joining connections. Their clients then try another server.
+//! If a server has only its reserved disk space left, it stops accepting log entries and serves
+//! existing sessions from its stale state. A handshake could never complete on such a server, so it
+//! closes new connections and those with a handshake in progress. The affected clients then try
+//! another server.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ use super::{ConnectionId, HostFacts, Outputs, Server};
 use crate::command::{Body, Command, ErrorCode, Op};
 use crate::tree::Tree;
 
-/// How long a write with an unknown outcome waits for disk space.
+/// How long to wait for free disk space before giving up on a write with an unknown outcome.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Whether the command creates, attaches or ends a session. Clients need these commands even if
@@ -36,7 +38,8 @@ pub(super) fn is_vital(command: &[u8]) -> bool {
 }
 
 impl Server {
-    /// Whether the disk is too full to accept entries, and therefore new sessions.
+    /// Whether the disk is too full to accept log entries. If so, the server cannot accept new
+    /// sessions either.
     pub(super) fn is_on_reserve(&self) -> bool {
         self.host.room == Room::Reserve
     }

@@ -1,7 +1,7 @@
 //! The states that decide whether a connection's queued requests can proceed.
 //!
-//! [`Pipeline`] tracks delays caused by earlier requests on the connection. [`Proposing`] tracks delays caused by the
-//! leader. A write is proposed only if both allow it.
+//! [`Pipeline`] tracks delays caused by earlier requests on the connection. [`Proposing`] tracks
+//! delays caused by the leader. A write is proposed only if both states allow it.
 
 /// Whether requests are waiting behind a read or a reconfig.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,7 +10,8 @@ pub(super) enum Pipeline {
     Open,
     /// Some queued writes have not been proposed yet.
     Deferring,
-    /// Replies wait for a slow client or a reconfig, so no read is answered and no write is proposed.
+    /// The connection is waiting for a slow client or a reconfig. In the meantime, no reads are
+    /// answered and no writes are proposed.
     Stalled {
         /// Whether some queued writes have not been proposed yet.
         deferring: bool,
@@ -39,7 +40,7 @@ impl Pipeline {
         };
     }
 
-    /// Ends a stall. Writes stay deferred if the queue still contains a gate.
+    /// Resumes a stalled pipeline. Writes remain deferred if a queued request still blocks them.
     pub(super) fn resume(&mut self, gated: bool) {
         *self = if gated && self.is_deferring() { Self::Deferring } else { Self::Open };
     }
@@ -50,6 +51,7 @@ impl Pipeline {
 pub(super) enum Proposing {
     /// Proposals are sent without waiting for earlier ones.
     Streaming,
-    /// A proposal was refused. Only the oldest is retried, because later ones would leave a sequence gap.
+    /// A proposal was refused. Only the oldest proposal is retried, because sending later ones
+    /// would leave a gap in the sequence numbers.
     Probing,
 }

@@ -1,6 +1,6 @@
 //! Read-only mode: without a quorum, clients that opt in can read the local state. That state may
-//! be stale, but is never older than the state that the client has already seen. Nothing is
-//! written, not even a session.
+//! be stale, but is never older than the state that the client has already seen. The server writes
+//! nothing in this mode, not even a record of the session.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::command::{ErrorCode, SessionId};
 use crate::tree::Tree;
 use crate::wire::{ConnectRequest, ConnectResponse, Request, opcode};
 
-/// The quorum counts as lost after this long without a leader. An election takes less time.
+/// How long the server can be without a leader before it assumes that the quorum is lost. This is
+/// longer than a normal election takes.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// Tracks whether the cluster has a quorum and can serve clients.
@@ -27,7 +28,7 @@ pub(super) struct Quorum {
 
 impl Quorum {
     /// `early` means that clients are admitted before the server has caught up (`read_only_mode`).
-    /// In that case, the driver reports when it has.
+    /// In that case, the driver notifies the service once the server has caught up.
     pub(super) fn new(early: bool) -> Self {
         Self { serving: !early, lost: Some(Time::ZERO) }
     }
@@ -40,7 +41,7 @@ impl Quorum {
         self.lost = if known { None } else { self.lost.or(Some(now)) };
     }
 
-    /// Whether read-write clients cannot be served.
+    /// Whether the server is currently unable to serve read-write clients.
     fn is_lost(&self, now: Time) -> bool {
         !self.serving || self.lost.is_some_and(|since| now >= since + ELECTION_MAX)
     }
@@ -64,7 +65,8 @@ impl Server {
         let known = tree.session(SessionId(request.session));
         let stranger = request.session != 0
             && known.is_none_or(|known| known.password[..] != request.password[..]);
-        // Clients that did not opt in, or whose session cannot be verified, must try another server.
+        // The client must try another server if it did not ask for read-only mode or if its session
+        // cannot be verified.
         if request.read_only != Some(true) || stranger {
             return self.close(connection, out);
         }

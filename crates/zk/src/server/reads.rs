@@ -12,7 +12,7 @@ use crate::wire::{
     multi_header, notification, opcode, packet,
 };
 
-/// A function that writes the reply body, or an error.
+/// Either an error code or a function that writes the reply body.
 type Answer = Result<Box<dyn FnOnce(&mut JuteWriter)>, ErrorCode>;
 
 fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
@@ -20,7 +20,7 @@ fn write_data(znode: &Znode<'_>, out: &mut JuteWriter) {
     out.stat(&znode.stat());
 }
 
-/// The notification for an event that a reconnecting client missed.
+/// Builds the notification for an event that a client missed while it was disconnected.
 fn missed(kind: i32, path: &str) -> Bytes {
     notification(kind, path, Zxid::UNKNOWN)
 }
@@ -38,7 +38,7 @@ fn user_of<'i>(scheme: &str, id: &'i str) -> &'i str {
     }
 }
 
-/// A znode as a client may see it.
+/// The state of a znode as it appears to a client, given the client's permissions.
 enum Shown {
     Now(Stat),
     Hidden,
@@ -78,7 +78,8 @@ impl Server {
             return self.reconfigure(connection, (header, arrived), wanted, tree, out);
         }
         self.account(now, connection, header, arrived, tree);
-        // Fast path: the most common reads encode directly into the reply packet.
+        // Fast path: the results of the most common reads are encoded directly into the reply
+        // packet.
         match request {
             Request::GetData { path, watch } => {
                 return self.get_data(connection, header, path, watch, tree, out);
@@ -96,7 +97,8 @@ impl Server {
                 self.reply_error(connection, header, ErrorCode::Unimplemented, tree, out);
                 return self.close(connection, out);
             }
-            // Disconnect if the watches cannot be restored, or the client would silently miss events.
+            // Disconnect if the watches cannot be restored. Otherwise, the client would silently
+            // miss events.
             Request::SetWatches(ref watches)
                 if self.set_watches(connection, watches, tree, out).is_err() =>
             {
@@ -195,7 +197,7 @@ impl Server {
         most > 0 && bytes >= most
     }
 
-    /// Returns one page of child names. The client continues from the last name.
+    /// Returns one page of child names. The client passes the last name to request the next page.
     fn piece_of_listing(&self, znode: Znode<'_>, after: &str) -> Answer {
         // Leave room for the header and for the count that precedes the names.
         let mut bytes = 64;
@@ -215,7 +217,7 @@ impl Server {
         })
     }
 
-    /// Runs several reads against the same state. Each has its own result or error.
+    /// Runs several reads against the same state. Each read has its own result or error.
     fn multi_read(
         &mut self,
         connection: ConnectionId,
@@ -322,7 +324,8 @@ impl Server {
         out: &mut Outputs,
     ) -> Result<(), ErrorCode> {
         let since = watches.relative_zxid;
-        // A znode that the client may not read counts as unchanged. The watch is set but reveals nothing.
+        // If the client is not allowed to read a znode, treat the znode as unchanged. The watch is
+        // still set, but the client learns nothing about the znode.
         let identities = self.identities(connection).to_vec();
         let shown = |path: &str| match tree.readable(path, &identities) {
             Ok(znode) => Shown::Now(znode.stat()),

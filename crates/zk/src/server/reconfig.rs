@@ -1,5 +1,6 @@
-//! ZooKeeper's reconfig (ZK-18). The node owns the membership, so this service validates the request and passes it to
-//! the driver. It replies once `/zookeeper/config` shows the result.
+//! Handles ZooKeeper's reconfig request (ZK-18). Membership is managed by the node, so this service
+//! only validates the request and passes it to the driver. The service replies once
+//! `/zookeeper/config` contains the new configuration.
 
 use quorate_contracts::{RequestId, ServiceOutput, Time};
 
@@ -20,7 +21,7 @@ pub(super) struct Reconfiguring {
     version: Option<i64>,
 }
 
-/// Validates a reconfig request, with the checks in ZooKeeper's order.
+/// Validates a reconfig request. The checks run in the same order as in ZooKeeper.
 fn judge(
     wanted: &Reconfig<'_>,
     identities: &[Identity],
@@ -44,7 +45,7 @@ fn edit(wanted: &Reconfig<'_>) -> Option<EnsembleEdit> {
         lines.filter(|line| !line.is_empty()).map(ServerLine::parse).collect()
     };
     if let Some(members) = wanted.members {
-        // A full configuration may still include its version line.
+        // Skip the version line, which a full configuration may include.
         let members = members.lines().filter(|line| !line.starts_with("version="));
         let members: Vec<&str> = members.collect();
         return lines(Some(&members.join("\n"))).map(EnsembleEdit::Replace);
@@ -109,7 +110,7 @@ impl Server {
         }
     }
 
-    /// Replies to reconfigs whose result has been published.
+    /// Replies to each reconfig request once its new configuration has been published.
     pub(super) fn answer_reconfigured(&mut self, now: Time, tree: &Tree, out: &mut Outputs) {
         if self.reconfiguring.is_empty() {
             return;

@@ -1,4 +1,5 @@
-//! Dispatches client packets as proposals, reads or immediate replies (ZK-6).
+//! Dispatches client packets. Each request is proposed, served as a read or answered immediately
+//! (ZK-6).
 
 use base64::Engine;
 use bytes::Bytes;
@@ -12,7 +13,8 @@ use crate::command::{Body, ErrorCode, Identity, Op, Zxid};
 use crate::tree::Tree;
 use crate::wire::{ReplyHeader, Request, RequestHeader, packet};
 
-/// The limit on the total size of a client's identities, which every write carries.
+/// The limit on the total size of a client's identities. A limit is needed because they are
+/// included in every write.
 const IDENTITY_BYTES_MAX: usize = 16 << 10;
 
 impl Server {
@@ -31,7 +33,7 @@ impl Server {
         self.hear(now, connection, packet, tree, out);
     }
 
-    /// Dispatches a packet according to the connection's stage.
+    /// Dispatches a packet according to how far the connection's handshake has progressed.
     fn hear(
         &mut self,
         now: Time,
@@ -54,8 +56,9 @@ impl Server {
         }
     }
 
-    /// Buffers a packet that arrives during the handshake and pauses the connection until the session exists. The Java
-    /// Netty client, used for TLS, sends credentials, watches and requests right after its connect request.
+    /// Buffers a packet that arrives during the handshake and pauses the connection until the
+    /// session exists. This is needed for the Java Netty client, which is used for TLS. That client
+    /// sends credentials, watches and requests right after its connect request.
     fn keep_early(&mut self, connection: ConnectionId, packet: &[u8], out: &mut Outputs) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         // Copy the packet so that it does not pin the larger receive buffer.
@@ -114,7 +117,8 @@ impl Server {
         self.apply_backpressure(connection, out);
     }
 
-    /// Answers pings and authentication requests, which touch no znode and bypass the queue.
+    /// Answers pings and authentication requests. They bypass the queue, because they do not access
+    /// any znode.
     pub(super) fn answer_at_once(
         &mut self,
         connection: ConnectionId,
@@ -170,7 +174,8 @@ impl Server {
         self.resume_reading(connection, out);
     }
 
-    /// Answers a read, or queues it until its barrier and the connection's earlier writes complete.
+    /// Answers a read immediately if possible. Otherwise, queues the read until its barrier and all
+    /// earlier writes on the connection have completed.
     fn read_in_turn(
         &mut self,
         now: Time,
@@ -236,7 +241,8 @@ impl Server {
         }
     }
 
-    /// Resumes a paused connection whose queue has drained, or closes a half-closed one that is finished.
+    /// Resumes reading from a paused connection once its queue has drained. A half-closed
+    /// connection is closed instead if all its requests have been answered.
     pub(super) fn resume_reading(&mut self, connection: ConnectionId, out: &mut Outputs) {
         self.close_if_answered(connection, out);
         let config = &self.config;
@@ -252,7 +258,8 @@ impl Server {
         }
     }
 
-    /// Handles an auth request. Each `digest` request adds an identity, and `ip` is accepted without effect.
+    /// Handles an auth request. Each `digest` request adds an identity. An `ip` request is accepted
+    /// but has no effect.
     fn authenticate(
         &mut self,
         connection: ConnectionId,
@@ -265,7 +272,8 @@ impl Server {
         let proven = match scheme {
             "digest" => std::str::from_utf8(data).ok().map(digest_identity).map(Some),
             "ip" => Some(None),
-            // This scheme adds no identity. It selects linearizable or default reads (ZK-8).
+            // This scheme does not add an identity. Clients use it to choose between linearizable
+            // and default reads (ZK-8).
             "quorate" => self.set_read_mode(connection, data).then_some(None),
             _ => None,
         };
@@ -278,7 +286,7 @@ impl Server {
         let is_super = identity.is_some()
             && identity.as_ref().map(|known| &known.id) == self.config.super_digest.as_ref();
         self.add_identity(connection, identity, is_super);
-        // ZooKeeper answers auth with zxid 0.
+        // As in ZooKeeper, the reply to an auth request has zxid 0.
         self.write(connection, packet(ReplyHeader::ok(header.xid, Zxid(0)), |_| {}), out);
     }
 
@@ -309,8 +317,8 @@ impl Server {
         }
     }
 
-    /// Handles a SASL token. An empty token requests a challenge, and any other token answers it. Failure closes the
-    /// connection.
+    /// Handles a SASL token. An empty token requests a challenge, and any other token is a response
+    /// to the challenge. If authentication fails, the connection is closed.
     fn handle_sasl(
         &mut self,
         connection: ConnectionId,
@@ -377,8 +385,8 @@ impl Server {
     }
 }
 
-/// Converts `user:password` to the digest identity `user:base64(sha1(user:password))`. Without a colon, the whole
-/// string is the user.
+/// Converts `user:password` to the digest identity `user:base64(sha1(user:password))`. If the input
+/// has no colon, the whole string is used as the user name.
 pub(crate) fn digest_identity(user_and_password: &str) -> Identity {
     let user = user_and_password.split(':').next().unwrap_or_default();
     let hash = Sha1::digest(user_and_password.as_bytes());

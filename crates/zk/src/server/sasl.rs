@@ -11,7 +11,7 @@ use quorate_contracts::hex;
 /// The realm that ZooKeeper servers use.
 const REALM: &str = "zk-sasl-md5";
 
-/// An exchange with one client.
+/// A SASL exchange with one client.
 #[derive(Clone, Debug)]
 pub(super) struct Exchange {
     nonce: String,
@@ -122,7 +122,8 @@ fn directives(text: &str) -> Option<BTreeMap<String, String>> {
     Some(found)
 }
 
-/// Returns the value up to the closing quote and the remaining text. A backslash escapes the next character.
+/// Splits the text at the closing quote, and returns the quoted value and the remainder. A
+/// backslash escapes the next character.
 fn quoted_value(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();

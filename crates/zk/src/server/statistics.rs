@@ -43,7 +43,7 @@ impl Latencies {
     }
 }
 
-/// Encoded sizes in bytes, or -1 before the first sample.
+/// Statistics about encoded sizes, in bytes. The values are -1 until the first sample is recorded.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
     pub(super) last: i64,
@@ -135,7 +135,8 @@ impl ConnectionStatistics {
     }
 }
 
-/// Whether a request goes through the log, for ZooKeeper's `updatelatency` and `readlatency`.
+/// Whether a request goes through the log. This determines whether it counts towards ZooKeeper's
+/// `updatelatency` or `readlatency` metric.
 fn is_write(opcode: i32) -> bool {
     matches!(
         opcode,

@@ -1,15 +1,16 @@
 //! Command timestamps, which become the `ctime` and `mtime` of znodes.
 //!
-//! The server that receives a request timestamps its command. Clocks differ between servers, so the leader clamps each
-//! timestamp before appending the command:
+//! The server that receives a request adds a timestamp to the resulting command. Clocks differ
+//! between servers, so the leader clamps each timestamp before appending the command:
 //!
 //! ```text
 //! time of the command before it  <=  time of a command  <=  the leader's own clock
 //! ```
 //!
-//! Timestamps therefore never decrease in zxid order, even across leaders. If the two bounds
-//! conflict, the lower bound wins, unless it is more than [`AHEAD_MAX_MS`] ahead. Without this
-//! exception, one badly wrong clock could freeze all timestamps for years.
+//! Timestamps therefore never decrease in zxid order, even when the leader changes. If the two
+//! bounds conflict, the lower bound takes precedence, unless it is more than [`AHEAD_MAX_MS`] ahead
+//! of the leader's clock. Without this exception, one badly wrong clock could freeze all timestamps
+//! for years.
 //!
 //! Session timeouts use a separate clock (`liveness`).
 
@@ -41,7 +42,8 @@ impl TimeOfDay {
     }
 }
 
-/// Clamps a proposal's timestamp between that of the `newest` command and the leader's clock `now`.
+/// Clamps a proposal's timestamp. The lower bound is `newest`, the timestamp of the previous
+/// command. The upper bound is `now`, the time on the leader's clock.
 pub(super) fn dated(proposal: Proposal, newest: i64, now: i64) -> Proposal {
     let Some(made) = time_of(proposal.command()) else { return proposal };
     let newest = if newest - now > AHEAD_MAX_MS { i64::MIN } else { newest };
@@ -79,7 +81,8 @@ mod tests {
         assert_eq!(TimeOfDay::default().unix_ms(Time::from_millis(5)), 0);
     }
 
-    /// ZK-1: timestamps never decrease or pass the leader's clock, and the rest of the command is unchanged.
+    /// ZK-1: timestamps never decrease or run ahead of the leader's clock. Adjusting a timestamp
+    /// leaves the rest of the command unchanged.
     #[test]
     fn a_command_gets_a_time_between_the_one_before_it_and_the_leaders_clock() {
         let now = 100 * DAY_MS;

@@ -15,7 +15,7 @@ pub struct ClientView {
     pub peer: IpAddr,
     /// The client's port.
     pub port: u16,
-    /// The client's session, once it has one.
+    /// The client's session, or `None` if it has not been established yet.
     pub session: Option<SessionId>,
     /// The session timeout in milliseconds.
     pub timeout_ms: u32,
@@ -40,12 +40,12 @@ pub struct ClientView {
 pub struct WatchView {
     /// `data`, `children`, `persistent` or `recursive`.
     pub kind: &'static str,
-    /// The watching session, if the client has one.
+    /// The session of the client that set the watch, if that client has a session.
     pub session: Option<SessionId>,
 }
 
 impl Server {
-    /// This server's clients, in connection order.
+    /// This server's clients, in the order in which they connected.
     pub fn clients_view(&self) -> impl Iterator<Item = ClientView> {
         self.connections.keys().filter_map(|connection| self.client_view(*connection))
     }

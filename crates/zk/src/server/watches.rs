@@ -1,4 +1,5 @@
-//! The watches on this server. They are dropped with their connection, and clients restore them after reconnecting.
+//! The watches on this server. A watch is dropped when its connection closes, and the client sets
+//! it again after reconnecting.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ pub(super) enum Table {
     Child,
     /// A persistent watch on data and children.
     Persistent,
-    /// A persistent watch on a subtree, without children-changed events.
+    /// A persistent watch on a subtree. It does not receive children-changed events.
     Recursive,
 }
 
@@ -24,7 +25,8 @@ pub(super) enum Table {
 const DELETED: i32 = 2;
 const CHILDREN_CHANGED: i32 = 4;
 
-/// The tables selected by a watcher type: 1 children, 2 data, 3 any, 4 persistent, 5 recursive.
+/// Returns the watch tables for a watcher type. The types are 1 (children), 2 (data), 3 (any), 4
+/// (persistent) and 5 (recursive).
 fn tables(kind: i32) -> &'static [Table] {
     match kind {
         1 => &[Table::Child],
@@ -36,7 +38,7 @@ fn tables(kind: i32) -> &'static [Table] {
     }
 }
 
-/// The approximate memory size of a watch, excluding its path.
+/// The approximate amount of memory that a watch uses, excluding its path.
 const OVERHEAD: usize = 200;
 
 /// All watches of a server.
@@ -48,7 +50,7 @@ pub(super) struct Watches {
     recursive: usize,
 }
 
-/// The watches of one connection, and the memory that they take.
+/// The watches of one connection and their memory usage.
 #[derive(Debug, Default)]
 struct Own {
     watches: BTreeSet<(Table, Rc<str>)>,
@@ -60,7 +62,7 @@ impl Watches {
         self.count
     }
 
-    /// Returns the number of connections with watches and the number of watched paths.
+    /// Returns two counts: the connections that have watches, and the paths that are watched.
     pub(super) fn summary(&self) -> (usize, usize) {
         (self.by_connection.len(), self.by_path.len())
     }
@@ -95,7 +97,7 @@ impl Watches {
         self.by_connection.get(&connection).map_or(0, |own| own.watches.len())
     }
 
-    /// The approximate memory size of a connection's watches.
+    /// The approximate amount of memory that a connection's watches use.
     pub(super) fn bytes_of(&self, connection: ConnectionId) -> usize {
         self.by_connection.get(&connection).map_or(0, |own| own.bytes)
     }
@@ -113,7 +115,8 @@ impl Watches {
         }
     }
 
-    /// Returns the connections to notify of an event, and removes the one-shot watches that it fires.
+    /// Returns the connections that must be notified of an event. The one-shot watches that the
+    /// event triggers are removed.
     pub(super) fn fire(&mut self, kind: i32, at: &str) -> BTreeSet<ConnectionId> {
         let mut told = BTreeSet::new();
         if self.count == 0 {
@@ -150,13 +153,13 @@ impl Watches {
         }
     }
 
-    /// Removes watches that a client no longer wants. Returns whether there were any.
+    /// Removes watches that a client no longer wants. Returns whether any watch was removed.
     pub(super) fn remove(&mut self, connection: ConnectionId, path: &str, kind: i32) -> bool {
         let tables = tables(kind).iter();
         tables.filter(|table| self.drop_one(connection, **table, path)).count() > 0
     }
 
-    /// Whether a client has such a watch.
+    /// Whether a client has a watch of the given kind on this path.
     pub(super) fn has(&self, connection: ConnectionId, path: &str, kind: i32) -> bool {
         let watchers = self.by_path.get(path);
         let has = |table: &Table| watchers.is_some_and(|all| all.contains(&(*table, connection)));
@@ -203,7 +206,8 @@ mod tests {
     const A: ConnectionId = ConnectionId(1);
     const B: ConnectionId = ConnectionId(2);
 
-    /// ZK-12: one-shot watches fire once, and a delete notifies each connection once even if it has several watches.
+    /// ZK-12: a one-shot watch fires only once. When a znode is deleted, each connection gets one
+    /// notification even if it has several watches on that znode.
     #[test]
     fn one_event_a_connection() {
         let mut watches = Watches::default();
@@ -215,7 +219,8 @@ mod tests {
         assert_eq!((watches.fire(2, "/x"), watches.len()), (BTreeSet::new(), 0));
     }
 
-    /// ZK-12: persistent watches survive firing. Recursive ones cover the subtree but get no children-changed events.
+    /// ZK-12: persistent watches remain set after they fire. Recursive watches cover the whole
+    /// subtree but do not receive children-changed events.
     #[test]
     fn persistent_watches_stay() {
         let mut watches = Watches::default();

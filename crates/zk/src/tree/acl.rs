@@ -26,14 +26,16 @@ pub fn anyone() -> Identity {
     Identity { scheme: "world".into(), id: "anyone".into() }
 }
 
-/// The id of an interned ACL. Ids are part of the digest and must match on all replicas, so a new
-/// ACL always gets the lowest free id.
+/// The id of an interned ACL. Ids are part of the digest, so they must be the same on all replicas.
+/// To ensure this, a new ACL always gets the lowest free id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(crate) struct AclId(pub(crate) u32);
 
-/// Interned ACLs. Most znodes in a tree share the same few ACLs.
+/// A table that stores each distinct ACL once. This saves memory, because most znodes in a tree
+/// share the same few ACLs.
 ///
-/// Invariants: `ids` mirrors the occupied slots of `lists`, and `free` contains the other slots.
+/// Invariants: `ids` has one entry for each occupied slot of `lists`, and `free` contains all
+/// unoccupied slots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AclTable {
     lists: Vec<Option<Shared>>,
@@ -159,8 +161,8 @@ fn parse_range(range: &str) -> Option<(IpAddr, u32)> {
 /// ZooKeeper limits only the packet size.
 const ENTRIES_MAX: usize = 1_000;
 
-/// Normalizes an ACL: removes duplicates and expands `auth` to the caller's authenticated identities. Rejects a list
-/// that is empty, too long or uses an unknown scheme.
+/// Normalizes an ACL by removing duplicates and replacing `auth` with the caller's authenticated
+/// identities. Rejects a list that is empty, is too long or uses an unknown scheme.
 pub(crate) fn fix_up(list: &[AclEntry], identities: &[Identity]) -> Result<AclList, ErrorCode> {
     let mut seen = hashbrown::HashSet::new();
     let mut fixed: Vec<AclEntry> = Vec::new();
@@ -174,7 +176,8 @@ pub(crate) fn fix_up(list: &[AclEntry], identities: &[Identity]) -> Result<AclLi
     if fixed.is_empty() { Err(ErrorCode::InvalidAcl) } else { Ok(fixed.into()) }
 }
 
-/// The identities that an entry expands to. Empty if the entry is invalid.
+/// Returns the identities that an ACL entry stands for. The result is empty if the entry is
+/// invalid.
 fn meant_by(wanted: &Identity, identities: &[Identity]) -> Vec<Identity> {
     let itself = |valid: bool| if valid { vec![wanted.clone()] } else { Vec::new() };
     match wanted.scheme.as_str() {
@@ -191,7 +194,8 @@ fn meant_by(wanted: &Identity, identities: &[Identity]) -> Vec<Identity> {
     }
 }
 
-/// The ACL with password hashes masked, for callers without ADMIN permission.
+/// Returns a copy of the ACL with the password hashes masked. Callers without ADMIN permission see
+/// this copy.
 pub(crate) fn masked(list: &[AclEntry]) -> Vec<AclEntry> {
     let mask = |entry: &AclEntry| {
         let mut entry = entry.clone();
@@ -236,7 +240,7 @@ mod tests {
         assert!(permits(&[entry(0, "digest", "x:y")], &[id("super", "")], 31));
     }
 
-    /// An empty ACL admits only a superuser.
+    /// An empty ACL grants access only to a superuser.
     #[test]
     fn an_empty_list_lets_nobody_in() {
         assert!(!permits(&[], &[id("digest", "bob:h")], perms::READ));
@@ -261,7 +265,7 @@ mod tests {
         assert_eq!(fix_up(&[], &bob), Err(ErrorCode::InvalidAcl));
     }
 
-    /// ZK-20: an oversized ACL is rejected without quadratic work.
+    /// ZK-20: an oversized ACL is rejected without taking quadratic time.
     #[test]
     fn a_list_has_a_limit() {
         let list = |n: usize| (0..n).map(|i| entry(1, "digest", &format!("u{i}:h"))).collect();
@@ -270,8 +274,8 @@ mod tests {
         assert_eq!(fix_up(&more, &[]), Err(ErrorCode::InvalidAcl));
     }
 
-    /// A new list always gets the lowest free id. Lookups do not scan the table, which would take minutes with 100,000
-    /// lists.
+    /// A new list always gets the lowest free id. Lookups must not scan the table, because scanning
+    /// would take minutes with 100,000 lists.
     #[test]
     fn distinct_lists_are_numbered_by_what_is_in_use() {
         let list = |i: usize| -> AclList { [entry(1, "digest", &format!("u{i}:h"))].into() };

@@ -1,7 +1,8 @@
 //! Builds a new cluster's initial tree from a ZooKeeper import or a backup (ZK-19).
 //!
-//! All sessions and their ephemerals are dropped. Reconnecting clients see an expired session and recreate what they
-//! need. New zxids are higher than any that the old cluster issued, so no client is ahead of the new cluster.
+//! All sessions and their ephemeral znodes are dropped. A client that reconnects finds that its
+//! session has expired and must recreate its ephemeral znodes. The new zxids are higher than any
+//! that the old cluster issued, so no client appears to be ahead of the new cluster.
 
 use quorate_contracts::LogIndex;
 
@@ -11,7 +12,7 @@ use crate::command::{CreateMode, SessionId, Zxid};
 use crate::import::{ImportedTree, ImportedZnode, Owner};
 use crate::path;
 
-/// Where a new cluster's history begins.
+/// The log index and zxid at which a new cluster starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Founding {
     /// The log index of the initial state.
@@ -21,15 +22,17 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// Starts in the epoch that follows the epoch of `seen`. ZooKeeper keeps the leader's epoch in
-    /// the upper half of a zxid, so any further writes in the old epoch still have lower zxids.
+    /// Chooses a starting point in the epoch after that of `seen`. ZooKeeper keeps the leader's
+    /// epoch in the upper half of a zxid, so any further writes in the old epoch still have lower
+    /// zxids.
     pub fn above(seen: Zxid) -> Self {
         Self { index: LogIndex(1), zxid: Zxid(((seen.0 >> 32) + 1) << 32) }
     }
 }
 
 impl Tree {
-    /// Builds a new cluster's tree from an imported one. An error names the inconsistent znode.
+    /// Builds a new cluster's tree from an imported one. If the imported tree is inconsistent, the
+    /// error names the affected znode.
     pub fn found(imported: &ImportedTree, founding: Founding) -> Result<Self, String> {
         if let Some(flaw) = imported.flaw() {
             return Err(flaw);
@@ -45,13 +48,15 @@ impl Tree {
             }
         }
         tree.add_system_znodes();
-        // Recount quota usage, because ZooKeeper tracks it in memory and its files are stale.
+        // Recount quota usage, because ZooKeeper tracks it in memory and the values in its files
+        // are stale.
         imported.znodes.keys().for_each(|path| tree.begin_count(path));
         tree.begin(founding);
         Ok(tree)
     }
 
-    /// Ends all sessions and starts a new history, after restoring a backup.
+    /// Prepares a restored backup for a new cluster by ending all sessions and starting a new
+    /// history.
     pub fn begin_anew(&mut self, founding: Founding) {
         let at = At { zxid: founding.zxid, unix_ms: 0 };
         let sessions: Vec<SessionId> = self.sessions.keys().copied().collect();

@@ -1,9 +1,10 @@
 //! The replicated state: the znode tree, its access control lists, and the sessions.
 //!
-//! Invariants: every znode except the root has a parent. A znode is ephemeral if and only if a live session lists it.
-//! The digest is the sum of the hashes of all znodes, sessions and ACLs.
+//! Invariants: every znode except the root has a parent. A znode is ephemeral if and only if a live
+//! session lists it among its ephemeral znodes. The digest is the sum of the hashes of all znodes,
+//! sessions and ACLs.
 //!
-//! Connections and watches are in `server`.
+//! Connections and watches are handled by the `server` module.
 
 mod acl;
 mod found;
@@ -42,7 +43,8 @@ use crate::command::{
 };
 use crate::ensemble::config_version;
 
-/// The znode that lists the servers. It cannot be deleted, and only a superuser can set it.
+/// The znode that lists the servers. It cannot be deleted, and only a superuser can change its
+/// data.
 pub const CONFIG: &str = "/zookeeper/config";
 
 /// The coordination service's state.
@@ -54,8 +56,9 @@ pub struct Tree {
     /// The proposals that created the live sessions.
     creations: BTreeSet<(NodeId, RequestId)>,
     last_zxid: Zxid,
-    /// The timestamp of the last command, or the newest one in the restored snapshot. It only bounds future timestamps,
-    /// so it is not part of the digest or snapshot.
+    /// The timestamp of the last command. After a restore, this is the newest timestamp in the
+    /// snapshot. It is used only as a lower bound for future timestamps, so it is not included in
+    /// the digest or in snapshots.
     newest_ms: i64,
     /// The offset added to a log index to get its zxid.
     zxid_offset: i64,
@@ -172,7 +175,8 @@ impl Tree {
                 self.write(at, (*session, *attachment, *sequence), identities, op, events)
             }
             Body::Publish { config } => {
-                // Ignore an outdated configuration from a leader that had not seen the newer one.
+                // Ignore a configuration that is older than the stored one. The leader may have
+                // proposed it before seeing the newer version.
                 let version = config_version(Some(config.as_bytes()));
                 let is_news = |node: &Node| {
                     node.data() != Some(config.as_bytes()) && config_version(node.data()) <= version
@@ -259,7 +263,8 @@ impl Tree {
         }
     }
 
-    /// Ends a session and deletes its ephemerals in the same transaction, in path order.
+    /// Ends a session and deletes its ephemeral znodes as part of the same transaction. The znodes
+    /// are deleted in path order.
     fn end_session(&mut self, at: At, id: SessionId, expired: bool, events: &mut Vec<Event>) {
         let ephemerals: Vec<Rc<str>> =
             self.sessions.get(&id).map_or(Vec::new(), |s| s.ephemerals.iter().cloned().collect());

@@ -10,7 +10,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use super::acl::AclId;
 use crate::command::{CreateMode, SessionId, Stat, Zxid};
 
-/// A node's place in the slab.
+/// A node's index in the slab.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Slot(pub(crate) u32);
 
@@ -25,13 +25,14 @@ impl Slot {
 /// The kind of a znode, which determines its lifetime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Stays until it is deleted.
+    /// A znode that exists until a client deletes it.
     Persistent,
-    /// Deleted when its session ends.
+    /// A znode that is deleted when its session ends.
     Ephemeral(SessionId),
-    /// Deleted after its last child is deleted.
+    /// A znode that is deleted automatically after its last child has been removed.
     Container,
-    /// Deleted once it is childless and unmodified for this many milliseconds.
+    /// A znode that is deleted when it has no children and has not been modified for this many
+    /// milliseconds.
     Ttl(i64),
 }
 
@@ -75,7 +76,8 @@ fn text(path: &[u8], data: Option<&[u8]>) -> Box<[u8]> {
     }
 }
 
-/// Fields allocated only for znodes that have had children. Most znodes never have any.
+/// The fields that describe a znode's children. They are allocated on demand, because most znodes
+/// never have children.
 #[derive(Clone, Debug)]
 struct Family {
     pzxid: Zxid,
@@ -87,11 +89,13 @@ struct Family {
     first_child: Slot,
 }
 
-/// A znode. A tree can have millions, so the path and data share one allocation.
+/// A znode. Its path and data share one allocation to save memory, because a tree can contain
+/// millions of znodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    /// The path, followed by a checksum and the data unless the data is null. The checksum avoids rehashing the data
-    /// when other fields change.
+    /// The path, followed by a checksum of the data and then the data itself. If the data is null,
+    /// only the path is stored. Caching the checksum avoids rehashing the data when other fields
+    /// change.
     text: Box<[u8]>,
     path_length: u32,
     /// The packed `Kind`.
@@ -156,7 +160,7 @@ impl Node {
         Kind::of_number(self.kind)
     }
 
-    /// The znode's data. `None` represents the protocol's null.
+    /// The znode's data, or `None` if the data is null.
     pub(crate) fn data(&self) -> Option<&[u8]> {
         self.text.get(self.path_length as usize + CHECKSUM_BYTES..)
     }
@@ -165,7 +169,8 @@ impl Node {
         self.text = text(self.path_bytes(), data);
     }
 
-    /// The zxid of the last child creation or deletion, or `czxid` if there was none.
+    /// The zxid of the last transaction that created or deleted a child, or `czxid` if the znode
+    /// has never had children.
     pub(crate) fn pzxid(&self) -> Zxid {
         self.family.as_ref().map_or(self.czxid, |family| family.pzxid)
     }
@@ -204,7 +209,7 @@ impl Node {
         family.created += u64::from(created);
     }
 
-    /// Restores `pzxid` and the child creation count. `czxid` must be set first.
+    /// Restores `pzxid` and the number of children ever created. `czxid` must be set first.
     pub(crate) fn set_past(&mut self, pzxid: Zxid, created: u64) {
         if (pzxid, created) != (self.pzxid(), self.created()) {
             let family = self.family_mut();
@@ -262,7 +267,8 @@ impl Node {
         hash
     }
 
-    /// The combined size of the path and data, which ZooKeeper uses for its approximate data size.
+    /// The combined size of the path and data. ZooKeeper computes its approximate data size metric
+    /// in the same way.
     pub(crate) fn bytes(&self) -> u64 {
         self.path_length as u64 + self.data().map_or(0, |data| data.len() as u64)
     }
@@ -276,13 +282,13 @@ const INDEX_PARTS: u64 = 1 << 8;
 /// All znodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
-    /// The slab, in chunks, so that growth never moves all nodes.
+    /// The slab. It is divided into chunks, so that it can grow without moving all the nodes.
     pieces: Vec<Vec<Option<Node>>>,
     free: Vec<Slot>,
-    /// Slots by path hash. The paths are stored only in the nodes. The index is never iterated, so its order cannot
-    /// affect behaviour.
+    /// An index that maps the hash of a path to the node's slot. The paths are stored only in the
+    /// nodes. The index is never iterated, so its order cannot affect behaviour.
     by_path: Vec<HashTable<Slot>>,
-    /// A hasher that resists collisions chosen by clients.
+    /// A hasher that resists collision attacks by clients.
     hasher: DefaultHashBuilder,
 }
 
@@ -297,8 +303,8 @@ impl Default for Nodes {
     }
 }
 
-/// The shard for a hash. It uses the middle bits, because the tables use the highest and lowest
-/// bits.
+/// Selects the shard for a hash. This uses the middle bits of the hash, because the hash tables
+/// themselves use the highest and lowest bits.
 fn part(hash: u64) -> usize {
     (hash >> 40 & (INDEX_PARTS - 1)) as usize
 }
@@ -347,12 +353,12 @@ impl Nodes {
         self.find(path).map(|slot| self.node(slot))
     }
 
-    /// The slot that the next node gets.
+    /// The slot in which the next node will be stored.
     pub(crate) fn next_slot(&self) -> Slot {
         self.free.last().copied().unwrap_or(Slot(self.slots()))
     }
 
-    /// Adds a node below its parent, if it has one.
+    /// Adds a node and links it to its parent, if it has one.
     pub(crate) fn insert(&mut self, parent: Option<Slot>, node: Node) -> Slot {
         let slot = self.next_slot();
         let hash = self.hasher.hash_one(node.path_bytes());

@@ -64,7 +64,7 @@ impl Tree {
         self.add_below(parent, node);
     }
 
-    /// Like `add`, with the parent already looked up.
+    /// Like `add`, but for callers that have already looked up the parent.
     pub(super) fn add_below(&mut self, parent: Option<Slot>, node: Node) -> Slot {
         let slot = self.nodes.next_slot();
         self.set_aside(slot);
@@ -115,7 +115,8 @@ impl Tree {
         self.acls.release(node.acl);
     }
 
-    /// Records that the parent of `path` gained or lost a child. Its version and mzxid do not change.
+    /// Records that the parent of `path` gained or lost a child. The parent's version and mzxid do
+    /// not change.
     fn record_child_change(&mut self, at: At, path: &str, created: bool, events: &mut Vec<Event>) {
         let Some(parent) = path::parent(path) else { return };
         self.change(parent, |node| node.record_child_change(at.zxid, created));

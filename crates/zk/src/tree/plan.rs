@@ -1,7 +1,8 @@
-//! Checks a write against the tree, in ZooKeeper's order, before anything is changed.
+//! Validates a write against the tree before anything is changed. The checks run in the same order
+//! as in ZooKeeper.
 //!
-//! The operations of a multi are checked in order. A small overlay shows each one the effects of those before it, so a
-//! failed multi leaves the tree unchanged.
+//! The operations of a multi are checked in order. Their effects are recorded in a small overlay,
+//! which later operations can see. A failed multi therefore leaves the tree unchanged.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::command::{AclEntry, AclList, CreateMode, ErrorCode, Identity, Op, Ses
 use crate::path;
 use crate::tree::Tree;
 
-/// A write that will succeed.
+/// A write that has been validated and is guaranteed to succeed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Planned<'a> {
     Create { path: String, data: Option<&'a [u8]>, acl: AclList, kind: Kind },
@@ -41,18 +42,18 @@ pub(crate) struct Planner<'t> {
     identities: &'t [Identity],
     /// Znodes modified by earlier operations of the same multi. `None` marks a deleted znode.
     overlay: BTreeMap<String, Option<Facts>>,
-    /// The pending growth of each subtree that has a quota.
+    /// How much the planned operations will add to each subtree that has a quota.
     growth: BTreeMap<String, Usage>,
     /// Whether to record each operation's effects, so that later operations can see them.
     keep: bool,
 }
 
-/// Checks the client's expected version. -1 matches any version.
+/// Checks the client's expected version. A value of -1 matches any version.
 fn version_fits(expected: i32, found: i32) -> Result<(), ErrorCode> {
     if expected == -1 || expected == found { Ok(()) } else { Err(ErrorCode::BadVersion) }
 }
 
-/// The exclusive upper bound of a TTL in milliseconds. ZooKeeper stores it in 40 bits.
+/// The exclusive upper bound of a TTL in milliseconds. ZooKeeper stores a TTL in 40 bits.
 const TTL_END_MS: i64 = 1 << 40;
 
 fn length(data: Option<&[u8]>) -> i64 {
@@ -63,7 +64,8 @@ fn validate(path: &str) -> Result<(), ErrorCode> {
     if path::is_valid(path) { Ok(()) } else { Err(ErrorCode::BadArguments) }
 }
 
-/// The part of the path before the last slash. It needs no validation, because looking up a malformed parent fails.
+/// Returns the part of the path before the last slash. The result does not have to be validated,
+/// because a malformed parent path is never found in the tree.
 fn parent_of(path: &str) -> Result<&str, ErrorCode> {
     let nul = path.contains('\0');
     let parent = path.rsplit_once('/').filter(|_| !nul).map(|(parent, _)| parent);
@@ -209,7 +211,8 @@ impl<'t> Planner<'t> {
         if permits(&facts.acl, self.identities, perm) { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
-    /// Checks the growth against the quota and records it for later operations of a multi.
+    /// Checks that the quota allows the additional usage. The usage is also recorded, so that later
+    /// operations of a multi take it into account.
     fn charge_quota(&mut self, path: &str, growth: Usage) -> Result<(), ErrorCode> {
         let Some(limited) = self.tree.quotas.nearest(path) else { return Ok(()) };
         let before = self.growth.get(limited).copied().unwrap_or_default();

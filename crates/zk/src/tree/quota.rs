@@ -1,13 +1,14 @@
-//! Quotas (ZK-18). A client stores a subtree's limits in a special znode, and the tree maintains the usage next to it.
+//! Quotas (ZK-18). A client stores a subtree's limits in a special znode, and the tree records the
+//! current usage in a sibling znode.
 //!
 //! ```text
 //! /zookeeper/quota<path>/zookeeper_limits   count=5,bytes=100=;byteHardLimit=200;countHardLimit=10
 //! /zookeeper/quota<path>/zookeeper_stats    count=3,bytes=42
 //! ```
 //!
-//! `count` and `bytes` are soft limits and are not enforced. Writes that would exceed a hard limit always fail, whereas
-//! ZooKeeper enforces hard limits only if configured to. A missing value or -1 means unlimited. As in ZooKeeper, the
-//! nearest ancestor's quota applies.
+//! `count` and `bytes` are soft limits and are not enforced. Writes that would exceed a hard limit
+//! always fail, whereas ZooKeeper enforces hard limits only if configured to do so. If a value is
+//! missing or is -1, there is no limit. As in ZooKeeper, the nearest ancestor's quota applies.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -19,7 +20,8 @@ const ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 
-/// The subtrees that have quotas. Derived from the znodes, so not part of the digest or snapshot.
+/// The subtrees that have quotas. This set is derived from the znodes, so it is not included in the
+/// digest or in snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
     limited: BTreeSet<Rc<str>>,
@@ -46,7 +48,7 @@ impl Usage {
 }
 
 impl Quotas {
-    /// The nearest path with a quota: `path` itself or an ancestor.
+    /// Returns `path` if it has a quota, and otherwise its nearest ancestor that has one.
     pub(super) fn nearest<'p>(&self, path: &'p str) -> Option<&'p str> {
         if self.limited.is_empty() || path.starts_with("/zookeeper/") {
             return None;
@@ -70,13 +72,13 @@ impl Quotas {
     }
 }
 
-/// The subtree that a quota znode refers to, if `path` is such a znode.
+/// If `path` is a quota znode, returns the subtree to which the quota applies.
 fn subject<'p>(path: &'p str, name: &str) -> Option<&'p str> {
     let (subject, last) = path.strip_prefix(ROOT)?.rsplit_once('/')?;
     (last == name && !subject.is_empty()).then_some(subject)
 }
 
-/// Looks up `key` in `key=value` pairs. Returns -1 if it is missing.
+/// Looks up `key` in `key=value` pairs. Returns -1 if the key is missing.
 fn value(data: &[u8], key: &str) -> i64 {
     let text = std::str::from_utf8(data).unwrap_or_default();
     let mut pairs = text.split([',', ';']).map(|pair| pair.split('='));
@@ -85,7 +87,8 @@ fn value(data: &[u8], key: &str) -> i64 {
 }
 
 impl Tree {
-    /// Whether the quota allows `growth` in addition to the pending growth `before`.
+    /// Whether the quota has room for `growth`. `before` is the usage that earlier operations of
+    /// the same multi will add.
     pub(super) fn has_room(&self, limited: &str, before: Usage, growth: Usage) -> bool {
         let read = |name: &str| self.nodes.get(&format!("{ROOT}{limited}/{name}"));
         let limits = read(LIMITS).and_then(|node| node.data()).unwrap_or_default();
@@ -99,7 +102,8 @@ impl Tree {
             && fits(growth.bytes, after.bytes, "byteHardLimit")
     }
 
-    /// Updates a quota's usage znode without changing its version or firing watches.
+    /// Updates the znode that records a quota's usage. This does not change the znode's version or
+    /// fire any watches.
     pub(super) fn count_quota(&mut self, path: &str, growth: Usage) {
         let Some(limited) = self.quotas.nearest(path) else { return };
         let stats = format!("{ROOT}{limited}/{STATS}");
@@ -110,7 +114,8 @@ impl Tree {
         self.write_usage(&stats, after);
     }
 
-    /// Initializes a new usage znode with the subtree's current usage. Ignores other znodes.
+    /// If `path` is a znode that records quota usage, initializes it with the current usage of the
+    /// subtree. Does nothing for other znodes.
     pub(super) fn begin_count(&mut self, path: &str) {
         if let Some(slot) = subject(path, STATS).and_then(|subject| self.nodes.find(subject)) {
             let usage = self.usage_of(slot);

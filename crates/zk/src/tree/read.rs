@@ -1,4 +1,4 @@
-//! Read access to the tree between commands.
+//! Methods for reading the tree while no command is being applied.
 
 use std::ops::Bound;
 
@@ -15,7 +15,7 @@ pub struct Znode<'t> {
 }
 
 impl<'t> Znode<'t> {
-    /// The znode's data. `None` represents the protocol's null.
+    /// The znode's data, or `None` if the data is null.
     pub fn data(&self) -> Option<&'t [u8]> {
         self.node.data()
     }
@@ -30,7 +30,8 @@ impl<'t> Znode<'t> {
         self.tree.acl(self.node.acl)
     }
 
-    /// The ACL as this caller may see it. Requires READ or ADMIN permission.
+    /// Returns the ACL in the form that the caller is allowed to see. The caller needs READ or
+    /// ADMIN permission.
     pub fn acl_for(&self, identities: &[Identity]) -> Result<Vec<AclEntry>, ErrorCode> {
         if permits(self.acl(), identities, perms::ADMIN) {
             Ok(self.acl().to_vec())
@@ -48,7 +49,8 @@ impl<'t> Znode<'t> {
         tree.nodes.children(slot).map(|child| crate::path::name(child.path()))
     }
 
-    /// The names of the children listed after `name`, or `None` if that child does not exist.
+    /// Returns the names that follow `name` in the list of children, or `None` if there is no child
+    /// with that name.
     pub fn children_after(&self, name: &str) -> Option<impl Iterator<Item = &'t str> + use<'t>> {
         let tree = self.tree;
         let child = match self.node.path() {
@@ -104,12 +106,12 @@ impl Tree {
         self.sessions.get(&id)
     }
 
-    /// All sessions, by id.
+    /// All sessions, ordered by id.
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = (SessionId, &Session)> {
         self.sessions.iter().map(|(id, session)| (*id, session))
     }
 
-    /// Returns the paths of a session's ephemeral znodes that start with `prefix`.
+    /// Lists a session's ephemeral znodes, including only the paths that start with `prefix`.
     pub fn ephemerals_of(&self, id: SessionId, prefix: &str) -> Vec<&str> {
         let from = (Bound::Included(prefix), Bound::Unbounded);
         self.sessions.get(&id).map_or(Vec::new(), |session| {

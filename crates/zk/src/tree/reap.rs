@@ -1,8 +1,8 @@
-//! Automatic deletion of emptied containers and expired TTL znodes (ZK-2).
+//! Automatically deletes expired TTL znodes and containers that have become empty (ZK-2).
 //!
-//! The tree tracks the candidates, the leader proposes their deletion, and the condition is checked
-//! again on apply. A znode therefore survives if it gains a child in the meantime, and all servers
-//! delete the same znodes.
+//! The tree tracks which znodes can be deleted, and the leader proposes their deletion. The
+//! condition is checked again when the command is applied. As a result, a znode survives if it
+//! gains a child in the meantime, and all servers delete the same znodes.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use super::node::{Kind, Node, Slot};
 use super::{At, Tree};
 use crate::command::{Event, Zxid};
 
-/// The candidates for deletion. Derived from the znodes, so not part of the digest or snapshot.
+/// The candidates for deletion. They are derived from the znodes, so they are not included in the
+/// digest or in snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Reapable {
     /// Containers whose last child was deleted.
@@ -19,7 +20,7 @@ pub(super) struct Reapable {
     due: BTreeSet<(i64, Slot)>,
 }
 
-/// The expiry time of a childless TTL znode. `None` for all other znodes.
+/// Returns the expiry time of a TTL znode that has no children, or `None` for any other znode.
 fn due(node: &Node) -> Option<i64> {
     match node.kind() {
         Kind::Ttl(ttl) if node.children() == 0 => Some(node.mtime.saturating_add(ttl)),
@@ -32,7 +33,8 @@ fn is_spent(node: &Node) -> bool {
 }
 
 impl Tree {
-    /// Removes a znode from the candidates before it is changed or deleted.
+    /// Removes a znode from the candidates for deletion. This is called before the znode is changed
+    /// or deleted.
     pub(super) fn unmark_reapable(&mut self, slot: Slot) {
         let node = self.nodes.node(slot);
         if is_spent(node) {
@@ -43,7 +45,7 @@ impl Tree {
         }
     }
 
-    /// Adds a new or changed znode to the candidates if it qualifies.
+    /// Marks a new or changed znode as a candidate for deletion if it is eligible.
     pub(super) fn mark_reapable(&mut self, slot: Slot) {
         let node = self.nodes.node(slot);
         if is_spent(node) {
@@ -54,7 +56,8 @@ impl Tree {
         }
     }
 
-    /// The znodes that can be deleted at this time, at most `limit` of each kind.
+    /// Returns the znodes that can be deleted at the given time, up to `limit` containers and
+    /// `limit` TTL znodes.
     pub fn reapable(&self, unix_ms: i64, limit: usize) -> Vec<(&str, Zxid)> {
         let due = self.reapable.due.iter().take_while(|(due, _)| *due < unix_ms);
         let slots =
@@ -62,7 +65,8 @@ impl Tree {
         slots.map(|slot| self.nodes.node(*slot)).map(|node| (node.path(), node.czxid)).collect()
     }
 
-    /// Deletes a znode if it still qualifies. Returns whether it was deleted.
+    /// Deletes a znode if it is still eligible for automatic deletion. Returns whether it was
+    /// deleted.
     pub(super) fn reap(
         &mut self,
         at: At,

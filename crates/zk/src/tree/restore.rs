@@ -1,5 +1,5 @@
-//! Restores a tree from a snapshot in slices, buffering only what the current item needs. `snapshot` describes the
-//! format.
+//! Restores a tree from a snapshot, one slice at a time. Only the data needed for the current item
+//! is buffered. The `snapshot` module describes the format.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,7 +14,8 @@ use crate::codec::decode_acl;
 use crate::command::{Attachment, SessionId, Zxid};
 use crate::path;
 
-/// The highest ACL id accepted. It far exceeds the number of lists that fit in memory.
+/// The highest ACL id that a snapshot may contain. This is far more than the number of ACLs that
+/// fit in memory.
 const LISTS_MAX: u32 = 1 << 28;
 
 /// The state of a restore in progress.
@@ -22,18 +23,20 @@ const LISTS_MAX: u32 = 1 << 28;
 pub(super) struct Restoring {
     items: Items,
     part: Part,
-    /// Children waiting for their parent. Slots are reused, so a child can come first in the snapshot.
+    /// Znodes that were read before their parent. A child can precede its parent in the snapshot
+    /// because slots are reused.
     waiting: BTreeMap<String, Vec<Node>>,
-    /// The previous znode's parent, cached because the next znode usually shares it.
+    /// The parent of the previous znode. It is cached because consecutive znodes usually have the
+    /// same parent.
     parent: Option<Slot>,
 }
 
 /// The section being read.
 #[derive(Clone, Copy, Debug)]
 enum Part {
-    /// The number of ACLs left. The sessions follow.
+    /// The ACL section, with the number of ACLs left to read. It is followed by the sessions.
     Lists(u32),
-    /// The number of sessions left.
+    /// The session section, with the number of sessions left to read.
     Sessions(u32),
     Nodes,
 }
@@ -131,7 +134,7 @@ impl Restoring {
         Ok(())
     }
 
-    /// Adds a znode and the descendants that were waiting for it.
+    /// Adds a znode together with any of its descendants that were read before it.
     fn add_with_waiting(&mut self, tree: &mut Tree, node: Node, parent: Option<Slot>) {
         let mut ready = vec![(node, parent)];
         while let Some((node, parent)) = ready.pop() {

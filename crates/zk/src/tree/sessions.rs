@@ -10,21 +10,23 @@ use crate::command::{Attachment, SessionId};
 /// A session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Session {
-    /// The password required to attach.
+    /// The password that a client must present to attach to the session.
     pub password: [u8; 16],
     /// The session timeout in milliseconds.
     pub timeout_ms: u32,
     /// The current attachment number.
     pub attachment: Attachment,
-    /// The sequence number of this attachment's next write.
+    /// The sequence number that the next write of the current attachment must have.
     pub next_sequence: u64,
     /// The server that the session is attached to.
     pub server: NodeId,
-    /// The server and proposal that created the session, for duplicate detection.
+    /// The server and proposal that created the session. They are used to detect duplicate
+    /// commands.
     pub(crate) creation: (NodeId, RequestId),
-    /// Each server's last attach proposal, so that duplicates are detected even after the session has moved.
+    /// The id of the last attach proposal from each server. These ids make it possible to detect a
+    /// duplicate even after the session has moved.
     pub(crate) nonces: BTreeMap<NodeId, RequestId>,
-    /// The paths of the session's ephemerals, in deletion order.
+    /// The paths of the session's ephemeral znodes, in the order in which they will be deleted.
     pub(crate) ephemerals: BTreeSet<Rc<str>>,
 }
 
@@ -32,12 +34,13 @@ pub struct Session {
 pub(crate) type Sessions = BTreeMap<SessionId, Session>;
 
 impl Session {
-    /// The number of ephemerals that the session owns.
+    /// The number of ephemeral znodes that the session owns.
     pub fn ephemerals(&self) -> usize {
         self.ephemerals.len()
     }
 
-    /// A hash of the session's replicated state. Its ephemerals are hashed separately.
+    /// A hash of the session's replicated state. The session's ephemeral znodes are hashed
+    /// separately.
     pub(crate) fn digest(&self, id: SessionId) -> u64 {
         let mut hash = id.0 as u64 ^ u64::from(crc32c::crc32c(&self.password));
         let (creator, creation) = self.creation;

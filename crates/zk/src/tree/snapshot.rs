@@ -1,8 +1,11 @@
-//! Writes a point-in-time snapshot in slices while writes continue. `restore` reads it back.
+//! Writes a point-in-time snapshot in slices, while clients continue to modify the tree. The
+//! `restore` module reads the snapshot back.
 //!
-//! Sessions are written in id order, then nodes in slot order. The snapshot is copy-on-write: the first change to an
-//! unwritten item saves its old encoding. A write therefore copies at most its session and the nodes it touches,
-//! regardless of the tree's size. ACLs are immutable, so those in use are collected at the start and encoded later.
+//! Sessions are written in id order, followed by nodes in slot order. The snapshot uses
+//! copy-on-write: if an item is modified before the snapshot has reached it, the old value is
+//! encoded and saved first. A write therefore copies at most its session and the nodes that it
+//! touches, regardless of the size of the tree. ACLs are immutable, so the snapshot collects the
+//! ACLs in use when it starts and encodes them later.
 //!
 //! ```text
 //! version 4 | last zxid 8 | zxid offset 8
@@ -36,9 +39,10 @@ pub(super) struct Snapshotting {
     pub(super) sessions: SessionsLeft,
     /// The next slot to write.
     cursor: u32,
-    /// Slots from here on did not exist when the snapshot began.
+    /// The number of slots that existed when the snapshot began.
     end: u32,
-    /// The original content of changed slots, empty for slots that were free.
+    /// The original content of each slot that has changed since the snapshot began. The content is
+    /// empty if the slot was free.
     pub(super) aside: BTreeMap<Slot, Vec<u8>>,
 }
 
@@ -50,8 +54,8 @@ pub(super) struct SessionsLeft {
     /// The last session that was written.
     last: Option<SessionId>,
     all_written: bool,
-    /// The original content of changed sessions, or `None` for sessions created since the snapshot
-    /// began.
+    /// The original content of each session that has changed since the snapshot began. `None` marks
+    /// a session that did not exist then.
     pub(super) aside: BTreeMap<SessionId, Option<Vec<u8>>>,
 }
 
@@ -74,7 +78,7 @@ impl Tree {
         });
     }
 
-    /// Saves a slot's content for the running snapshot before it changes.
+    /// Saves a slot's content before it is modified, if a snapshot in progress still needs it.
     pub(super) fn set_aside(&mut self, slot: Slot) {
         let Some(snapshotting) = &mut self.snapshotting else { return };
         if slot.0 >= snapshotting.cursor && slot.0 < snapshotting.end {
@@ -86,7 +90,8 @@ impl Tree {
         }
     }
 
-    /// Saves a session for the running snapshot before it is created, changed or removed.
+    /// Saves a session's current state for the snapshot in progress. This is called before the
+    /// session is created, changed or removed.
     pub(super) fn set_session_aside(&mut self, id: SessionId) {
         let Some(Snapshotting { sessions: left, .. }) = &mut self.snapshotting else { return };
         if !left.all_written && left.last.is_none_or(|last| id > last) {
@@ -126,7 +131,7 @@ impl Snapshotting {
         true
     }
 
-    /// Writes the node that occupied the next slot when the snapshot began, if any.
+    /// Writes the next slot as it was when the snapshot began. A slot that was free is skipped.
     fn write_slot(&mut self, nodes: &Nodes, out: &mut Vec<u8>) {
         let slot = Slot(self.cursor);
         self.cursor += 1;
@@ -138,7 +143,8 @@ impl Snapshotting {
 }
 
 impl SessionsLeft {
-    /// Writes the session count, or the next session as of the snapshot's start. Returns false when all are written.
+    /// Writes the session count on the first call. Each later call writes the next session as it
+    /// was when the snapshot began. Returns false once all sessions have been written.
     fn write_next(&mut self, sessions: &Sessions, out: &mut Vec<u8>) -> bool {
         if let Some(count) = self.count.take() {
             out.extend_from_slice(&count.to_be_bytes());

@@ -1,5 +1,5 @@
-//! Tests that snapshots capture the state at their start despite concurrent writes (RAFT-19), and that sequence
-//! counters do not overflow.
+//! Tests that a snapshot captures the state from the moment it started, despite concurrent writes
+//! (RAFT-19). Also tests that sequence counters do not overflow.
 
 use quorate_contracts::{LogIndex, NodeId, Progress, Random, RequestId, StateMachine, WireWriter};
 
@@ -8,7 +8,7 @@ use crate::command::{
     AclEntry, Attachment, Body, Command, CreateMode, Identity, Op, OpReply, Outcome, SessionId,
 };
 
-/// A tree that is driven by one session.
+/// A test fixture that applies one session's writes to a tree.
 struct Driver {
     tree: Tree,
     index: u64,
@@ -153,8 +153,9 @@ fn a_snapshot_is_the_state_at_its_beginning() {
     }
 }
 
-/// RAFT-19: a snapshot keeps its initial sessions and ACLs while they change. A slice exceeds its budget by at most one
-/// item, and a command copies only its own session.
+/// RAFT-19: a snapshot contains the sessions and ACLs as they were when it started, even if they
+/// change later. A slice exceeds its budget by at most one item, and a command copies only its own
+/// session.
 #[test]
 fn sessions_and_lists_are_written_in_slices_too() {
     const SLICE: usize = 1_000;
@@ -206,7 +207,8 @@ fn sessions_and_lists_are_written_in_slices_too() {
     assert_ne!(driver.tree.digest(), digest);
 }
 
-/// A restored tree and its original have the same digest after the same further operations.
+/// A restored tree and the original still have equal digests after the same operations are applied
+/// to both.
 #[test]
 fn a_restored_tree_goes_on_like_the_one_it_was_taken_from() {
     for seed in 0..50 {
@@ -230,7 +232,8 @@ fn a_restored_tree_goes_on_like_the_one_it_was_taken_from() {
     }
 }
 
-/// RAFT-20: apart from read-ahead, restoring a slice stays within its byte budget regardless of the tree's size.
+/// RAFT-20: regardless of the size of the tree, each step of a restore reads no more than its byte
+/// budget plus the read-ahead.
 #[test]
 fn a_tree_is_read_in_slices() {
     const SLICE: usize = 1_000;
@@ -280,7 +283,8 @@ fn no_write_pays_for_the_size_of_the_tree() {
     assert_eq!(large, small);
 }
 
-/// ZK-2: sequence numbers keep increasing where ZooKeeper's 32-bit counter turns negative.
+/// ZK-2: sequence numbers keep increasing past the point at which ZooKeeper's 32-bit counter
+/// overflows.
 #[test]
 fn sequence_numbers_do_not_overflow() {
     let mut driver = Driver::new();

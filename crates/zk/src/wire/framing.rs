@@ -18,7 +18,7 @@ pub enum Frame {
 /// A fatal framing error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum BadFrame {
-    /// A packet announces a negative length.
+    /// A packet's length prefix is negative.
     #[error("a packet of {0} bytes was announced")]
     Negative(i32),
     /// A packet's length exceeds the limit.
@@ -35,7 +35,7 @@ pub enum BadFrame {
 #[derive(Debug)]
 pub struct Framer {
     limit: usize,
-    /// Whether no frame has been read yet, so that a four-letter command is possible.
+    /// True until the first frame has been read. Only the first frame can be a four-letter command.
     fresh: bool,
 }
 
@@ -91,7 +91,8 @@ mod tests {
         assert_eq!(frames(b"ruok"), Ok(vec![Frame::FourLetterWord(*b"ruok")]));
     }
 
-    /// ZK-4, ZK-20: an oversized or negative length closes the connection before any allocation.
+    /// ZK-4, ZK-20: if a length prefix is too large or negative, the connection is closed before
+    /// any memory is allocated for the packet.
     #[test]
     fn a_length_beyond_the_limit_is_refused_at_once() {
         assert_eq!(frames(b"\0\0\0\x65"), Err(BadFrame::TooLong { length: 101, limit: 100 }));

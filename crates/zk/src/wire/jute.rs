@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use crate::command::{AclEntry, Identity, Stat};
 
-/// A malformed packet. Its connection is closed.
+/// The error for a malformed packet. The connection that sent the packet is closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("malformed packet: {0}")]
 pub struct BadPacket(pub &'static str);
@@ -73,8 +73,8 @@ impl<'a> JuteReader<'a> {
         Ok(self.nullable_str()?.unwrap_or_default())
     }
 
-    /// Reads an item count, treating -1 (null) as zero. Each item needs at least `item_bytes_min` bytes of input, so a
-    /// malicious count cannot cause a large allocation.
+    /// Reads an item count, treating -1 (null) as zero. The remaining input must have at least
+    /// `item_bytes_min` bytes per item, so a malicious count cannot cause a large allocation.
     pub fn count(&mut self, item_bytes_min: usize) -> Result<usize, BadPacket> {
         let count = usize::try_from(self.int()?.max(0)).unwrap_or(0);
         if count.saturating_mul(item_bytes_min) > self.input.len() {

@@ -8,13 +8,14 @@ use crate::command::{MultiFailure, OpReply, Zxid};
 /// The response to the first packet of a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectResponse {
-    /// Negotiated session timeout in milliseconds; 0 if the session is refused.
+    /// The negotiated session timeout in milliseconds, or 0 if the session is refused.
     pub timeout_ms: i32,
     /// The session id, or 0 if the session is refused.
     pub session: i64,
     /// The password required to reattach.
     pub password: [u8; 16],
-    /// Whether the server is read-only. Present only if the request had the flag.
+    /// Whether the server is read-only. This field is present only if the request included the
+    /// read-only flag.
     pub read_only: Option<bool>,
 }
 
@@ -47,9 +48,9 @@ impl ConnectResponse {
 /// The header of every reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplyHeader {
-    /// Echoed from the request.
+    /// The xid of the request that this reply answers.
     pub xid: i32,
-    /// Last zxid applied by the server.
+    /// The last zxid applied by the server.
     pub zxid: Zxid,
     /// The error code, or 0 on success.
     pub error: i32,
@@ -73,7 +74,7 @@ impl ReplyHeader {
     }
 }
 
-/// Encodes a reply with the body that `body` writes. An error reply has no body.
+/// Encodes a reply, calling `body` to write its body. An error reply has no body.
 pub fn packet(header: ReplyHeader, body: impl FnOnce(&mut JuteWriter)) -> Bytes {
     let mut out = JuteWriter::with_capacity(112);
     header.encode(&mut out);
@@ -122,8 +123,9 @@ pub fn multi_reply(
     multi_end(out);
 }
 
-/// The opcode of a multi result. Container and TTL creates are reported as create2, with a Stat. create2 itself is
-/// reported as create, without one.
+/// Returns the opcode under which an operation's result appears in the reply to a multi. Creating a
+/// container or TTL znode is reported as `create2`, which includes a Stat. A `create2` operation is
+/// reported as `create`, which has no Stat.
 fn result_opcode(opcode: i32) -> i32 {
     match opcode {
         opcode::CREATE2 => opcode::CREATE,
@@ -139,7 +141,7 @@ pub(crate) fn multi_end(out: &mut JuteWriter) {
     out.int(-1);
 }
 
-/// Writes an error result of a multi.
+/// Writes an error as the result of one operation in a multi.
 pub(crate) fn multi_error(error: i32, out: &mut JuteWriter) {
     multi_header(out, opcode::ERROR, error);
     out.int(error);
@@ -173,8 +175,8 @@ mod tests {
     use super::*;
     use crate::command::ErrorCode;
 
-    /// The reply matches the bytes that ZooKeeper 3.8.0 and 3.9.3 send for a multi with a create, a
-    /// failing check and a delete.
+    /// The reply is byte-for-byte the same as that of ZooKeeper 3.8.0 and 3.9.3. The multi in this
+    /// test consists of a create, a failing check and a delete.
     #[test]
     fn a_failed_multi_tells_what_zookeeper_tells() {
         let failure = MultiFailure { at: 1, ops: 3, error: ErrorCode::NoNode };

@@ -1,4 +1,4 @@
-//! Client requests: decoding for the server and encoding for Quorate's client.
+//! Client requests, which Quorate's client encodes and the server decodes.
 
 use super::{BadPacket, JuteReader, JuteWriter};
 use crate::command::{CreateMode, Op};
@@ -34,7 +34,8 @@ pub mod opcode {
     pub const SET_WATCHES2: i32 = 105;
     pub const ADD_WATCH: i32 = 106;
     pub const WHO_AM_I: i32 = 107;
-    /// A Quorate extension that lists children in pages, for listings too large for one packet.
+    /// A Quorate extension that lists children one page at a time. It is used when the list is too
+    /// large for one packet.
     pub const LIST_AFTER: i32 = 1001;
     pub const CLOSE_SESSION: i32 = -11;
     pub const ERROR: i32 = -1;
@@ -55,7 +56,7 @@ pub mod xid {
 /// The first packet of a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectRequest {
-    /// Highest zxid that the client has seen.
+    /// The highest zxid that the client has seen.
     pub last_zxid_seen: i64,
     /// The requested session timeout in milliseconds.
     pub timeout_ms: i32,
@@ -63,7 +64,7 @@ pub struct ConnectRequest {
     pub session: i64,
     /// The 16-byte password of an existing session.
     pub password: Vec<u8>,
-    /// Whether the client accepts a read-only server. Old clients omit it.
+    /// Whether the client accepts a read-only server. Old clients omit this field.
     pub read_only: Option<bool>,
 }
 
@@ -99,7 +100,7 @@ impl ConnectRequest {
 /// The header of every request after the handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestHeader {
-    /// Echoed in the reply.
+    /// The request id, which is echoed in the reply.
     pub xid: i32,
     /// The requested operation.
     pub opcode: i32,
@@ -132,9 +133,10 @@ pub struct Reconfig<'a> {
     pub joining: Option<&'a str>,
     /// The ids of the servers to remove.
     pub leaving: Option<&'a str>,
-    /// Alternatively, the full server list, one per line.
+    /// The full server list, with one server per line. This is an alternative to `joining` and
+    /// `leaving`.
     pub members: Option<&'a str>,
-    /// The expected configuration version. -1 matches any version.
+    /// The expected configuration version. A value of -1 matches any version.
     pub from_version: i64,
 }
 
@@ -162,7 +164,7 @@ pub enum Request<'a> {
     GetAcl {
         path: &'a str,
     },
-    /// `stat` is set for opcode 12, which also returns the Stat.
+    /// Lists a znode's children. `stat` is true for opcode 12, which also returns the znode's Stat.
     GetChildren {
         path: &'a str,
         watch: bool,
@@ -191,21 +193,22 @@ pub enum Request<'a> {
         path: &'a str,
         kind: i32,
     },
-    /// Paths, each with the opcode of getData or getChildren.
+    /// A batch of reads. Each read consists of an opcode (getData or getChildren) and a path.
     MultiRead(Vec<(i32, &'a str)>),
     Reconfig(Reconfig<'a>),
-    /// Any logged operation except a multi.
+    /// Any operation that goes through the log, except for a multi.
     Write(Op<'a>),
     Multi(Vec<MultiOp<'a>>),
     /// An opcode that this server does not know, or that clients may not send.
     Unknown,
-    /// A create with invalid flags.
+    /// A create request with invalid flags.
     BadFlags,
-    /// Lists one page of children after `name`, or from the newest child if `name` is empty.
+    /// Lists one page of children, starting after `name`. If `name` is empty, the page starts with
+    /// the newest child.
     ListAfter {
         /// The parent.
         path: &'a str,
-        /// The last name of the previous page.
+        /// The name of the last child on the previous page.
         name: &'a str,
     },
     /// A multi that contains a forbidden operation.
@@ -215,8 +218,8 @@ pub enum Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Decodes a packet. A valid header with a malformed body yields [`Request::Malformed`], so that the error reply is
-    /// sent in order.
+    /// Decodes a packet. If the header is valid but the body is not, the result is
+    /// [`Request::Malformed`]. This lets the server send the error reply in request order.
     ///
     /// # Errors
     /// The packet is too short for a header.

@@ -13,7 +13,8 @@ use crate::{Revision, server::call::StreamId};
 
 /// The maximum number of versions scanned per step, across all watches.
 const VERSIONS_PER_STEP: usize = 4_000;
-/// The size limit for a response's events. A single revision may exceed it.
+/// The size limit for the events in one response. A response may be larger, because a revision is
+/// never split.
 const RESPONSE_BYTES: usize = 256 << 10;
 
 /// A watch's events from one slice of history.
@@ -43,7 +44,7 @@ impl Server {
         }
     }
 
-    /// Advances one watch by a slice and returns the number of versions scanned.
+    /// Sends one slice of history to a lagging watch and returns the number of versions scanned.
     fn help(
         &mut self,
         now: Time,
@@ -80,7 +81,8 @@ impl Server {
         slice.looked_at
     }
 
-    /// Cancels a watch whose next revision has been compacted, and reports the compaction revision.
+    /// Cancels a watch because the next revision that it needs has been compacted. The response
+    /// includes the compaction revision.
     fn end_compacted(&mut self, to: WatchRef, store: &Store, out: &mut Outputs) {
         self.hub.remove(to);
         let header = Some(self.header(Revision(0)));
@@ -107,7 +109,8 @@ impl super::Hub {
     }
 }
 
-/// Scans whole revisions only, so that a revision is never split across responses.
+/// Collects a watch's events from the next slice of history. The slice ends at a revision boundary,
+/// so that a revision is never split across responses.
 fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize) -> Slice {
     let mut slice = Slice { events: Vec::new(), next: watch.next, looked_at: 0 };
     let mut bytes = 0;

@@ -1,12 +1,13 @@
 //! Watches, which notify clients of changes to keys (KV-1).
 //!
-//! A watch receives each event once, in revision order. All matching events of a revision arrive in one response, which
-//! may be fragmented if the watch allows it. A watch can start as far back as the last compaction. Progress
-//! notifications confirm that it has missed nothing.
+//! A watch receives each event once, in revision order. All matching events of a revision arrive in
+//! one response, which may be fragmented if the watch allows it. A watch can start as far back as
+//! the last compaction. Progress notifications confirm that the watch has not missed any events.
 //!
-//! Events are not queued per watch, so a slow consumer uses bounded memory. Delivery pauses while its send buffer is
-//! full, and then resumes from the store's history (`laggards`). If that history has been compacted, the watch is
-//! cancelled with an error.
+//! Events are not queued for each watch, so a slow consumer cannot cause unbounded memory growth.
+//! Delivery pauses while the consumer's send buffer is full. The watch later catches up from the
+//! store's history (`laggards`). If the required history has been compacted, the watch is cancelled
+//! with an error.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -30,7 +31,8 @@ use crate::messages::etcdserverpb as pb;
 use crate::messages::mvccpb::Event;
 use crate::{KeyRange, Revision};
 
-/// The limit on unsent bytes per stream, above which its watches pause.
+/// The maximum number of unsent bytes per stream. Above this limit, delivery to the stream's
+/// watches is paused.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 
 /// Identifies a watch by stream and watch id.
@@ -44,11 +46,11 @@ pub(super) struct Hub {
     by_key: BTreeMap<Bytes, BTreeSet<WatchRef>>,
     /// Range watches, grouped by (key, range end) so that each distinct range is tested once.
     by_range: BTreeMap<(Bytes, Bytes), BTreeSet<WatchRef>>,
-    /// Streams that have both lagging watches and buffer space.
+    /// Streams that have a lagging watch and also have free space in their send buffer.
     ready: BTreeSet<StreamId>,
     /// The stream that was served last during catch-up.
     helped: Option<StreamId>,
-    /// Up-to-date watches have received all events through this revision.
+    /// The latest revision that has been delivered to all up-to-date watches.
     told: Revision,
 }
 
@@ -84,7 +86,8 @@ impl Hub {
         self.streams.values().map(|stream| stream.watches.len()).sum()
     }
 
-    /// The watched keys and ranges with their watch counts. A single key has an empty range end.
+    /// The watched keys and ranges with their watch counts. The range end is empty for a single-key
+    /// watch.
     pub(super) fn watched(&self) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
         let keys = self.by_key.iter().map(|(key, all)| (&key[..], &[][..], all.len()));
         keys.chain(self.by_range.iter().map(|((key, end), all)| (&key[..], &end[..], all.len())))
@@ -186,7 +189,8 @@ impl Stream {
         out.push(ServiceOutput::Reply(ClientReply::Watch { stream, response, bytes }));
     }
 
-    /// Sends a response, fragmenting it if it is too large and the watch allows that.
+    /// Sends a response. A response that is too large is split into fragments if the watch has
+    /// enabled fragmentation.
     fn send_events(
         &mut self,
         to: WatchRef,

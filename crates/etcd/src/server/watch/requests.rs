@@ -13,7 +13,7 @@ use crate::server::{Outputs, Server};
 use crate::store::Store;
 use crate::{KeyRange, RangeEnd, Refusal, Revision};
 
-/// The watch id in responses that do not belong to a watch.
+/// The placeholder id for responses that do not belong to any watch.
 const NO_WATCH: i64 = -1;
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -40,7 +40,7 @@ impl Server {
         store: &Store,
         out: &mut Outputs,
     ) {
-        // Revisions written while there were no watches do not need to be delivered.
+        // Skip the revisions that were written while there were no watches.
         if self.hub.told < store.revision() && self.hub.len() == 0 {
             self.hub.told = store.revision();
         }
@@ -129,7 +129,7 @@ impl Server {
         key: &[u8],
         store: &Store,
     ) -> Result<(), String> {
-        // As in etcd, this check precedes authorization.
+        // As in etcd, the start revision is checked before the caller's permissions.
         if create.start_revision < 0 {
             return Err(Refusal::Compacted.to_string());
         }
@@ -164,8 +164,8 @@ impl Server {
     }
 
     /// Answers a progress request once no watch on the stream is lagging. As in etcd, no answer is
-    /// sent while any watch has a start revision in the future, because the client would then
-    /// resume that watch from too early a revision.
+    /// sent while any watch has a start revision in the future. An answer would make the client
+    /// resume that watch before its start revision.
     pub(super) fn answer_progress(&mut self, to: StreamId, out: &mut Outputs) {
         let told = self.hub.told;
         let header = Some(self.header(told));
@@ -192,7 +192,8 @@ impl Stream {
     }
 }
 
-/// Formats an error as Go prints a gRPC status. Go's client matches this exact text to decide when to reauthenticate.
+/// Formats an error in the same way that Go formats a gRPC status. Go's client matches this exact
+/// text to decide when to reauthenticate.
 fn status_text(refusal: Refusal) -> String {
     format!("rpc error: code = {:?} desc = {refusal}", refusal.code())
 }

@@ -27,7 +27,7 @@ impl Server {
         }
     }
 
-    /// After a snapshot is restored, makes watches catch up from its history.
+    /// Makes watches catch up from the store's history after a snapshot has been restored.
     pub(in crate::server) fn tell_restored(&mut self, store: &Store) {
         let next = self.hub.told.next();
         self.hub.told = store.revision();
@@ -69,7 +69,7 @@ impl Server {
 }
 
 impl Hub {
-    /// Collects each up-to-date watch's matching events from revision `first` onwards.
+    /// Collects the matching events for each up-to-date watch, starting at revision `first`.
     fn wanted(&self, first: Revision, mvcc: &Mvcc) -> BTreeMap<WatchRef, Vec<Event>> {
         let mut wanted: BTreeMap<WatchRef, Vec<Event>> = BTreeMap::new();
         for id in mvcc.written_since(first) {
@@ -98,7 +98,8 @@ impl Hub {
         of_ranges.flat_map(|(_, watches)| watches).chain(of_key).copied()
     }
 
-    /// Sends new events to a watch, or marks it as lagging if its stream's buffer is full.
+    /// Sends new events to a watch. If the stream's buffer is full, marks the watch as lagging
+    /// instead.
     #[expect(clippy::too_many_arguments, reason = "each is one fact of one response")]
     fn deliver(
         &mut self,
@@ -123,7 +124,7 @@ impl Hub {
     }
 }
 
-/// The events for one version, built once and shared by all watchers.
+/// The events for one key version. They are built once and shared by all watchers.
 pub(super) struct Telling<'a> {
     mvcc: &'a Mvcc,
     id: VersionId,

@@ -6,7 +6,7 @@ use super::{Auth, User};
 use crate::messages::authpb::{self, UserAddOptions};
 
 impl Auth {
-    /// All users, by name.
+    /// Returns the records of all users, sorted by name.
     pub(crate) fn user_records(&self) -> impl Iterator<Item = authpb::User> {
         self.users.iter().map(|(name, user)| authpb::User {
             name: Bytes::copy_from_slice(name.as_bytes()),
@@ -16,7 +16,7 @@ impl Auth {
         })
     }
 
-    /// All roles, by name.
+    /// Returns the records of all roles, sorted by name.
     pub(crate) fn role_records(&self) -> impl Iterator<Item = authpb::Role> {
         self.roles.iter().map(|(name, permissions)| authpb::Role {
             name: Bytes::copy_from_slice(name.as_bytes()),

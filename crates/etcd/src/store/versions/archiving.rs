@@ -7,15 +7,18 @@ use super::{Data, VersionId, Versions};
 /// The superseded versions that are still in memory.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// Versions and their sizes, oldest first. Compaction may have freed a version since it was added.
+    /// Versions and their sizes, oldest first. Some of them may have been freed by compaction since
+    /// they were queued.
     waiting: VecDeque<(VersionId, u32)>,
     bytes: usize,
-    /// During a restore, the latest version seen for each hash of a key.
+    /// Maps the hash of each key to the latest version seen so far. This is used only during a
+    /// restore.
     restored: BTreeMap<u32, VersionId>,
 }
 
 impl Versions {
-    /// Queues a superseded version, and archives older ones once they fill a page.
+    /// Queues a superseded version for archiving. Once the queue exceeds its size limit by a full
+    /// page, the oldest versions are archived.
     pub(super) fn archive_later(&mut self, old: VersionId) {
         let Some(archive) = &self.pages.archive else { return };
         let Data::Memory(data) = &self.slot(old.slot()).data else { return };
@@ -42,15 +45,16 @@ impl Versions {
         self.pages.store(page);
     }
 
-    /// The content of a slot, if it is a superseded version in memory.
+    /// Returns the content of a slot if it holds a superseded version that is still in memory.
     fn superseded_data(&self, number: u32) -> Option<&[u8]> {
         let slot = self.slot(number);
         let Data::Memory(data) = &slot.data else { return None };
         (self.chains.get(slot.chain as usize)?.newest.slot() != number).then_some(data)
     }
 
-    /// Lets a snapshot load without holding its whole history in memory. Versions arrive in any order, so their chains
-    /// only record the key until `rebuild_chains` replaces them.
+    /// Archives superseded versions while a snapshot is loading, so that the whole history does not
+    /// have to fit in memory. Versions arrive in any order, so the chains created here only
+    /// identify each version's key. `rebuild_chains` replaces them later.
     pub(super) fn archive_during_restore(&mut self, id: VersionId) {
         let hash = crc32c::crc32c(self.key(id));
         let known = *self.queue.restored.entry(hash).or_insert(id);
