@@ -1,4 +1,4 @@
-//! Adopts a new view: updates the replica's standing and its place in the chain.
+//! Updates the replica's state and its position in the chain when a new view arrives.
 
 use quorate_contracts::{NodeId, Output, Service, Time};
 use quorate_views::{Epoch, Role, View};
@@ -14,7 +14,8 @@ pub(crate) enum Standing {
     /// The replica has restarted. It may have lost entries that it had forwarded, so it cannot
     /// resume its old position.
     Restarted {
-        /// The first epoch seen since the restart. The replica may restart the chain only in a later one.
+        /// The first epoch seen since the restart. The replica may restart the chain only in a
+        /// later epoch.
         first: Option<Epoch>,
     },
     /// The replica is not a member, and its data is stale.
@@ -22,9 +23,9 @@ pub(crate) enum Standing {
         /// The earliest time at which the replica may join or rejoin.
         join_at: Time,
     },
-    /// The replica is copying the state.
+    /// The replica is copying a snapshot from the tail.
     Copying(Copying),
-    /// The replica has the state and follows the tail.
+    /// The replica has loaded the tail's snapshot and is receiving new entries from the tail.
     Following,
     /// The replica has all acknowledged writes.
     Serving,
@@ -39,7 +40,7 @@ impl Standing {
         matches!(self, Self::Following)
     }
 
-    /// The standing after adopting a view that gives the replica this role.
+    /// Returns the replica's new state after it adopts `view`, in which it has the given role.
     fn with(self, now: Time, role: Option<Role>, view: &View, config: &Config) -> Self {
         match (role, self) {
             (Some(Role::Serving), Self::Serving | Self::Following) => Self::Serving,
@@ -53,8 +54,9 @@ impl Standing {
                 Self::Restarted { first: first.or(Some(view.epoch)) }
             }
             (Some(Role::Joining), Self::Following) => Self::Following,
-            // Acknowledgements from before the restart must not count, so wait for a new epoch. Keep the data
-            // meanwhile: the tail may already have proposed this replica as the next tail.
+            // Wait for a new epoch, so that acknowledgements sent before the restart are ignored.
+            // Keep the data until then, because the tail may already have proposed this replica as
+            // the next tail.
             (Some(Role::Joining), Self::Restarted { first })
                 if first.is_none_or(|it| it == view.epoch) =>
             {
@@ -63,7 +65,8 @@ impl Standing {
             (None, Self::Restarted { .. }) => Self::Outside { join_at: now },
             (Some(Role::Joining), _) => Self::Copying(Copying::default()),
             (_, Self::Outside { join_at }) => Self::Outside { join_at },
-            // Skip the delay, because writes are waiting for another replica.
+            // Rejoin without the usual delay, because the chain has too few replicas to accept
+            // writes.
             _ if view.members.len() < config.writes_min => Self::Outside { join_at: now },
             _ => Self::Outside { join_at: now + config.rejoin },
         }
@@ -73,7 +76,7 @@ impl Standing {
 /// A replica's position in the current view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Place {
-    /// `None` if this replica is not in the chain.
+    /// The head of the chain, or `None` if this replica is not in the chain.
     pub(crate) head: Option<NodeId>,
     pub(crate) tail: Option<NodeId>,
     /// The predecessor. For a newcomer, this is the tail.
@@ -101,7 +104,7 @@ impl Place {
 }
 
 impl<S: Service> Replica<S> {
-    /// Whether this replica is a full member with all acknowledged writes.
+    /// Whether this replica is a full member and has every acknowledged write.
     pub(crate) fn is_serving(&self) -> bool {
         matches!(self.standing, Standing::Serving)
     }
@@ -139,7 +142,8 @@ impl<S: Service> Replica<S> {
         self.above = if self.place.above.is_none() { Above::nobody() } else { Above::default() };
         let below = self.place.below.filter(|_| self.is_serving());
         self.below = below.map(|(to, role)| Link::new(now, to, role == Role::Joining));
-        // If this tail skipped a view with another tail, that view cannot have committed anything.
+        // A replica that remains the tail still knows the commit index. Even if it missed a view in
+        // which another replica was the tail, nothing can have committed in that view.
         self.knows_commits = knew && self.is_tail();
         self.inherited = self.log.last().index;
         self.roll.clear();
@@ -168,7 +172,7 @@ mod tests {
         View { epoch: Epoch(epoch), members, ..View::default() }
     }
 
-    /// The standing of n2 after it restarts and adopts these views.
+    /// Returns the state of node 2 after it restarts and adopts `views` in order.
     fn after_restart(views: &[View]) -> Standing {
         let config = Config::new(NodeId(2), Incarnation(1));
         views.iter().fold(Standing::restarted(), |standing, view| {
@@ -177,7 +181,8 @@ mod tests {
         })
     }
 
-    /// If the tail promotes a restarting newcomer and dies, the newcomer has the only copy.
+    /// If the tail promotes a restarting newcomer and then crashes, the newcomer holds the only
+    /// copy of the data.
     #[test]
     fn a_newcomer_that_was_promoted_while_it_restarted_may_found_the_chain() {
         use Role::{Joining, Serving};
@@ -190,7 +195,8 @@ mod tests {
         assert!(matches!(standing, Standing::Copying(_)), "{standing:?}");
     }
 
-    /// A newcomer may have received entries that the restarted replica never synced.
+    /// A chain must restart without newcomers, because they may have received entries that the
+    /// restarted replica never synced.
     #[test]
     fn a_chain_is_founded_without_newcomers() {
         use Role::{Joining, Serving};

@@ -11,12 +11,13 @@ pub struct Config {
     pub node: NodeId,
     /// Identifies the data directory. A node with a new directory must join again.
     pub life: Incarnation,
-    /// Whether to join the chain. If false, a member stays until it is removed.
+    /// Whether this replica tries to join the chain. Setting this to false does not make an
+    /// existing member leave.
     pub joins: bool,
     /// The retry interval for unanswered messages.
     pub again: Duration,
-    /// How long a successor may be silent before its removal is proposed. This has an effect only
-    /// if it is shorter than a lease.
+    /// How long this replica waits for an unresponsive successor before proposing to remove it. The
+    /// timeout has an effect only if it is shorter than the lease duration.
     pub patience: Duration,
     /// A replica leaves the chain if a disk write takes this long and enough other replicas are
     /// serving.
@@ -31,9 +32,10 @@ pub struct Config {
     pub read_patience: Duration,
     /// The maximum size of the entries in one message.
     pub append_bytes: usize,
-    /// The head refuses writes while uncommitted entries exceed this size.
+    /// The head refuses writes while the total size of the uncommitted entries exceeds this limit.
     pub in_flight_bytes_max: usize,
-    /// A snapshot is due once the log reaches both this size and the size of the state.
+    /// The minimum log size that triggers a snapshot. The log must also be at least as large as the
+    /// state.
     pub snapshot_log_bytes: usize,
     /// Applied entries are evicted from memory once the in-memory log exceeds this size.
     pub kept_bytes: usize,
@@ -42,7 +44,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Defaults for replicas in one data center.
+    /// Returns default settings that suit replicas within a single data center.
     pub fn new(node: NodeId, life: Incarnation) -> Self {
         Self {
             node,

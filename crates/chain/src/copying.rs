@@ -1,4 +1,6 @@
-//! State transfer: a newcomer copies the tail's snapshot in pieces, then follows its log. Writes continue meanwhile.
+//! State transfer to a joining replica (a newcomer). The newcomer copies the tail's snapshot in
+//! pieces and then receives the log entries that follow it. The chain keeps accepting writes during
+//! the transfer.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -14,9 +16,9 @@ pub(crate) struct Copying {
     /// The last entry that the snapshot covers.
     copy: Option<EntryId>,
     written: u64,
-    /// The end offset of the piece being written, and whether it is the last.
+    /// The end offset of the piece being written, and whether it is the last piece.
     writing: Option<(u64, bool)>,
-    /// The file is complete, and is being made durable or loaded.
+    /// Whether the whole file has been received and is now being synced or loaded.
     is_whole: bool,
 }
 
@@ -28,7 +30,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Requests the next piece. Each tick repeats the request.
+    /// Requests the next piece of the snapshot. The request is repeated on every tick.
     pub(crate) fn want_copy(&mut self, out: &mut Vec<Output<Self>>) {
         // The copy must not be older than the local state, or stale reads would go back in time.
         let (tail, at_least) = (self.place.above, self.applied.index);
@@ -47,9 +49,9 @@ impl<S: Service> Replica<S> {
         (offset, bytes, last): (u64, Bytes, bool),
         out: &mut Vec<Output<Self>>,
     ) {
-        // Only one file can be written at a time, so a local snapshot finishes first. The last
-        // operation of an abandoned transfer must also finish, or its completion would be
-        // attributed to this transfer.
+        // Only one snapshot file can be written at a time, so wait for any local snapshot to
+        // finish. Also wait for pending disk operations from an abandoned transfer, because their
+        // completion would be mistaken for progress in this transfer.
         let is_busy = self.files.is_taking() || self.files.receiving || !self.files.is_usable();
         let Some(copying) = self.copying().filter(|copying| copying.writing.is_none()) else {
             return;
@@ -71,7 +73,7 @@ impl<S: Service> Replica<S> {
         out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes }));
     }
 
-    /// Continues after a piece was written.
+    /// Continues the transfer after a piece has been written to disk.
     pub(crate) fn piece_written(&mut self, end: u64, out: &mut Vec<Output<Self>>) {
         let Some(copying) = self.copying() else { return };
         let Some((_, last)) = copying.writing.take_if(|(expected, _)| *expected == end) else {
@@ -86,7 +88,7 @@ impl<S: Service> Replica<S> {
         self.want_copy(out);
     }
 
-    /// Whether this snapshot file is the completed transfer.
+    /// Whether `file` is the snapshot that this replica has just finished receiving.
     pub(crate) fn is_copy(&self, file: EntryId) -> bool {
         let Standing::Copying(Copying { copy, is_whole, .. }) = &self.standing else {
             return false;
@@ -94,7 +96,8 @@ impl<S: Service> Replica<S> {
         *is_whole && *copy == Some(file)
     }
 
-    /// Replaces the log after the copy has loaded, and starts following the tail.
+    /// Replaces the log once the received snapshot has been loaded, and starts accepting entries
+    /// from the tail.
     pub(crate) fn copied(&mut self, now: Time, base: EntryId, out: &mut Vec<Output<Self>>) {
         let (mark, record) = self.log.replace(now, base);
         out.push(Output::Persist { mark, record });
@@ -105,8 +108,8 @@ impl<S: Service> Replica<S> {
         self.acknowledge(true, out);
     }
 
-    /// The tail has dropped entries that this newcomer needs. The newcomer rejoins in a new epoch,
-    /// so that its earlier acknowledgements do not count.
+    /// Makes this newcomer start over, because the tail has discarded entries that it needs. The
+    /// newcomer rejoins in a new epoch, so that its earlier acknowledgements are ignored.
     pub(crate) fn copy_again(&mut self, now: Time, last: quorate_contracts::LogIndex) {
         if self.standing.is_following() && self.log.last().index == last {
             self.standing = Standing::Outside { join_at: now };
@@ -118,7 +121,8 @@ impl<S: Service> Replica<S> {
         self.copying().into_iter().for_each(|copying| *copying = Copying::default());
     }
 
-    /// Sends a piece of the newest snapshot, or requests a new snapshot if that one is too old.
+    /// Sends a piece of the newest snapshot to the newcomer. If that snapshot is too old, schedules
+    /// a new one instead.
     pub(crate) fn give_copy(
         &mut self,
         to: NodeId,

@@ -1,4 +1,4 @@
-//! Tracks objects with uncommitted writes, which CRAQ calls dirty.
+//! Tracks the objects that have uncommitted writes. CRAQ calls such objects dirty.
 
 use quorate_contracts::Object;
 use rustc_hash::FxHashMap;
@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     objects: FxHashMap<Object, usize>,
-    /// Writes that may change any object.
+    /// The number of uncommitted writes that could change any object.
     any: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Combines a replica with its node's lease holder. This is the process that a driver runs.
+//! Combines a replica and its node's lease holder into a single process for the driver to run.
 //!
 //! The first node to propose a view creates the chain. The others join at the tail.
 
@@ -29,21 +29,22 @@ pub enum LeasedRequest<R> {
     Client(R),
     /// An update from the configuration service.
     News(News),
-    /// Removes a member. It joins again if its `Config::joins` is set.
+    /// Removes a member from the chain. The member will rejoin if it has `Config::joins` set.
     Remove(NodeId),
 }
 
 /// An output of a leased replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeasedReply<R> {
-    /// To a client of the service.
+    /// A reply to a client of the service.
     Client(R),
-    /// To the configuration service.
+    /// A message to the configuration service.
     Views(ViewsMessage),
 }
 
 impl<S: Service> Leased<S> {
-    /// Wraps a replica of the named chain. `first` is the first lease nonce; its upper 32 bits are random.
+    /// Wraps a replica of the named chain. `first` is the first lease nonce, and its upper 32 bits
+    /// are random.
     pub fn new(
         name: impl Into<String>,
         replica: Replica<S>,
@@ -59,7 +60,8 @@ impl<S: Service> Leased<S> {
         &self.replica
     }
 
-    /// Passes an update to the replica before the holder acknowledges it.
+    /// Passes a configuration update to the replica before the lease holder acknowledges the
+    /// update.
     fn hear(&mut self, now: Time, news: News, out: &mut Vec<Output<Self>>) {
         self.holder.hear(news);
         match self.holder.views().get(&self.name).cloned() {

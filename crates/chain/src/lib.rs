@@ -1,4 +1,5 @@
-//! Chain replication with reads at every replica: van Renesse & Schneider 2004, and Terrace & Freedman 2009 (CRAQ).
+//! Chain replication (van Renesse & Schneider 2004), extended so that every replica can serve reads
+//! (CRAQ, Terrace & Freedman 2009).
 //!
 //! ```text
 //!   writes ─▶ head ──Append──▶ middle ──Append──▶ tail       entries go down, each replica syncs them
@@ -13,9 +14,9 @@
 //! | file | what it does | source |
 //! | --- | --- | --- |
 //! | `replica`, `request` | inputs, outputs and the main loop | |
-//! | `proposing` | the head orders proposals, the others send them there | 2004, section 3 |
-//! | `replication` | entries down, acknowledgements up, the tail's commit rule | 2004, section 3; CRAQ 2.1 |
-//! | `link` | what the next replica has, and what it was sent | 2004: `Sent` |
+//! | `proposing` | forwards proposals to the head, which orders them | 2004, section 3 |
+//! | `replication` | forwards, acknowledges and commits entries | 2004, section 3; CRAQ 2.1 |
+//! | `link` | tracks the successor's progress | 2004: `Sent` |
 //! | `reading` | clean and dirty reads, version queries, bounded staleness | CRAQ 2.3 and 2.4 |
 //! | `dirty` | objects with uncommitted writes | CRAQ 2.3 |
 //! | `adopting` | adopts a new view | 2004, section 3.2 |
@@ -23,25 +24,27 @@
 //! | `copying` | a newcomer copies the state, then joins at the tail | 2004, section 3.2 |
 //! | `snapshots` | takes, sends and loads snapshots | |
 //! | `log` | entries after the newest snapshot | |
-//! | `leased` | a replica with its node's lease: what a driver runs | |
+//! | `leased` | combines a replica with its node's lease holder | |
 //! | `once` | exactly-once calls | |
 //!
-//! The 2004 paper has two invariants. A replica's log is a prefix of its predecessor's (*Update Propagation*). A
-//! replica keeps every entry that its successor may lack (*Inprocess Requests*).
+//! The 2004 paper states two invariants. A replica's log is a prefix of its predecessor's (*Update
+//! Propagation*). A replica keeps every entry that its successor may lack (*Inprocess Requests*).
 //!
 //! Rules that depend on leases:
 //!
 //! - Every replica, including the tail, needs a lease to answer a strong read from its own state.
-//! - The tail commits only in a settled view, when no replica can still read under an older one.
+//! - The tail commits only once the view has settled, which means that no replica can still serve
+//!   reads under an older view.
 //! - A new tail answers version queries only after committing all entries that it inherited.
 //!
-//! A restarted replica may have lost entries that it had forwarded, so it leaves and joins at the tail. If no member
-//! serves, the reachable member with the longest log restarts the chain. Every member's disk has all acknowledged
-//! writes.
+//! A restarted replica may have lost entries that it had already forwarded, so it leaves the chain
+//! and rejoins at the tail. If no member is serving, the reachable member with the longest log
+//! restarts the chain. This is safe because every member has all acknowledged writes on disk.
 //!
-//! Not implemented from the papers: joining in the middle, and multicast.
+//! Two features from the papers are not implemented: joining in the middle of the chain, and
+//! multicast.
 //!
-//! Sockets, files, the clock and the assignment of keys to chains are outside this crate.
+//! This crate does not handle sockets, files, the clock or the assignment of keys to chains.
 
 mod adopting;
 mod config;

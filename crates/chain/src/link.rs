@@ -1,10 +1,11 @@
-//! Tracks the successor, which for the tail is a newcomer.
+//! Tracks the progress of a replica's successor. The tail has a successor only while a new replica
+//! is joining.
 
 use std::time::Duration;
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-/// The successor's progress. The log entries after `have` are the paper's `Sent` list.
+/// The successor's progress. The log entries after `have` correspond to the paper's `Sent` list.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) to: NodeId,
@@ -16,13 +17,14 @@ pub(crate) struct Link {
     pub(crate) sent: LogIndex,
     /// The synced and committed positions last sent to the successor.
     pub(crate) told: (LogIndex, LogIndex),
-    /// The newcomer has almost caught up, so commits wait for it.
+    /// Whether the newcomer has almost caught up. From then on, the tail commits only entries that
+    /// the newcomer has synced.
     pub(crate) is_close: bool,
     /// The time of the oldest unanswered probe.
     unanswered_since: Option<Time>,
     heard_at: Time,
-    /// Only an acknowledgement shows that entries are arriving. Other messages must not postpone a
-    /// probe.
+    /// When the last acknowledgement arrived. Other messages must not postpone a probe, because
+    /// they do not prove that the successor is receiving entries.
     pub(crate) acknowledged_at: Time,
 }
 
@@ -51,7 +53,7 @@ impl Link {
         (self.unanswered_since, self.heard_at) = (None, now);
     }
 
-    /// Whether the successor has sent no acknowledgement for this long.
+    /// Whether the successor has sent no acknowledgement for at least `duration`.
     pub(crate) fn is_quiet(&self, now: Time, duration: Duration) -> bool {
         now.since(self.acknowledged_at) >= duration
     }
@@ -76,13 +78,14 @@ impl Link {
         self.have.map_or(LogIndex::ZERO, |have| have.synced)
     }
 
-    /// A newcomer gets one message at a time. Others need no limit, because the head bounds the entries in flight.
+    /// Whether more entries may be sent to the successor. A newcomer is sent one message at a time.
+    /// Full members need no such limit, because the head already limits the entries in flight.
     pub(crate) fn takes_more(&self) -> bool {
         self.have.is_some_and(|have| !self.joins || have.last >= self.sent)
     }
 
     /// Whether the successor has been silent long enough to be removed. A newcomer is expected to
-    /// keep requesting pieces.
+    /// keep requesting snapshot pieces.
     pub(crate) fn is_mute(&self, now: Time, patience: Duration) -> bool {
         let probed_for = self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since));
         probed_for >= patience || (self.joins && now.since(self.heard_at) >= 4 * patience)

@@ -1,4 +1,5 @@
-//! The log after the newest snapshot. Recent entries stay in memory for the successor.
+//! The log entries that follow the newest snapshot. Recent entries are kept in memory so that they
+//! can be sent to the successor.
 //!
 //! Invariants: entries are contiguous and start after `base`. `durable` counts only writes made since the log was last
 //! replaced.
@@ -27,12 +28,12 @@ struct Write {
     since: Time,
 }
 
-/// A record to be made durable, and its mark.
+/// A record to persist, and the mark that identifies the write.
 pub(crate) type Writing = (WriteMark, Record);
 
 impl Log {
-    /// Rebuilds the log. `recovered` must have all entries after the snapshot, because a chain never reads its log
-    /// back.
+    /// Rebuilds the log after a restart. `recovered` must contain every entry after the snapshot,
+    /// because a running replica never reads log entries from disk.
     pub(crate) fn recover(recovered: Recovered) -> Self {
         let base = recovered.snapshot.map_or(recovered.base, |(meta, _)| meta.last);
         let mut entries = VecDeque::from(recovered.tail);
@@ -65,7 +66,7 @@ impl Log {
         self.entries.back().map_or(self.base, |entry| entry.id)
     }
 
-    /// Everything up to here is on the disk.
+    /// The highest index that has been synced to disk.
     pub(crate) fn durable(&self) -> LogIndex {
         self.durable
     }
@@ -88,7 +89,7 @@ impl Log {
         self.entries.get(index.distance_from(self.base.index).checked_sub(1)? as usize)
     }
 
-    /// The id of an entry in memory, or of the base.
+    /// Returns the id of the entry at `index`, if that entry is in memory or is the log's base.
     pub(crate) fn id_at(&self, index: LogIndex) -> Option<EntryId> {
         if index == self.base.index {
             return Some(self.base);
@@ -96,8 +97,8 @@ impl Log {
         self.entry(index).map(|entry| entry.id)
     }
 
-    /// Returns the entries after `index`, up to `bytes_max`. The first entry is included regardless
-    /// of its size.
+    /// Returns as many entries after `index` as fit in `bytes_max`. The first entry is included
+    /// regardless of its size.
     pub(crate) fn after(&self, index: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let skipped = index.distance_from(self.base.index) as usize;
         let mut bytes = 0;
@@ -109,7 +110,7 @@ impl Log {
         fitting.cloned().collect()
     }
 
-    /// Adds entries that follow the last one.
+    /// Appends entries, which must directly follow the current last entry.
     pub(crate) fn append(&mut self, now: Time, entries: Vec<Entry>) -> Writing {
         for entry in &entries {
             assert_eq!(entry.id.index, self.last().index.next(), "entries are contiguous");
@@ -120,7 +121,8 @@ impl Log {
         self.write(now, record)
     }
 
-    /// Drops entries up to `through` from memory until at most `kept_bytes` remain. They stay on the disk.
+    /// Evicts the oldest entries from memory until at most `kept_bytes` remain, but never an entry
+    /// after `through`. Evicted entries remain on disk.
     pub(crate) fn release(&mut self, through: LogIndex, kept_bytes: usize) {
         while self.bytes > kept_bytes
             && let Some(entry) = self.entries.pop_front_if(|entry| entry.id.index <= through)
@@ -143,7 +145,7 @@ impl Log {
         (self.base, self.bytes, self.durable) = (base, 0, LogIndex::ZERO);
         self.released_bytes = 0;
         self.entries.clear();
-        // Pending writes belong to the old log.
+        // Stop tracking the pending writes, because they belong to the old log.
         self.writing.clear();
         let truncate_from = Some(base.index.next());
         self.write(now, Record { base: Some(base), truncate_from, ..Record::default() })

@@ -6,8 +6,8 @@ use quorate_contracts::{
 };
 use quorate_views::Epoch;
 
-/// A message and its epoch. The receiver drops messages from other epochs, and fetches the view if
-/// the epoch is newer.
+/// A message tagged with its sender's epoch. The receiver drops messages from other epochs. If the
+/// sender's epoch is newer, the receiver also fetches the current view.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message<M> {
     /// The sender's epoch.
@@ -19,20 +19,21 @@ pub struct Message<M> {
 /// The content of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body<M> {
-    /// To the successor: entries, and the progress of the replicas above it.
+    /// Sends new entries to the successor, along with the progress of the upstream replicas.
     Append {
         /// The entry that precedes `entries`.
         prev: EntryId,
-        /// Contiguous entries; empty if only the positions changed.
+        /// Consecutive log entries. The list is empty if the message only updates `synced` or
+        /// `commit`.
         entries: Vec<Entry>,
-        /// Every replica from the head to the sender has synced up to here.
+        /// Every replica from the head to the sender has synced its log up to this index.
         synced: LogIndex,
         /// The highest index that the sender knows to be committed.
         commit: LogIndex,
     },
-    /// To the successor: requests an overdue acknowledgement.
+    /// Asks the successor for an acknowledgement that is overdue.
     Probe,
-    /// To the predecessor: the sender's progress.
+    /// Reports the sender's progress to its predecessor.
     Ack {
         /// The sender's last entry.
         last: LogIndex,
@@ -40,67 +41,69 @@ pub enum Body<M> {
         synced: LogIndex,
         /// The highest index that the sender knows to be committed.
         commit: LogIndex,
-        /// Requests the entries after `last`.
+        /// Whether the predecessor should resend the entries after `last`.
         resend: bool,
     },
-    /// To the tail: how far has the chain committed?
+    /// Asks the tail for its commit index.
     AskVersion {
-        /// Echoed in the reply.
+        /// The query's number, which the tail echoes in its reply.
         number: u64,
     },
-    /// From the tail.
+    /// The tail's reply to a version query.
     Version {
         /// The query's number.
         number: u64,
         /// The tail's commit index.
         commit: LogIndex,
     },
-    /// To the head: proposals, in order.
+    /// Forwards proposals to the head, in order.
     Forward(Vec<Bytes>),
-    /// From the head: these proposals were rejected and had no effect.
+    /// Reports that the head rejected these proposals, so they had no effect.
     NotTaken {
         /// The proposals.
         ids: Vec<RequestId>,
         /// The reason for the rejection.
         reason: Refusal,
     },
-    /// From a restarted or slow replica: asks whether the receiver is serving.
+    /// Asks whether the receiver is serving. A replica sends this when it has restarted or its disk
+    /// is slow.
     RollCall,
     /// The reply to a roll call, or to a probe during a state transfer.
     Present {
         /// Whether the sender is serving.
         serving: bool,
-        /// The last index of the log from which the sender could restart the chain.
+        /// The sender's last log index if it is a candidate to restart the chain, and zero
+        /// otherwise.
         last: LogIndex,
     },
-    /// From a newcomer to the tail: requests a snapshot piece.
+    /// A newcomer's request for a piece of the tail's snapshot.
     WantCopy {
         /// The snapshot must cover at least this index.
         at_least: LogIndex,
         /// The snapshot that the newcomer has partly received.
         copy: Option<EntryId>,
-        /// The bytes received so far.
+        /// The number of bytes received so far.
         offset: u64,
     },
-    /// To the newcomer.
+    /// A piece of the snapshot, sent to the newcomer.
     Piece {
         /// The last entry that the snapshot covers.
         copy: EntryId,
-        /// Where the piece begins.
+        /// The offset of the piece within the snapshot.
         offset: u64,
         /// The piece.
         bytes: Bytes,
         /// Whether this is the last piece of the snapshot.
         last: bool,
     },
-    /// To a newcomer that lacks entries which the tail does not hold any more.
+    /// Tells a newcomer to start over, because the tail no longer has the entries that it needs.
     CopyAgain {
         /// The last entry that the newcomer has.
         last: LogIndex,
     },
-    /// To a newcomer that has applied more entries than the tail has.
+    /// Tells a newcomer that it has applied entries beyond the end of the tail's log.
     Behind,
-    /// A message of the service, valid in any epoch.
+    /// A message between instances of the service. It is delivered regardless of its epoch.
     Service(M),
 }
 

@@ -1,10 +1,11 @@
-//! Exactly-once calls, as a wrapper around any state machine.
+//! A wrapper that adds exactly-once calls to any state machine.
 //!
-//! A client obtains an id through the log, numbers its calls from 1, and has one call in flight.
-//! Each client's last result is part of the replicated state and its snapshots, so any replica can
-//! answer a retry.
+//! A client first registers to obtain an id. It then makes one call at a time, and numbers its
+//! calls starting at 1. Each client's last result is part of the replicated state and its
+//! snapshots, so any replica can answer a retry.
 //!
-//! A full table evicts the least recently active client. That client's calls are then refused, so none runs twice.
+//! When the client table is full, the least recently active client is evicted. Further calls from
+//! that client are refused, so that no call can run twice.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -21,7 +22,7 @@ const CLIENTS_MAX: usize = 10_000;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ClientId(pub LogIndex);
 
-/// A logged call.
+/// A call as it is stored in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Call<'a> {
     /// A new client requests an id.
@@ -30,7 +31,7 @@ pub enum Call<'a> {
     Do {
         /// The caller.
         client: ClientId,
-        /// The sequence number, from 1.
+        /// The call's sequence number, starting at 1.
         number: u64,
         /// The command for the inner state machine.
         command: &'a [u8],
@@ -62,7 +63,7 @@ pub struct Once<M: StateMachine> {
     clients: BTreeMap<ClientId, Client<M::Outcome>>,
     /// The same clients, least recently active first.
     by_call: BTreeMap<LogIndex, ClientId>,
-    /// The table as it was when a snapshot was begun.
+    /// The encoded client table, captured when the current snapshot started.
     aside: Option<Bytes>,
     restored_table: bool,
 }
@@ -233,7 +234,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a running sum.
+    /// A state machine that keeps a running sum.
     #[derive(Default)]
     struct Sum(u64);
 
@@ -285,7 +286,8 @@ mod tests {
         once.apply(LogIndex(at), &bytes.finish(), &mut Vec::new())
     }
 
-    /// CR-9: a retry is answered from the table, even after a snapshot. An older or unknown call is refused.
+    /// CR-9: a retry is answered from the client table, even after a restore from a snapshot.
+    /// Outdated calls and calls from unknown clients are refused.
     #[test]
     fn a_call_that_comes_again_counts_once() {
         let mut once = Once::<Sum>::default();

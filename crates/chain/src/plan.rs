@@ -1,4 +1,5 @@
-//! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one wins.
+//! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one
+//! of several concurrent proposals can succeed.
 
 use quorate_contracts::{LogIndex, NodeId, Output, Room, Service, StateMachine, Time};
 use quorate_views::{Epoch, Member, Role, View};
@@ -21,7 +22,7 @@ impl<S: Service> Replica<S> {
         Body::Present { serving: self.is_serving(), last }
     }
 
-    /// Proposes another view, if there is a reason for one.
+    /// Proposes a new view if the membership needs to change.
     pub(crate) fn propose_view(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if now < self.propose_at || self.epoch() == Epoch(0) {
             return;
@@ -44,8 +45,9 @@ impl<S: Service> Replica<S> {
                 if others().any(|member| answer(member).is_some_and(|it| it.serving)) {
                     return Some(without(view, |member| member == node));
                 }
-                // The replica with the longest log restarts the chain, because corruption of a
-                // log's last write cannot be told from a torn write.
+                // Only the replica with the longest log may restart the chain. A shorter log may
+                // have lost its last write to corruption, which is indistinguishable from a torn
+                // write.
                 let is_shorter = |it: &Answer| it.last <= self.log.last().index;
                 let is_out = |member: &Member| {
                     self.outlook.silent.contains(&member.node)
@@ -56,7 +58,8 @@ impl<S: Service> Replica<S> {
             }
             Standing::Outside { join_at } => self.joined(now, *join_at),
             Standing::Serving if self.has_lease(now) => self.repaired(now),
-            // A stuck newcomer would block other joins, and make the tail keep its whole log.
+            // Leave if the disk has failed or is low on space. A stuck newcomer would prevent other
+            // replicas from joining and force the tail to keep its whole log.
             Standing::Copying(_) if self.disk_failed || self.room < Room::Enough => {
                 Some(without(view, |member| member == node))
             }
@@ -64,14 +67,15 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// This replica as the first member of a new chain, if it is eligible.
+    /// Returns this replica's membership record for a new chain, or `None` if it may not create
+    /// one.
     pub(crate) fn founder(&self) -> Option<Member> {
         let may_found = self.config.joins && self.files.is_usable();
         may_found.then(|| self.as_member(Role::Serving))
     }
 
-    /// The tail keeps every entry in memory while a newcomer copies. A stuck newcomer must not
-    /// exhaust the tail's memory.
+    /// Whether the log uses so much memory that the newcomer must be removed. The tail keeps every
+    /// entry in memory during a state transfer, so a stuck newcomer could exhaust its memory.
     fn holds_too_much(&self) -> bool {
         let least = 16 * self.config.in_flight_bytes_max as u64;
         self.log.memory_bytes() as u64 > least.max(self.machine.snapshot_bytes_estimate())
@@ -81,8 +85,9 @@ impl<S: Service> Replica<S> {
         Member { node: self.config.node, life: self.config.life, role }
     }
 
-    /// Adds this replica as a newcomer, unless another is joining. Its obsolete membership is removed in any case,
-    /// because the chain may be waiting for it.
+    /// Returns the member list with this replica added as a newcomer, unless another replica is
+    /// already joining. Any stale record of this replica is removed either way, because the chain
+    /// may be waiting for the replica.
     fn joined(&self, now: Time, join_at: Time) -> Option<Vec<Member>> {
         let (view, node) = (&self.outlook.view, self.config.node);
         let mut members = without(view, |member| member == node);
@@ -133,7 +138,8 @@ impl<S: Service> Replica<S> {
         self.roll.values().filter(serves).count()
     }
 
-    /// A replica that has restarted or wants to leave asks the others whether they are serving.
+    /// Asks the other members whether they are serving, if this replica has restarted or needs to
+    /// leave the chain.
     pub(crate) fn call_roll(&self, now: Time, out: &mut Vec<Output<Self>>) {
         let restarted = matches!(self.standing, Standing::Restarted { .. });
         if restarted || (self.is_serving() && self.is_slow(now)) {

@@ -1,4 +1,5 @@
-//! Turns proposals into entries. The head orders them, and other replicas forward theirs to it.
+//! Turns proposals into log entries. Replicas forward their proposals to the head, which decides
+//! their order.
 
 use bytes::Bytes;
 use quorate_contracts::{
@@ -17,7 +18,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// The reason to refuse proposals, if any.
+    /// Returns the reason why proposals must currently be refused, if there is one.
     fn refuses(&self) -> Option<Refusal> {
         let is_head = self.is_serving() && self.place.above.is_none();
         match self.place.head {
@@ -51,7 +52,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Appends the batch on the head, or forwards it to the head.
+    /// Appends the batch to the log if this replica is the head. Otherwise, forwards the batch to
+    /// the head.
     pub(crate) fn send_batch(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let batch = std::mem::take(&mut self.batch);
         match self.place.head {
@@ -64,12 +66,12 @@ impl<S: Service> Replica<S> {
                 let batch = batch.into_iter().map(Proposal::into_data).collect();
                 self.send(head, Body::Forward(batch), out);
             }
-            // The service was told that there is no head.
+            // Drop the batch. The service has already been told that there is no head.
             None => {}
         }
     }
 
-    /// Assigns indexes, and lets the service finalize each proposal.
+    /// Assigns a log index to each proposal, after letting the service finalize it.
     fn order(&self, now: Time, batch: Vec<Proposal>) -> Vec<Entry> {
         let term = self.epoch().as_term();
         let mut index = self.log.last().index;

@@ -1,8 +1,11 @@
-//! Reads at any replica. A clean object is read at once, and a dirty one after a version query to the tail. Clients may
-//! allow stale reads instead.
+//! Serves reads at any replica. An object with no uncommitted writes is clean and can be read
+//! immediately. Reading a dirty object first requires a version query to the tail, unless the
+//! client allows stale reads.
 //!
-//! Clean reads are safe because a write commits only when every member has it, and a view without this replica commits
-//! nothing while its lease lasts. So the local log has every committed write, and marks the rest as dirty.
+//! Reading a clean object locally is safe for two reasons. First, a write commits only when every
+//! member has it. Second, while this replica's lease is valid, nothing can commit in a view that
+//! excludes the replica. The local log therefore contains every committed write, and any write that
+//! has not been applied yet marks its object as dirty.
 
 use std::time::Duration;
 
@@ -18,9 +21,10 @@ struct Waiting {
     id: RequestId,
     options: ReadOptions,
     since: Time,
-    /// The version query that covers it.
+    /// The number of the version query that was sent for this read.
     asked: Option<u64>,
-    /// The tail's commit index. The read waits until this is applied.
+    /// The commit index that the tail reported. The read waits until this replica has applied that
+    /// index.
     at: Option<LogIndex>,
 }
 
@@ -30,7 +34,7 @@ pub(crate) struct Reads {
     waiting: Vec<Waiting>,
     /// The number of version queries sent so far.
     pub(crate) queries: u64,
-    /// The latest time at which the state is known to have had all committed writes.
+    /// The latest time at which the local state was known to include every committed write.
     fresh_at: Option<Time>,
 }
 
@@ -43,7 +47,7 @@ impl Reads {
         self.waiting.is_empty()
     }
 
-    /// Records the tail's reply, which also covers earlier queries.
+    /// Records the tail's reply to a version query. The reply also answers all earlier queries.
     pub(crate) fn version(&mut self, number: u64, commit: LogIndex) {
         let covered = |read: &&mut Waiting| read.asked.is_some_and(|asked| asked <= number);
         let open = self.waiting.iter_mut().filter(|read| read.at.is_none());
@@ -54,7 +58,8 @@ impl Reads {
         self.waiting.iter_mut().for_each(|read| read.asked = None);
     }
 
-    /// Repeats version queries, and returns the reads that have timed out.
+    /// Schedules unanswered version queries to be resent, and returns the reads that have timed
+    /// out.
     pub(crate) fn tick(&mut self, now: Time, patience: Duration) -> Vec<RequestId> {
         self.ask_again();
         let late = self.waiting.extract_if(.., |read| now.since(read.since) >= patience);
@@ -101,14 +106,15 @@ impl<S: Service> Replica<S> {
         self.reads.waiting = waiting;
         self.ask_version(out);
         for read in ready {
-            // The tail replied after the read arrived, so the state is at least that fresh.
+            // The tail replied after the read arrived, so the state includes every write that had
+            // committed by the read's arrival time.
             let known_at = read.at.map(|_| read.since);
             self.reads.fresh_at = self.reads.fresh_at.max(known_at);
             self.serve(now, ServiceInput::ReadReady { id: read.id });
         }
     }
 
-    /// Sends one version query for all reads that lack one.
+    /// Sends a single version query on behalf of all reads that still need one.
     fn ask_version(&mut self, out: &mut Vec<Output<Self>>) {
         let tail = self.place.tail.filter(|tail| self.is_serving() && *tail != self.config.node);
         let is_new = |read: &Waiting| read.asked.is_none() && read.at.is_none();

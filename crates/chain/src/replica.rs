@@ -1,7 +1,7 @@
-//! A chain replica with its state machine and service, as one process.
+//! A process that combines a chain replica with its state machine and service.
 //!
-//! Invariants: entries are applied in order, once, and only after they commit. The service sees each entry before the
-//! next is applied.
+//! Invariants: each entry is applied exactly once, in log order, and only after it has committed.
+//! The service is notified of each entry before the next one is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,9 +39,11 @@ pub struct Replica<S: Service> {
     pub(crate) above: Above,
     /// The successor's progress.
     pub(crate) below: Option<Link>,
-    /// The last index when the view was adopted. The previous tail may have committed up to here.
+    /// The last log index at the time this view was adopted. The previous tail may have committed
+    /// entries up to this index.
     pub(crate) inherited: LogIndex,
-    /// Whether this tail has committed `inherited`, so that its commit index is authoritative.
+    /// Whether this tail has committed all entries up to `inherited`. Only then is its commit index
+    /// authoritative.
     pub(crate) knows_commits: bool,
     /// The replies to roll calls in this epoch.
     pub(crate) roll: BTreeMap<NodeId, Answer>,
@@ -51,9 +53,9 @@ pub struct Replica<S: Service> {
     pub(crate) disk_failed: bool,
     /// See [`Status::ahead`].
     is_ahead: bool,
-    /// Size of the entries that are not applied.
+    /// The total size of the entries that have not been applied yet.
     pub(crate) in_flight_bytes: usize,
-    /// Proposals that the next wake-up appends, or sends to the head.
+    /// Proposals that will be appended to the log or forwarded to the head at the next wake-up.
     pub(crate) batch: Vec<Proposal>,
     tick_at: Option<Time>,
     pub(crate) propose_at: Time,
@@ -91,7 +93,8 @@ impl<S: Service> Process for Replica<S> {
             Input::Room(room) => self.room = room,
             Input::LetGo { .. } => self.files.want(),
             Input::DiskFailed { .. } => self.disk_failed = true,
-            // Leases detect failures, so lost connections are ignored. A chain never reads its log back.
+            // Lost connections are ignored, because failures are detected through leases. `Read` is
+            // ignored because a chain replica never asks to read its log from disk.
             Input::MemberLost { .. } | Input::Read { .. } => {}
         }
         self.settle(now, out);
@@ -229,7 +232,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Handles a message of the current epoch.
+    /// Handles a message from the current epoch.
     fn hear(
         &mut self,
         now: Time,
@@ -244,8 +247,8 @@ impl<S: Service> Replica<S> {
                     self.append(now, (prev, entries), (synced, commit), out);
                 }
             }
-            // Answer probes during a transfer, because loading a large snapshot takes longer than
-            // the tail's timeout for a silent newcomer.
+            // Answer probes during a state transfer. Otherwise the tail would remove this newcomer
+            // as unresponsive while it loads a large snapshot.
             Body::Probe if matches!(self.standing, Standing::Copying(_)) => {
                 self.send(from, self.presence(), out);
             }
@@ -278,7 +281,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Finishes a step: commits, applies and answers until no work remains.
+    /// Finishes a step by committing entries, applying them and answering reads until no work
+    /// remains.
     fn settle(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         loop {
             self.carry_out(now, out);
@@ -362,7 +366,7 @@ impl<S: Service> Replica<S> {
         self.serve(now, ServiceInput::Members { since, voters, learners });
     }
 
-    /// Repeats unanswered messages, and times out reads.
+    /// Resends unanswered messages, and refuses reads that have timed out.
     fn tick(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.probe(now, out);
         self.call_roll(now, out);

@@ -1,8 +1,9 @@
-//! Entries go down the chain, acknowledgements come back up, and the tail commits.
+//! Replicates the log. Entries travel down the chain to the tail, which commits them, and
+//! acknowledgements travel back up.
 //!
-//! A replica forwards entries before syncing them, along with the index that it and all its
-//! predecessors have synced. The disks therefore work in parallel, and the tail commits only
-//! entries that are on all of them.
+//! A replica forwards entries before syncing them, so that all disks work in parallel. It also
+//! forwards the highest index that it and all its predecessors have synced. The tail uses that
+//! index to commit only entries that are on every disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Output, Service, Time,
 use crate::link::{Have, Link};
 use crate::{Body, Replica};
 
-/// How long to wait for reordered entries before requesting them again.
+/// How long to wait before requesting missing entries, in case they were merely reordered in
+/// transit.
 const OVERTAKEN: Duration = Duration::from_millis(5);
 
 /// The maximum number of buffered out-of-order entries.
@@ -21,7 +23,7 @@ const EARLY_MAX: usize = 10_000;
 /// The predecessor's progress in this epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Above {
-    /// All predecessors have synced up to here.
+    /// The highest index that all predecessors have synced.
     pub(crate) synced: LogIndex,
     /// The last index that the predecessor has sent.
     seen: LogIndex,
@@ -116,13 +118,15 @@ impl<S: Service> Replica<S> {
         let Some(link) = self.below.as_mut().filter(|link| link.to == from) else { return };
         link.acknowledged_at = now;
         if link.joins && last < base {
-            // The newcomer needs discarded entries, unless this acknowledgement is outdated.
+            // The newcomer needs entries that have been discarded, so tell it to start over. Skip
+            // this if a newer acknowledgement shows that it already has them.
             if link.have.is_none_or(|have| have.last < base) {
                 self.send(from, Body::CopyAgain { last }, out);
             }
             return;
         }
-        // Every member has all committed entries, so a lower index is outdated.
+        // A full member has every committed entry, so an index below the commit index must come
+        // from a stale acknowledgement.
         let last = if link.joins { last } else { last.max(self.commit) };
         assert!(
             last <= own,

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use quorate_contracts::{EntryId, NodeId, Time};
 use quorate_views::{Epoch, Member, View};
 
-/// A node's knowledge of the chain's view, as received from the configuration service.
+/// The latest view and lease that a node has received from the configuration service.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Outlook {
     /// The chain's membership.
     pub view: View,
     /// Members that are known to hold no lease.
     pub silent: BTreeSet<NodeId>,
-    /// When this node's lease ends, by its own clock.
+    /// When this node's lease expires, according to the node's own clock.
     pub lease_until: Time,
 }
 
@@ -21,23 +21,24 @@ pub struct Outlook {
 pub enum ChainRequest<R> {
     /// A client request.
     Client(R),
-    /// A new view or lease. The node must deliver this before it acknowledges the view.
+    /// A new view or lease. The node must pass this to the replica before it acknowledges the view.
     Outlook(Outlook),
 }
 
 /// An output of a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChainReply<R> {
-    /// To a client of the service.
+    /// A reply to a client of the service.
     Client(R),
-    /// To the configuration service: sets the members if the epoch is unchanged.
+    /// Asks the configuration service to replace the member list, provided that the epoch has not
+    /// changed.
     Change {
-        /// The view to replace.
+        /// The epoch of the view to replace.
         from: Epoch,
-        /// The members, from head to tail; newcomers last.
+        /// The members in order from head to tail, followed by any newcomers.
         members: Vec<Member>,
     },
-    /// To the configuration service: requests the current view.
+    /// Asks the configuration service for the current view.
     AskView,
 }
 
@@ -46,7 +47,7 @@ pub enum ChainReply<R> {
 pub struct Status {
     /// The epoch of the replica's view.
     pub epoch: Epoch,
-    /// Whether the replica is a full member with all acknowledged writes.
+    /// Whether the replica is a full member and has every acknowledged write.
     pub serving: bool,
     /// Whether the replica is the head, where writes enter the chain.
     pub head: bool,

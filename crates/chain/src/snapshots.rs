@@ -1,4 +1,5 @@
-//! Takes snapshots to shorten the log, reads them for newcomers, and loads them after a restart or transfer.
+//! Takes snapshots so that the log can be compacted. Also sends snapshots to joining replicas, and
+//! loads them after a restart or a state transfer.
 
 use std::io::Read;
 
@@ -9,21 +10,23 @@ use quorate_contracts::{
 
 use crate::{Body, Replica};
 
-/// The bytes loaded per step, so that messages are handled in between.
+/// The number of bytes loaded per step. Loading is split into steps so that the replica can keep
+/// handling messages.
 const LOAD_BYTES: usize = 1 << 20;
 
 pub(crate) struct Files<M> {
     /// The last entry in the newest snapshot.
     newest: Option<EntryId>,
-    /// A snapshot has been requested, regardless of the log's size.
+    /// Whether a snapshot was explicitly requested, in which case it is taken regardless of the
+    /// log's size.
     wanted: bool,
-    /// A snapshot of the state as of this entry is being written.
+    /// The last entry and the progress of the snapshot that is being written, if any.
     taking: Option<(EntryId, Progress)>,
     loading: Loading<M>,
-    /// A piece is being read for a newcomer.
+    /// Whether a snapshot piece is being read from disk for a newcomer.
     reading: bool,
-    /// The disk has not yet completed an operation on a received file. That transfer may have been
-    /// abandoned.
+    /// Whether a disk operation on a received snapshot is pending. The operation may belong to a
+    /// transfer that has since been abandoned.
     pub(crate) receiving: bool,
 }
 
@@ -65,7 +68,8 @@ impl<M> Files<M> {
 }
 
 impl<S: Service> Replica<S> {
-    /// Starts a snapshot if one is due. While a newcomer joins, the log keeps the entries that it needs.
+    /// Starts a snapshot if one is due. Automatic snapshots are suspended while a newcomer is
+    /// joining, so that the log keeps the entries that the newcomer needs.
     pub(crate) fn take_snapshot(&mut self, out: &mut Vec<Output<Self>>) {
         let joins = self.below.as_ref().is_some_and(|link| link.joins);
         let estimate = self.machine.snapshot_bytes_estimate();
@@ -85,7 +89,8 @@ impl<S: Service> Replica<S> {
         self.write_slice(0, out);
     }
 
-    /// Every replica has the applied entries, so only a newcomer needs them in memory.
+    /// Evicts applied entries from memory, unless a newcomer is joining. All full members already
+    /// have these entries.
     pub(crate) fn release_entries(&mut self) {
         if self.below.as_ref().is_none_or(|link| !link.joins) {
             self.log.release(self.applied.index, self.config.kept_bytes);

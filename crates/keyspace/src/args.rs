@@ -1,4 +1,4 @@
-//! Parses the arguments of commands, with Redis' error texts.
+//! Parses command arguments, and reports errors with the same messages as Redis.
 
 use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
@@ -50,7 +50,7 @@ pub(crate) fn at_least(arg: &[u8], min: usize, error: impl Into<Error>) -> Resul
     value.filter(|value| *value >= min).ok_or_else(|| error.into())
 }
 
-/// Converts the value of an option for which zero means no limit.
+/// Converts a limit option, treating zero as unlimited.
 pub(crate) fn or_unlimited(limit: usize) -> usize {
     if limit == 0 { usize::MAX } else { limit }
 }
@@ -71,7 +71,8 @@ pub(crate) fn timeout(arg: &[u8], now_ms: i64) -> Result<Option<u64>> {
     }
 }
 
-/// The positions from `start` to `stop` inclusive among `length` items. Negative positions count from the end.
+/// Converts the inclusive indexes `start` and `stop` to a range within a sequence of `length`
+/// items. Negative indexes count from the end.
 pub(crate) fn index_range(start: i64, stop: i64, length: usize) -> Range<usize> {
     let length = length as i64;
     let resolve = |index: i64| if index < 0 { index + length } else { index };
@@ -79,7 +80,8 @@ pub(crate) fn index_range(start: i64, stop: i64, length: usize) -> Range<usize> 
     if start > stop { 0..0 } else { start as usize..stop as usize + 1 }
 }
 
-/// Parses `numkeys key... side [COUNT count]` of LMPOP and ZMPOP into keys, side and count.
+/// Parses the `numkeys key... side [COUNT count]` arguments of LMPOP and ZMPOP, and returns the
+/// keys, the side and the count.
 pub(crate) fn multi_pop<'a, S>(
     args: Args<'a>,
     side: impl Fn(&[u8]) -> Result<S>,
@@ -152,7 +154,7 @@ impl<'a> Options<'a> {
         integer(self.value()?)
     }
 
-    /// Fails if arguments are left.
+    /// Fails if any arguments have not been consumed.
     pub(crate) fn finish(self) -> Result {
         if self.rest.is_empty() { Ok(()) } else { Err(Error::SYNTAX) }
     }

@@ -11,15 +11,15 @@ use crate::{Args, Reply};
 /// The state that a command can access, which determines where the command runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
-    /// Concerns the connection or the node, not the replicated state.
+    /// The command acts on the connection or the node instead of the replicated state.
     Connection,
-    /// Reads only the keys that it names.
+    /// The command reads only the keys in its arguments.
     Read,
-    /// Can read anything.
+    /// The command can read any replicated state.
     ReadAny,
-    /// Changes only the keys that it names, in any database.
+    /// The command changes only the keys in its arguments, although they may be in any database.
     Write,
-    /// Can change anything.
+    /// The command can change any replicated state.
     WriteAny,
 }
 
@@ -35,7 +35,7 @@ pub(crate) mod flag {
     pub(crate) const FAST: u32 = 1 << 7;
     pub(crate) const NO_AUTH: u32 = 1 << 8;
     pub(crate) const NO_MULTI: u32 = 1 << 9;
-    /// Does not count as an access to its keys.
+    /// Running the command does not count as an access to its keys.
     pub(crate) const NO_TOUCH: u32 = 1 << 10;
 
     /// The flag names that COMMAND shows, indexed by bit position.
@@ -137,11 +137,11 @@ impl Access {
 /// The positions of the keys among a command's arguments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Keys {
-    /// A negative `last` counts from the end.
+    /// The keys are at fixed positions. A negative `last` counts from the end.
     Fixed { first: usize, last: isize, step: usize },
     /// The argument at this position says how many keys follow it.
     Counted(usize),
-    /// The positions depend on options.
+    /// The positions depend on the command's options, and this function finds them.
     Found(fn(Args) -> Range<usize>),
 }
 
@@ -178,48 +178,49 @@ pub(crate) enum Handler {
 /// A command or a subcommand.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
-    /// In lower case: `get`, or `client|list` for a subcommand.
+    /// The lower-case name, such as `get`, or `client|list` for a subcommand.
     pub name: &'static str,
     /// Where the command runs.
     pub route: Route,
-    /// The number of arguments, the name included. A negative arity is a minimum.
+    /// The number of arguments, including the command name. An arity of `-n` means at least `n`
+    /// arguments.
     pub(crate) arity: i32,
     pub(crate) flags: u32,
-    /// The command table adds the category of the command's family and the categories implied by
-    /// its flags.
+    /// The command's ACL categories. When the table is built, it adds the family's category and any
+    /// categories implied by the flags.
     pub(crate) categories: u32,
     pub(crate) key_specs: [Option<(Keys, Access)>; 3],
     pub(crate) handler: Handler,
     pub(crate) index: usize,
 }
 
-/// A row for a command that reads the keys it names.
+/// Defines a command that reads the keys in its arguments.
 pub(crate) const fn read(name: &'static str, arity: i32, handler: ReadHandler) -> Command {
     inspect(name, arity, handler).route(Route::Read).flags(flag::READONLY)
 }
 
-/// A row for a command that changes the keys it names.
+/// Defines a command that changes the keys in its arguments.
 pub(crate) const fn write(name: &'static str, arity: i32, handler: WriteHandler) -> Command {
     control(name, arity, handler).route(Route::Write).flags(flag::WRITE)
 }
 
-/// A row for a command that reads replicated state but is not in `@read`, such as CONFIG GET.
+/// Defines a command that reads replicated state but is not in `@read`, such as CONFIG GET.
 pub(crate) const fn inspect(name: &'static str, arity: i32, handler: ReadHandler) -> Command {
     Command { route: Route::ReadAny, handler: Handler::Read(handler), ..connection(name, arity) }
 }
 
-/// A row for a command that goes through the log but is not in `@write`, such as CONFIG SET or EVAL.
+/// Defines a command that goes through the log but is not in `@write`, such as CONFIG SET or EVAL.
 pub(crate) const fn control(name: &'static str, arity: i32, handler: WriteHandler) -> Command {
     Command { route: Route::WriteAny, handler: Handler::Write(handler), ..connection(name, arity) }
 }
 
-/// A row for a command that the connection layer implements.
+/// Defines a command that the connection layer implements.
 pub(crate) const fn connection(name: &'static str, arity: i32) -> Command {
     let (route, handler) = (Route::Connection, Handler::None);
     Command { name, route, arity, flags: 0, categories: 0, key_specs: [None; 3], handler, index: 0 }
 }
 
-/// Builders for rows.
+/// Builder methods for rows of the command table.
 impl Command {
     pub(crate) const fn route(self, route: Route) -> Self {
         Self { route, ..self }
@@ -258,7 +259,7 @@ impl Command {
         self.index
     }
 
-    /// Calls `visit` with each key that `args` names.
+    /// Calls `visit` for each key in `args`.
     pub fn for_each_key<'a>(&self, args: &[&'a [u8]], mut visit: impl FnMut(&'a [u8])) {
         self.for_each_access(args, |key, _| visit(key));
     }
@@ -274,7 +275,9 @@ impl Command {
         }
     }
 
-    /// SET with GET reveals the old value. BITFIELD without SET and INCRBY changes nothing.
+    /// Returns the access type if the command's options override the default. SET with the GET
+    /// option also reads the old value. BITFIELD is read-only unless it has a SET or INCRBY
+    /// operation.
     fn access_by_options(&self, args: Args) -> Option<Access> {
         let has = |first, word| args.iter().skip(first).any(|arg| crate::args::is(arg, word));
         match self.name {
@@ -293,13 +296,13 @@ impl Command {
         !matches!(self.handler, Handler::None)
     }
 
-    /// Whether Redis flags the command as `write`. Use the route to tell whether a command goes
-    /// through the log: EVAL does, although it lacks this flag.
+    /// Whether Redis flags the command as `write`. To find out whether a command goes through the
+    /// log, check its route instead. For example, EVAL goes through the log but lacks this flag.
     pub fn is_write(&self) -> bool {
         self.has(flag::WRITE)
     }
 
-    /// Whether the command is refused while memory is over the limit.
+    /// Whether the command is refused while memory usage is over the limit.
     pub fn denies_oom(&self) -> bool {
         self.has(flag::DENY_OOM)
     }

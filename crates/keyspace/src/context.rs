@@ -1,8 +1,9 @@
-//! A handler's write access to the keyspace, and the bookkeeping for each change.
+//! Gives command handlers write access to the keyspace, and does the bookkeeping for each change.
 //!
 //! After changing a key, a handler calls [`Context::changed`] before it changes the next one. That
-//! call accounts for memory, deletes empty collections and wakes clients that wait for a new key.
-//! Expired keys among the command's arguments are deleted before the handler runs.
+//! call updates the memory usage, deletes the key if its collection is empty, and wakes blocked
+//! clients if the key is new. Expired keys among the command's arguments are deleted before the
+//! handler runs.
 
 use crate::error::{Error, Result};
 use crate::notify::Class;
@@ -63,14 +64,16 @@ impl<'a> Context<'a> {
         Ok(position.and_then(|position| T::of_mut(self.open(position, false))))
     }
 
-    /// If the handler leaves a new collection empty, the key disappears without a trace.
+    /// Returns the collection at `key`, creating it if necessary. If the handler leaves a new
+    /// collection empty, the key is removed as if it had never been created.
     pub(crate) fn get_or_create<T: Variant>(&mut self, key: &[u8]) -> Result<&mut T> {
         let found = self.find_typed(key, |value| T::of(value).is_some())?;
         let position = found.unwrap_or_else(|| self.create(Entry::new(key, T::default().into())));
         T::of_mut(self.open(position, found.is_none())).ok_or(Error::WRONG_TYPE)
     }
 
-    /// The string to change in place. A missing key is created, even if it stays empty.
+    /// Returns the string at `key` for in-place modification. A missing key is created, and is kept
+    /// even if the string stays empty.
     pub(crate) fn string_mut(&mut self, key: &[u8]) -> Result<&mut Vec<u8>> {
         let found = self.find_typed(key, |value| value.as_string().is_some())?;
         let position = found.unwrap_or_else(|| self.create(Entry::string(key, b"")));
@@ -85,13 +88,14 @@ impl<'a> Context<'a> {
         self.put(Entry::string(key, bytes));
     }
 
-    /// Replaces the key's value, whatever its type, and also its deadline.
+    /// Replaces both the value and the deadline of a key, regardless of the old value's type.
     pub(crate) fn insert(&mut self, entry: Entry, deadline_ms: Option<i64>) {
         let position = self.put(entry);
         self.database().set_deadline(position, deadline_ms);
     }
 
-    /// Stores the result of a command such as SUNIONSTORE and reports the change. An empty result deletes the key.
+    /// Stores the result of a command such as SUNIONSTORE and reports the change. If the result is
+    /// empty, the key is deleted instead.
     pub(crate) fn store(&mut self, key: &[u8], value: impl Into<Value>, class: Class, event: &str) {
         let value = value.into();
         if value.borrowed().is_exhausted() {
@@ -130,7 +134,8 @@ impl<'a> Context<'a> {
         self.find(key).map(|position| self.touch_at(position)).is_some()
     }
 
-    /// Reports a change: aborts transactions that watch the key and sends the keyspace notification `event`.
+    /// Reports a change to a key. This aborts any transactions that watch the key, and sends
+    /// `event` as a keyspace notification.
     pub(crate) fn changed(&mut self, class: Class, event: &str, key: &[u8]) {
         let emptied = self.close();
         self.keyspace.counters.changes.update(|count| count + 1);
@@ -151,8 +156,8 @@ impl<'a> Context<'a> {
         self.events.push(Event::Ready { db: self.caller.db, key: key.to_vec() });
     }
 
-    /// Waits for one of `keys`. In a transaction or a script, it replies immediately as if it had
-    /// timed out.
+    /// Blocks the command until one of `keys` has data. Inside a transaction or a script, the
+    /// command instead replies immediately, as if it had timed out.
     pub(crate) fn block(&self, keys: Args, timeout_ms: Option<u64>, reply: &mut Reply) -> Result {
         if !self.caller.may_block {
             reply.null_array();
@@ -171,8 +176,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Finishes an in-place change. Returns whether it deleted a collection that the handler
-    /// emptied.
+    /// Finishes an in-place change. Returns `true` if the key was deleted because the handler
+    /// emptied its collection.
     pub(crate) fn close(&mut self) -> bool {
         let Some(Open { position, memory_before, is_new }) = self.open.take() else { return false };
         self.database().account(position, memory_before);
@@ -247,7 +252,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// A blocked XREADGROUP must fail when its stream is gone.
+    /// Wakes the clients blocked on a removed stream, so that a blocked XREADGROUP returns an
+    /// error.
     fn wake_stream_readers(&mut self, removed: &Entry) {
         if matches!(removed.value(), ValueRef::Stream(_)) {
             self.wake(removed.key());

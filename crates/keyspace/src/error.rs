@@ -30,7 +30,7 @@ impl Error {
         Self::Message(Cow::Borrowed(text))
     }
 
-    /// The wrong number of arguments for the command `name`.
+    /// Returns the "wrong number of arguments" error for the command `name`.
     pub(crate) fn arity(name: &str) -> Self {
         wrong_arity(name).into()
     }

@@ -1,7 +1,8 @@
-//! `maxmemory`: how the use of keys is tracked, and which keys are evicted.
+//! Enforces `maxmemory` by tracking key accesses and choosing keys to evict.
 //!
-//! As in Redis, LRU and LFU evict the worst of a few random keys. Usage is replicated, so all
-//! replicas choose the same key.
+//! As in Redis, the LRU and LFU policies sample a few random keys and evict the least recently or
+//! least frequently used one. Access statistics are replicated, so all replicas choose the same
+//! key.
 
 use std::cmp::Reverse;
 
@@ -11,16 +12,17 @@ use crate::store::Database;
 use crate::view::View;
 use crate::{Caller, Event, Keyspace};
 
-/// A new key starts above zero, so that LFU does not evict it before it can be read.
+/// The initial access counter of a key. It is above zero, so that LFU does not evict a new key
+/// before anyone can read it.
 const FIRST_FREQUENCY: u8 = 5;
 /// The clock of [`Usage`] wraps after 194 days.
 const CLOCK_PERIOD: i64 = 1 << 24;
-/// Idle times in the last day of the clock period are interpreted as accesses in the future. A
-/// replica with a slow clock can see such accesses.
+/// The longest valid idle time. A larger value (within a day of the clock period) is taken to mean
+/// that the access time is in the future. This can happen on a replica whose clock is behind.
 const IDLE_SECONDS_MAX: i64 = CLOCK_PERIOD - 86_400;
 
-/// Holds the time of a key's last access, in seconds, in the upper 24 bits, and a logarithmic
-/// access counter in the lower 8.
+/// A key's access statistics. The upper 24 bits hold the last access time in seconds, and the lower
+/// 8 bits hold a logarithmic access counter.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Usage(pub(crate) u32);
 
@@ -34,7 +36,8 @@ impl Usage {
         if idle > IDLE_SECONDS_MAX { 0 } else { idle }
     }
 
-    /// The counter, decremented once for each decay period that has begun since the last access.
+    /// Returns the access counter, decremented once for each decay period that has begun since the
+    /// last access.
     pub(crate) fn frequency(self, now_ms: i64, policy: &Policy) -> u8 {
         let period =
             |second: i64| second.checked_div(policy.decay_minutes as i64 * 60).unwrap_or(0);
@@ -69,7 +72,7 @@ impl Order {
 /// The settings `maxmemory*` and `lfu-*`.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Policy {
-    /// Zero for no limit.
+    /// The memory limit, or zero if there is none.
     pub(crate) bytes_max: usize,
     pub(crate) order: Order,
     pub(crate) volatile_only: bool,
@@ -79,25 +82,25 @@ pub(crate) struct Policy {
 }
 
 impl Keyspace {
-    /// Whether there is a memory limit and a policy that evicts.
+    /// Whether a memory limit is set and the policy allows eviction.
     pub fn may_evict(&self) -> bool {
         self.settings.policy.bytes_max > 0 && self.settings.policy.order != Order::Never
     }
 
-    /// Whether memory is over the limit.
+    /// Whether memory usage is over the limit.
     pub fn is_out_of_memory(&self) -> bool {
         let limit = self.settings.policy.bytes_max as u64;
         limit > 0 && self.used_memory() > limit
     }
 
-    /// Whether a local read of the key should be followed by a logged TOUCH. This happens at most
-    /// once a second for each key, and only under an LRU or LFU policy.
+    /// Whether a local read of the key should be followed by a replicated TOUCH command. This
+    /// happens at most once a second for each key, and only under an LRU or LFU policy.
     pub fn wants_touch(&self, db: usize, key: &[u8], now_ms: i64) -> bool {
         matches!(self.settings.policy.order, Order::Lru | Order::Lfu)
             && self.databases[db].get(key).is_some_and(|entry| entry.usage.idle_seconds(now_ms) > 0)
     }
 
-    /// Evicts keys until memory is within the limit, or the policy allows no more.
+    /// Evicts keys until memory usage is within the limit or no eligible keys remain.
     pub fn evict(&mut self, now_ms: i64, events: &mut Vec<Event>) {
         while self.is_out_of_memory() {
             let mut context = Context::new(self, Caller::internal(0, now_ms), events);
@@ -127,7 +130,7 @@ impl View<'_> {
         }
     }
 
-    /// Picks uniformly among the keys of all databases.
+    /// Picks a key uniformly at random from all databases.
     fn random_candidate(self, volatile_only: bool) -> Option<(usize, usize)> {
         let size = if volatile_only { Database::volatile_len } else { Database::len };
         let mut pick = self.random_below(self.keyspace.databases.iter().map(size).sum());
@@ -140,8 +143,8 @@ impl View<'_> {
         None
     }
 
-    /// The counter after one more access. The higher the counter, the less likely it is to be
-    /// incremented.
+    /// Returns the counter's value after one more access. The higher the counter, the less likely
+    /// it is to be incremented.
     fn next_frequency(self, usage: Usage) -> u8 {
         let policy = &self.keyspace.settings.policy;
         let frequency = usage.frequency(self.caller.now_ms, policy);
@@ -167,7 +170,7 @@ impl Context<'_> {
         self.database().set_usage(position, usage);
     }
 
-    /// Applies the options IDLETIME and FREQ of RESTORE.
+    /// Applies RESTORE's IDLETIME and FREQ options.
     pub(crate) fn set_usage(
         &mut self,
         key: &[u8],

@@ -1,6 +1,7 @@
 //! Redis' glob patterns: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape.
 
-/// Whether all of `text` matches. It backtracks only to the last `*`, so the time is at most the product of the lengths.
+/// Whether `pattern` matches the whole of `text`. The matcher backtracks only to the last `*`, so
+/// its worst-case time is proportional to the product of the two lengths.
 pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     let mut last_star: Option<(&[u8], &[u8])> = None;
     while let [byte, after @ ..] = text {
@@ -19,7 +20,8 @@ pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     pattern.iter().all(|byte| *byte == b'*')
 }
 
-/// The rest of the pattern, if its first element matches `byte`.
+/// Matches the first element of the pattern against `byte`, and returns the rest of the pattern on
+/// success.
 fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,
@@ -30,7 +32,7 @@ fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// A class without a closing `]` extends to the end of the pattern.
+/// A character class without a closing `]` extends to the end of the pattern.
 fn match_class(mut class: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
     let mut found = false;
     loop {

@@ -1,4 +1,4 @@
-//! The replicated state, and the two ways to run a command on it.
+//! The replicated state. A command runs on it either as a local read or as part of a log entry.
 
 use std::cell::{Cell, RefCell};
 
@@ -21,19 +21,19 @@ use crate::{Args, Command, Reply};
 /// The number of databases.
 pub const DATABASES: usize = 16;
 
-/// The memory accounted to a keyspace without keys.
+/// The memory usage reported for an empty keyspace.
 const EMPTY_BYTES: usize = 4096;
 
-/// Who runs a command, and when.
+/// The context in which a command runs, including the user and the current time.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {
-    /// The selected database, below [`DATABASES`].
+    /// The index of the selected database, which must be less than [`DATABASES`].
     pub db: usize,
     /// The ACL user, whose permissions apply within scripts.
     pub user: &'a str,
-    /// Unix time. For a logged command, it must be the same on every replica.
+    /// The current Unix time. For a command from the log, it must be the same on every replica.
     pub now_ms: i64,
-    /// False in a transaction or a script.
+    /// Whether the command may block. This is false inside a transaction or a script.
     pub may_block: bool,
 }
 
@@ -44,10 +44,10 @@ impl Caller<'_> {
     }
 }
 
-/// How a command ended. Only `Done` writes a reply.
+/// The outcome of a command. A reply has been written only if the outcome is `Done`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The reply is written. It can be an error.
+    /// The command has written its reply, which may be an error reply.
     Done,
     /// The command must go through the log, for example because it encountered an expired key.
     NeedsLog,
@@ -55,14 +55,16 @@ pub enum Outcome {
     Blocked(Block),
 }
 
-/// What a blocked command waits for. Run the command again after an [`Event::Ready`] for one of the keys.
+/// Describes the keys that a blocked command is waiting for. Run the command again after an
+/// [`Event::Ready`] for one of the keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Block {
     /// Keys in the caller's database.
     pub keys: Vec<Vec<u8>>,
     /// The timeout, or `None` to wait indefinitely.
     pub timeout_ms: Option<u64>,
-    /// The arguments for the next attempt, if they differ: XREAD resolves `$`.
+    /// Replacement arguments for the next attempt, if any. XREAD uses this to replace `$` with a
+    /// concrete ID.
     pub retry: Option<Vec<Vec<u8>>>,
 }
 
@@ -84,7 +86,7 @@ pub enum Event {
         channel: Vec<u8>,
         /// The message.
         payload: Vec<u8>,
-        /// Whether SPUBLISH sent it.
+        /// Whether the message was sent with SPUBLISH.
         sharded: bool,
     },
 }
@@ -94,7 +96,7 @@ pub enum Event {
 pub struct Stats {
     /// The bytes that count towards `maxmemory`.
     pub used_memory: u64,
-    /// Keys deleted at their deadline.
+    /// The number of keys deleted because they expired.
     pub expired_keys: u64,
     /// Keys deleted to free memory.
     pub evicted_keys: u64,
@@ -108,8 +110,7 @@ pub struct Stats {
     pub cached_scripts: usize,
     /// The size of the Lua interpreter's heap, including uncollected garbage.
     pub lua_bytes: usize,
-    /// For each non-empty database: its index, its number of keys, and its number of keys with a
-    /// deadline.
+    /// The index, key count and number of expiring keys of each non-empty database.
     pub databases: Vec<(usize, usize, usize)>,
 }
 
@@ -128,9 +129,9 @@ impl Counters {
     }
 }
 
-/// Everything that the replicas of a Redis service agree on.
+/// The replicated state of a Redis service.
 pub struct Keyspace {
-    // Replicated: `snapshot.rs` writes each of these.
+    // These fields are replicated, and `snapshot.rs` includes each of them in snapshots.
     pub(crate) databases: [Database; DATABASES],
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
@@ -138,12 +139,12 @@ pub struct Keyspace {
     pub(crate) users: Users,
     pub(crate) scripts: Scripts,
 
-    /// Reseeded for each log entry.
+    /// This generator is reseeded for each log entry.
     pub(crate) random: RefCell<Random>,
     /// The expired keys that the running command has encountered, with their databases.
     pub(crate) overdue: RefCell<Vec<(usize, Vec<u8>)>>,
 
-    // Local to this replica.
+    // These fields are local to this replica.
     local_random: RefCell<Random>,
     pub(crate) counters: Counters,
     pub(crate) garbage: Garbage,
@@ -214,7 +215,8 @@ impl Keyspace {
         self.run(caller, command, args, reply, events)
     }
 
-    /// Like [`execute`](Self::execute), but ignores `maxmemory`: a script or transaction must not stop halfway.
+    /// Like [`execute`](Self::execute), but ignores `maxmemory`, because a script or transaction
+    /// must not stop halfway.
     pub fn run(
         &mut self,
         caller: &mut Caller,
@@ -231,7 +233,8 @@ impl Keyspace {
         conclude(result, reply, start)
     }
 
-    /// Seeds the random choices of logged commands and of eviction. Call it before each log entry.
+    /// Seeds the random number generator used for replicated commands and eviction. Call this
+    /// before applying each log entry.
     pub fn reseed(&mut self, seed: u64) {
         self.random = Random::new(seed).into();
     }
@@ -264,7 +267,8 @@ impl Keyspace {
     }
 
     /// Frees a bounded amount of the garbage left by FLUSHALL and FLUSHDB, and returns whether any
-    /// remains. Logged commands also free it incrementally. This does not change replicated state.
+    /// remains. Commands from the log also free some garbage as they run. Freeing garbage does not
+    /// change replicated state.
     pub fn reclaim(&mut self) -> bool {
         self.garbage.free(64)
     }
@@ -303,7 +307,7 @@ impl Keyspace {
         }
     }
 
-    /// Resets the counters that CONFIG RESETSTAT resets.
+    /// Resets the statistics counters, for CONFIG RESETSTAT.
     pub fn reset_stats(&self) {
         let Counters { expired_keys, evicted_keys, hits, misses, changes: _ } = &self.counters;
         [expired_keys, evicted_keys, hits, misses].iter().for_each(|counter| counter.set(0));
@@ -341,7 +345,8 @@ impl Context<'_> {
     }
 }
 
-/// If the handler failed, replaces the part of the reply that it wrote, which begins at `start`.
+/// Converts a handler's result to an outcome. If the handler failed, any output that it wrote from
+/// `start` onwards is discarded.
 fn conclude(result: Result, reply: &mut Reply, start: usize) -> Outcome {
     let Err(error) = result else { return Outcome::Done };
     reply.bytes.truncate(start);

@@ -1,14 +1,18 @@
-//! Redis' data types and commands as a pure, deterministic value.
+//! A deterministic implementation of Redis' data types and commands that performs no I/O.
 //!
 //! Replication is command-based: every replica calls [`Keyspace::execute`] with the same arguments,
-//! time and seed. Three rules keep the replicas equal:
+//! time and seed. Three rules keep the replicas identical:
 //!
-//! - Everything that a reply can reveal is part of the snapshot: iteration order, encodings, access times.
-//! - Memory is accounted from lengths, never from capacities or the allocator.
-//! - [`Keyspace::read`] changes nothing. A key expires only through the log.
+//! - Snapshots include all state that clients can observe, such as iteration order, encodings and
+//!   access times.
+//! - Memory usage is computed from data lengths, never from buffer capacities or allocator
+//!   statistics.
+//! - [`Keyspace::read`] never changes replicated state. Expired keys are deleted only by log
+//!   entries.
 //!
-//! To follow a command, start at its row in `commands/`. `keyspace.rs` runs its handler, which reads through `view.rs`
-//! and writes through `context.rs`. `store/` holds the keys and `types/` the values.
+//! To see how a command works, start at its table entry in `commands/`. `keyspace.rs` runs its
+//! handler, which reads through `view.rs` and writes through `context.rs`. `store/` holds the keys
+//! and `types/` the values.
 
 mod acl;
 mod args;

@@ -1,8 +1,8 @@
-//! Numbers as Redis reads and writes them.
+//! Parses and formats numbers in the same way as Redis.
 
 use crate::error::{Error, Result};
 
-/// Parses the canonical form only: no plus sign, no spaces, no leading zeros.
+/// Parses an integer in canonical form. Plus signs, spaces and leading zeros are rejected.
 pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
     match text {
         b"0" => Some(0),
@@ -20,7 +20,7 @@ pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     (!value.is_nan() && !overflowed).then_some(value)
 }
 
-/// C's `%.17g`.
+/// Formats a number like C's `%.17g`.
 pub(crate) fn format_double(value: f64) -> String {
     if value.is_nan() {
         return "nan".to_owned();
@@ -31,7 +31,7 @@ pub(crate) fn format_double(value: f64) -> String {
     format_general(value, 17)
 }
 
-/// C's `%.{precision}g` for a finite number.
+/// Formats a finite number like C's `%.{precision}g`.
 pub(crate) fn format_general(value: f64, precision: usize) -> String {
     let scientific = format!("{value:.*e}", precision - 1);
     let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
@@ -44,7 +44,7 @@ pub(crate) fn format_general(value: f64, precision: usize) -> String {
     }
 }
 
-/// Two digits in lower case for each byte.
+/// Encodes each byte as two lower-case hexadecimal digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0x0f]);
     nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect()
@@ -54,13 +54,14 @@ pub(crate) fn trim_zeros(text: &str) -> &str {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
 }
 
-/// The decimal places that INCRBYFLOAT keeps.
+/// The number of decimal places that INCRBYFLOAT keeps.
 const PLACES: usize = 17;
 
-/// The sum for INCRBYFLOAT and HINCRBYFLOAT.
+/// Adds two numbers for INCRBYFLOAT and HINCRBYFLOAT.
 ///
-/// Redis adds in `long double`, which differs between platforms, and prints 17 places, so that 0.1 + 0.2 is 0.3. We add
-/// in decimal fixed point, and in `f64` if a number is too large for that.
+/// Redis uses `long double` and prints 17 decimal places, so 0.1 + 0.2 gives 0.3. Because
+/// `long double` differs between platforms, we use decimal fixed-point arithmetic instead. Numbers
+/// that are too large for fixed point fall back to `f64`.
 pub(crate) fn add_decimals(left: &[u8], right: &[u8]) -> Result<String> {
     let (a, b) = parse_double(left).zip(parse_double(right)).ok_or(Error::NOT_FLOAT)?;
     if !(a + b).is_finite() {

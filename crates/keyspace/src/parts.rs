@@ -1,12 +1,13 @@
-//! Encodes a collection in a snapshot as a head followed by parts. This lets a large collection
-//! span many slices.
+//! The snapshot encoding of collections. Each is written as a head followed by a sequence of parts,
+//! so that a large collection can span many snapshot slices.
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
-/// The tag before each part. `snapshot.rs` has the other tags.
+/// The tag that precedes each part. The other tags are defined in `snapshot.rs`.
 pub(crate) const PART: u8 = 3;
 
-/// Decoding must give a value that behaves the same in every way, including order, encoding and memory.
+/// A collection that can be encoded in parts. A decoded value must be indistinguishable from the
+/// original, including its iteration order, encoding and reported memory usage.
 pub(crate) trait Parts: Sized {
     fn encode_head(&self, out: &mut WireWriter);
 
@@ -35,7 +36,8 @@ impl Frame {
         self.out.len() > self.bytes
     }
 
-    /// Takes parts with their cursors, and returns the cursor of the first part that did not fit.
+    /// Writes parts, each given with its cursor, until the frame is full. Returns the cursor of the
+    /// first part that did not fit.
     pub(crate) fn fill<T>(
         &mut self,
         parts: impl Iterator<Item = (usize, T)>,

@@ -1,4 +1,5 @@
-//! Writes replies in RESP2 or RESP3. Handlers use RESP3's types, and RESP2 gets the closest equivalent.
+//! Writes replies in RESP2 or RESP3. Handlers use RESP3's types, which are converted to the closest
+//! equivalent for RESP2 clients.
 
 use crate::number::format_double;
 
@@ -12,7 +13,7 @@ pub enum Protocol {
     Resp3,
 }
 
-/// A buffer of encoded replies. Every method appends.
+/// A buffer of encoded replies. Each new reply is appended to the end.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
     /// The encoded bytes to send to the client.
@@ -32,39 +33,40 @@ impl Reply {
         self.protocol == Protocol::Resp3
     }
 
-    /// The status `OK`.
+    /// Writes the status `OK`.
     pub fn ok(&mut self) {
         self.bytes.extend_from_slice(b"+OK\r\n");
     }
 
-    /// A simple string. Line breaks become spaces.
+    /// Writes a simple string. Line breaks are replaced with spaces.
     pub fn status(&mut self, text: &str) {
         self.line(b'+', text);
     }
 
-    /// An error. `text` starts with its code, such as `ERR`. Line breaks become spaces.
+    /// Writes an error. `text` must start with an error code, such as `ERR`. Line breaks are
+    /// replaced with spaces.
     pub fn error(&mut self, text: &str) {
         self.line(b'-', text);
     }
 
-    /// An integer.
+    /// Writes an integer.
     pub fn integer(&mut self, value: i64) {
         self.header(b':', value);
     }
 
-    /// A length or a count, as an integer.
+    /// Writes a length or a count as an integer.
     pub fn count(&mut self, value: usize) {
         self.header(b':', value);
     }
 
-    /// A binary-safe string.
+    /// Writes a binary-safe string.
     pub fn bulk(&mut self, value: &[u8]) {
         self.bytes.reserve(value.len() + 16);
         self.header(b'$', value.len());
         self.terminated(value);
     }
 
-    /// A string, or null if there is none.
+    /// Writes a string, or null if `value` is `None`.
     pub fn bulk_or_null(&mut self, value: Option<&[u8]>) {
         match value {
             Some(value) => self.bulk(value),
@@ -72,7 +74,7 @@ impl Reply {
         }
     }
 
-    /// An array of strings.
+    /// Writes an array of strings.
     pub fn bulks<I>(&mut self, values: I)
     where
         I: IntoIterator<Item: AsRef<[u8]>, IntoIter: ExactSizeIterator>,
@@ -82,43 +84,43 @@ impl Reply {
         values.for_each(|value| self.bulk(value.as_ref()));
     }
 
-    /// A missing string.
+    /// Writes a null string.
     pub fn null(&mut self) {
         self.terminated(if self.is_resp3() { b"_" } else { b"$-1" });
     }
 
-    /// A key of a map; its value must follow.
+    /// Writes a map key. The caller must write the value next.
     pub fn field(&mut self, name: &str) -> &mut Self {
         self.bulk(name.as_bytes());
         self
     }
 
-    /// A missing array.
+    /// Writes a null array.
     pub fn null_array(&mut self) {
         self.terminated(if self.is_resp3() { b"_" } else { b"*-1" });
     }
 
-    /// The header of an array; `length` replies must follow.
+    /// Writes an array header. The caller must then write `length` elements.
     pub fn array(&mut self, length: usize) {
         self.header(b'*', length);
     }
 
-    /// The header of a map; a key and a value must follow for each pair.
+    /// Writes a map header. The caller must then write a key and a value for each pair.
     pub fn map(&mut self, pairs: usize) {
         if self.is_resp3() { self.header(b'%', pairs) } else { self.array(pairs * 2) }
     }
 
-    /// The header of a set.
+    /// Writes a set header.
     pub fn set(&mut self, length: usize) {
         self.header(if self.is_resp3() { b'~' } else { b'*' }, length);
     }
 
-    /// The header of an out-of-band message.
+    /// Writes the header of an out-of-band message.
     pub fn push(&mut self, length: usize) {
         self.header(if self.is_resp3() { b'>' } else { b'*' }, length);
     }
 
-    /// A floating-point number.
+    /// Writes a floating-point number.
     pub fn double(&mut self, value: f64) {
         self.formatted_double(&format_double(value));
     }
@@ -127,7 +129,7 @@ impl Reply {
         if self.is_resp3() { self.line(b',', text) } else { self.bulk(text.as_bytes()) }
     }
 
-    /// Plain text that a client shows as it is.
+    /// Writes plain text that the client should display verbatim.
     pub fn verbatim(&mut self, text: &str) {
         if !self.is_resp3() {
             return self.bulk(text.as_bytes());
@@ -137,7 +139,7 @@ impl Reply {
         self.terminated(text.as_bytes());
     }
 
-    /// A boolean, encoded as 1 or 0 in RESP2.
+    /// Writes a boolean, which RESP2 encodes as 1 or 0.
     pub fn boolean(&mut self, value: bool) {
         match self.protocol {
             Protocol::Resp2 => self.integer(value.into()),

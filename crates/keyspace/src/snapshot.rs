@@ -1,8 +1,8 @@
-//! Snapshots, written and restored in slices, and the digest.
+//! Writes and restores snapshots incrementally, and computes the digest of the state.
 //!
 //! A snapshot shares the databases' copy-on-write chunks, so the keyspace can change while the
 //! snapshot is written. Each chunk is released as soon as it has been written. A collection can
-//! span several slices, but a string or the consumer groups of a stream cannot.
+//! span several slices, but a string is never split, and neither are a stream's consumer groups.
 //!
 //! ```text
 //! snapshot = format:u32 frame(header) frame(db:u8 record*)* frame()
@@ -10,7 +10,8 @@
 //! frame(x) = length:u64 x
 //! ```
 //!
-//! Entries and deadlines keep their order, because SCAN and random picks depend on it.
+//! Snapshots preserve the order of entries and deadlines, because SCAN and random sampling depend
+//! on it.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -26,16 +27,17 @@ use crate::{DATABASES, Keyspace};
 const FORMAT: u32 = 1;
 const ENTRY: u8 = 1;
 const DEADLINE: u8 = 2;
-/// A frame ends after the first record that makes it exceed this size.
+/// The target size of a frame. No more records are added once a frame exceeds this size.
 const FRAME_BYTES: usize = 64 << 10;
 
 /// The part of a snapshot that has not been written yet.
 pub(crate) struct Snapshot {
     header: Vec<u8>,
     chunks: VecDeque<(u8, Chunk)>,
-    /// How many items of the first chunk are written.
+    /// The number of items in the first chunk that have already been written.
     written: usize,
-    /// The cursor among the parts of the next item, once its head is written.
+    /// The position at which to resume a partly written item. It is set once the item's head has
+    /// been written.
     cursor: Option<usize>,
 }
 
@@ -75,7 +77,8 @@ impl Snapshot {
         Progress::More
     }
 
-    /// Encodes records of the first chunk. The frame is empty when everything is written.
+    /// Encodes the next records from the first remaining chunk. Returns an empty frame once
+    /// everything has been written.
     fn next_frame(&mut self, bytes: usize) -> WireWriter {
         let mut frame = Frame::new(bytes);
         let Some((db, chunk)) = self.chunks.front() else { return frame.out };
@@ -100,7 +103,8 @@ impl Chunk {
         }
     }
 
-    /// Starts or continues one item. Returns a cursor if parts of it are left.
+    /// Starts or resumes encoding one item. If the item does not fit in the frame, returns the
+    /// cursor at which to resume.
     fn encode(&self, item: usize, cursor: Option<usize>, frame: &mut Frame) -> Option<usize> {
         match self {
             Self::Entries(entries) => {
@@ -129,7 +133,8 @@ fn read_array<const N: usize>(reader: &mut dyn Read) -> io::Result<[u8; N]> {
     reader.read_exact(&mut bytes).map(|()| bytes)
 }
 
-/// Allocates memory only as bytes arrive, because the length may be corrupt.
+/// Reads one frame. Memory is allocated only as bytes arrive, because the declared length may be
+/// corrupt.
 fn read_frame(reader: &mut dyn Read) -> io::Result<Vec<u8>> {
     let length = u64::from_be_bytes(read_array(reader)?);
     let mut frame = Vec::with_capacity(length.min(FRAME_BYTES as u64) as usize);
@@ -162,7 +167,8 @@ fn restore_part(database: &mut Database, input: &mut WireReader) -> Result<(), M
     Ok(())
 }
 
-/// Handlers rely on collections not being empty.
+/// Rejects the last restored entry if it is an empty collection, because handlers assume that
+/// collections are never empty.
 fn check_last_entry(database: &Database) -> Result<(), Malformed> {
     let is_empty =
         database.len().checked_sub(1).is_some_and(|last| database.at(last).value().is_exhausted());
@@ -178,7 +184,7 @@ fn restore_deadline(database: &mut Database, deadline: Deadline) -> Result<(), M
 }
 
 impl Keyspace {
-    /// A hash of all replicated state. It takes as long as writing a whole snapshot.
+    /// Computes a hash of all replicated state. This takes as long as writing a full snapshot.
     pub fn digest(&self) -> u64 {
         let (mut snapshot, mut hash, mut slice) = (Snapshot::of(self), Sha1::new(), Vec::new());
         while snapshot.write(FRAME_BYTES, &mut slice) == Progress::More {
@@ -190,19 +196,20 @@ impl Keyspace {
             .fold(0, |digest, byte| digest << 8 | u64::from(*byte))
     }
 
-    /// Starts a snapshot of the current state, and discards an unfinished one.
+    /// Starts a snapshot of the current state, discarding any unfinished snapshot.
     pub fn begin_snapshot(&mut self) {
         self.snapshot = Some(Snapshot::of(self));
     }
 
-    /// Appends about `bytes` more of the snapshot to `out`.
+    /// Appends the next slice of the snapshot to `out`. The slice is roughly `bytes` bytes long.
     pub fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         self.snapshot.take_if(|snapshot| snapshot.write(bytes, out) == Progress::Done);
         if self.snapshot.is_some() { Progress::More } else { Progress::Done }
     }
 
-    /// Reads about `bytes` more of a snapshot into the keyspace, which must be in its default state
-    /// before the first slice. Never reads past the snapshot's end.
+    /// Restores the next slice of a snapshot, which is roughly `bytes` bytes long. The keyspace
+    /// must be in its default state before the first slice. This function never reads past the end
+    /// of the snapshot.
     pub fn restore_slice(
         &mut self,
         reader: &mut dyn Read,
@@ -248,7 +255,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// All replicated state except the databases.
+    /// Encodes all replicated state except the databases.
     fn encode_header(&self, out: &mut WireWriter) {
         self.settings.encode(out);
         self.watches.encode(out);

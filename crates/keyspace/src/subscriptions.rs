@@ -1,4 +1,5 @@
-//! How many subscribers each node has. With these counts, PUBLISH and PUBSUB answer for the whole cluster.
+//! Tracks the number of subscribers on each node, so that PUBLISH and PUBSUB can report
+//! cluster-wide counts.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The command table: the rows of all families, indexed by name.
+//! The command table, which indexes the commands of all families by name.
 
 use std::sync::LazyLock;
 
@@ -11,7 +11,7 @@ use crate::error::{Result, wrong_arity};
 use crate::view::View;
 use crate::{Args, Reply};
 
-/// The ACL categories that follow from flags.
+/// The ACL categories implied by command flags.
 const IMPLIED: [(u32, u32); 6] = [
     (flag::WRITE, category::WRITE),
     (flag::READONLY, category::READ),
@@ -26,7 +26,7 @@ static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 #[derive(Default)]
 struct Table {
     commands: Vec<Command>,
-    /// Commands that are not subcommands.
+    /// The index of each top-level command, keyed by name.
     by_name: HashMap<&'static [u8], usize>,
     /// For each command, the short names and indexes of its subcommands.
     children: Vec<Vec<(&'static str, usize)>>,
@@ -80,7 +80,8 @@ pub fn commands() -> impl Iterator<Item = &'static Command> {
     TABLE.commands.iter()
 }
 
-/// Finds the command or subcommand and checks the number of arguments. The error is the text of Redis' error reply.
+/// Finds the command or subcommand and checks the number of arguments. On failure, returns the same
+/// error message as Redis.
 pub fn lookup(args: Args) -> Result<&'static Command, String> {
     let command = resolve(args)?;
     if command.accepts(args.len()) { Ok(command) } else { Err(wrong_arity(command.name)) }

@@ -5,7 +5,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 use crate::parts::{Frame, Parts};
 use crate::types::{Hash, List, Set, SortedSet, Stream};
 
-/// A type of value other than string.
+/// Any value type other than a string.
 pub(crate) trait Collection: Clone + Default + Parts {
     /// The name that OBJECT ENCODING returns.
     fn encoding(&self) -> &'static str;
@@ -14,8 +14,8 @@ pub(crate) trait Collection: Clone + Default + Parts {
     /// not on allocated capacity.
     fn memory(&self) -> usize;
 
-    /// Whether the collection's key must be deleted. An empty stream keeps its key; other empty
-    /// collections do not.
+    /// Whether the collection's key must be deleted. This is true for every empty collection except
+    /// a stream.
     fn is_exhausted(&self) -> bool;
 }
 
@@ -27,7 +27,8 @@ pub(crate) trait Variant: Collection + Into<Value> {
 
 const STRING_TAG: u8 = 0;
 
-/// Defines [`Value`] and [`ValueRef`] from each collection's type, its tag in snapshots and its name for TYPE.
+/// Defines [`Value`] and [`ValueRef`]. Each collection is listed with its Rust type, its snapshot
+/// tag and the name that TYPE reports.
 macro_rules! values {
     ($($kind:ident = $tag:literal, $name:literal;)*) => {
         #[derive(Clone)]

@@ -1,4 +1,4 @@
-//! A read-only view of the keyspace, as one caller sees it at one time.
+//! A read-only view of the keyspace for a particular caller and point in time.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -14,9 +14,10 @@ use crate::{Caller, Keyspace};
 pub(crate) struct View<'a> {
     pub(crate) keyspace: &'a Keyspace,
     pub(crate) caller: &'a Caller<'a>,
-    /// The replicated generator for a logged command, a local one otherwise.
+    /// The random number generator. Commands from the log use the replicated generator, and other
+    /// commands use a local one.
     pub(crate) random: &'a RefCell<Random>,
-    /// Whether lookups count as hits and misses.
+    /// Whether lookups update the hit and miss statistics.
     pub(crate) counts: bool,
 }
 
@@ -63,7 +64,8 @@ impl<'a> View<'a> {
         Ok(self.get(key)?.map_or_else(Cow::default, Cow::Borrowed))
     }
 
-    /// `None` if the key is missing, `Some(None)` if it never expires.
+    /// Returns the key's deadline. The result is `None` if the key is missing, and `Some(None)` if
+    /// it never expires.
     pub(crate) fn deadline(self, key: &[u8]) -> Option<Option<i64>> {
         self.entry(key).map(|entry| self.database().deadline(entry))
     }

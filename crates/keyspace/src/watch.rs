@@ -8,7 +8,7 @@ use crate::snapshot::decode_db;
 use crate::store::Database;
 use crate::{DATABASES, Keyspace};
 
-/// A connection, unique in the cluster.
+/// Identifies a connection uniquely across the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ClientId {
     /// The node that holds the connection.
@@ -33,21 +33,23 @@ impl Watches {
         self.intact[db].remove(key);
     }
 
-    /// Deleting a key that had already expired when the watch began is not a change.
+    /// Invalidates the watches on an expired key. A watch stays valid if the key had already
+    /// expired when the watch began.
     pub(crate) fn expire(&mut self, db: usize, key: &[u8]) {
         if let Some(watchers) = self.intact[db].get_mut(key) {
             watchers.retain(|_, existed| !*existed);
         }
     }
 
-    /// After a flush or a swap, a watch stays intact only if its key is missing both before and after.
+    /// Invalidates watches after a database is flushed or swapped. A watch stays valid only if its
+    /// key exists in neither the old database nor the new one.
     pub(crate) fn replace_database(&mut self, db: usize, new: &Database, now_ms: i64) {
         for (key, watchers) in &mut self.intact[db] {
             watchers.retain(|_, existed| !*existed && !new.holds_live(key, now_ms));
         }
     }
 
-    /// `existed` is `None` for a watch that is not intact.
+    /// Adds a watch. `existed` is `None` if the watch has already been invalidated.
     fn add(&mut self, client: ClientId, db: usize, key: &[u8], existed: Option<bool>) {
         let is_new = self.by_client.entry(client).or_default().insert((db, key.to_vec()));
         if let Some(existed) = existed.filter(|_| is_new) {
@@ -66,17 +68,18 @@ impl Watches {
 }
 
 impl Keyspace {
-    /// Starts to watch a key for the client's next transaction.
+    /// Starts watching a key for the client's next transaction.
     pub fn watch(&mut self, client: ClientId, db: usize, key: &[u8], now_ms: i64) {
         self.watches.add(client, db, key, Some(self.databases[db].holds_live(key, now_ms)));
     }
 
-    /// Whether the client has watches. It has none after [`forget_node`](Self::forget_node).
+    /// Whether the client is watching any keys. [`forget_node`](Self::forget_node) removes the
+    /// watches of all clients on a node.
     pub fn is_watching(&self, client: ClientId) -> bool {
         self.watches.by_client.contains_key(&client)
     }
 
-    /// Ends the client's watches, and returns whether one of the keys has changed or expired.
+    /// Removes the client's watches, and returns whether any watched key has changed or expired.
     pub fn unwatch(&mut self, client: ClientId, now_ms: i64) -> bool {
         let mut changed = false;
         for (db, key) in self.watches.by_client.remove(&client).unwrap_or_default() {

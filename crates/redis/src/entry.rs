@@ -1,4 +1,5 @@
-//! The format of log entries. Numbers are big-endian; a string is its length in 4 bytes, then its bytes.
+//! The format of log entries. Numbers are big-endian, and each string is prefixed with a 4-byte
+//! length.
 //!
 //! ```text
 //! entry      version 1 | time of day 8 | seed 8 | evicts 1 | kind 1 | body
@@ -19,7 +20,7 @@ const VERSION: u8 = 1;
 pub(crate) struct Stamp {
     pub(crate) now_ms: i64,
     pub(crate) seed: u64,
-    /// The entry may evict keys that it does not name.
+    /// Whether applying the entry may evict keys other than those in its commands.
     pub(crate) evicts: bool,
 }
 
@@ -38,24 +39,26 @@ pub struct Addresses {
 }
 
 pub(crate) enum Entry<'a> {
-    /// Opens a session by compare-and-set, so that a late duplicate cannot replace a newer session.
+    /// Opens a session. This is a compare-and-set operation, so a delayed duplicate cannot replace
+    /// a newer session.
     Open {
         node: NodeId,
         session: SessionId,
         replaces: SessionId,
         addresses: Addresses,
     },
-    /// The node has left the chain: its watches and subscriptions end.
+    /// Closes the session of a node that has left the chain, and removes its watches and
+    /// subscriptions.
     Close {
         node: NodeId,
         session: SessionId,
     },
-    /// Deletes keys that are past their deadline, and frees some memory of flushed databases.
+    /// Deletes expired keys, and frees some of the memory still held by flushed databases.
     Expire,
     Batch(Batch<'a>),
 }
 
-/// The operations of one node's clients in one round.
+/// The operations that a node collected from its clients in one round.
 pub(crate) struct Batch<'a> {
     pub(crate) node: NodeId,
     pub(crate) session: SessionId,
@@ -65,33 +68,35 @@ pub(crate) struct Batch<'a> {
     pub(crate) operations: &'a [u8],
 }
 
-/// The kind of an operation, and what its strings mean.
+/// The kind of an operation, which determines the meaning of its string arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Operation {
     /// The [`Origin`] of the operations that follow.
     Origin,
     /// A command and its arguments.
     Command,
-    /// The commands up to `Exec` are one transaction.
+    /// Starts a transaction, which consists of all commands up to the next `Exec`.
     Multi,
     Exec,
     /// The keys to watch.
     Watch,
     Unwatch,
-    /// A position in [`SUBSCRIPTIONS`] as one byte, and a channel or pattern.
+    /// Adds a subscription. The arguments are a one-byte index into [`SUBSCRIPTIONS`] and a channel
+    /// or pattern.
     Subscribe,
     Unsubscribe,
     /// A client's name, a decimal sequence number, and a command.
     Tagged,
-    /// A `TOUCH` command that records a local read for eviction. It needs no permission.
+    /// A `TOUCH` command that tells the eviction policy about a local read. It is exempt from
+    /// permission checks.
     Touch,
 }
 
-/// The kinds of subscription, by their number in the log.
+/// The kinds of subscription, indexed by the number that represents them in the log.
 pub(crate) const SUBSCRIPTIONS: [Subscription; 3] =
     [Subscription::Channel, Subscription::Pattern, Subscription::Shard];
 
-/// The state of a connection that its commands depend on.
+/// The connection state that is needed to run the connection's commands.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Origin<'a> {
     pub(crate) client: u64,
@@ -100,7 +105,7 @@ pub(crate) struct Origin<'a> {
     pub(crate) user: &'a str,
 }
 
-/// A read waits only for writes of keys with the same hash.
+/// Hashes a key for conflict detection. A read waits only for writes to keys with the same hash.
 pub(crate) fn key_hash(key: &[u8]) -> u32 {
     crc32c::crc32c(key)
 }
@@ -214,7 +219,7 @@ impl Operation {
         }
     }
 
-    /// Reads the next operation, and replaces `strings` with its strings.
+    /// Decodes the next operation, and overwrites `strings` with its arguments.
     pub(crate) fn decode<'a>(
         input: &mut WireReader<'a>,
         strings: &mut Vec<&'a [u8]>,

@@ -1,4 +1,4 @@
-//! Redis' protocol in front of a replicated keyspace, as pure values.
+//! A Redis protocol server for a replicated keyspace. This crate performs no I/O.
 //!
 //! ```text
 //!   bytes ─▶ Server ── writes of one round, as one numbered batch ──▶ log ──▶ Store, on every replica
@@ -12,7 +12,7 @@
 //! | `request` | parses RESP requests and inline commands |
 //! | `entry` | the format of log entries |
 //! | `store` | the state machine: applies each node's batches once and in order |
-//! | `tags` | the last reply to each client that tags its commands for exactly-once retries |
+//! | `tags` | stores each client's last reply, for exactly-once retries |
 //! | `server` | the service of one node: connections, ordering, retries |
 //!
 //! Data types and their commands are in `quorate_keyspace`. Replication and sockets are also

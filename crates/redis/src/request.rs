@@ -1,17 +1,19 @@
 //! Parses requests: arrays of bulk strings, and inline commands as typed into a terminal.
 //!
-//! A length is checked when it is read, and no memory is reserved for it. Parsing resumes where it stopped, so a
-//! request that arrives in many pieces takes linear time.
+//! Each declared length is validated as soon as it is read, but is never used to preallocate
+//! memory. The parser resumes where it stopped, so parsing takes linear time even if a request
+//! arrives in many pieces.
 
 use std::ops::Range;
 
-/// The longest inline command or length line.
+/// The maximum size of an inline command, or of a line that declares a length.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// The largest request or transaction. It travels between replicas as one message.
+/// The maximum size of a request or transaction, each of which must fit in a single message between
+/// replicas.
 pub(crate) const REQUEST_BYTES_MAX: usize = 32 << 20;
 const ANONYMOUS_ARGS_MAX: i64 = 10;
 const ANONYMOUS_BULK_BYTES_MAX: i64 = 16 << 10;
-/// An idle connection keeps at most this much buffer.
+/// The maximum buffer capacity that an idle connection retains.
 const KEPT_BYTES: usize = 16 << 10;
 
 /// Limits on the requests that a connection may send.
@@ -25,7 +27,7 @@ pub(crate) struct Limits {
 /// The text after `ERR Protocol error: `. The connection closes after this error.
 pub(crate) type ProtocolError = String;
 
-/// The bytes that a client has sent, and the first request in them.
+/// A client's input buffer, and the parser state for the first request in it.
 #[derive(Default)]
 pub(crate) struct Requests {
     buffer: Vec<u8>,
@@ -63,7 +65,8 @@ impl Requests {
         self.consumed + self.len() as u64
     }
 
-    /// Parses as much as has arrived, skipping empty requests. Returns whether the first request is complete.
+    /// Parses the input received so far, skipping empty requests. Returns whether the first request
+    /// is complete.
     pub(crate) fn parse(&mut self, limits: Limits) -> Result<bool, ProtocolError> {
         loop {
             let progressed = match (self.expected, self.rest().first()) {
@@ -113,7 +116,7 @@ impl Requests {
         &self.buffer[self.start + self.parsed..]
     }
 
-    /// The next line with its terminator, if it is complete.
+    /// Returns the next line including its terminator, or `None` if the line is incomplete.
     fn line(&self, what: &str) -> Result<Option<&[u8]>, ProtocolError> {
         let rest = self.rest();
         match rest.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') {
@@ -159,7 +162,8 @@ impl Requests {
         Ok(true)
     }
 
-    /// Unquoting never makes a line longer, so the parsed words overwrite the line in the buffer.
+    /// Parses an inline command in place. The parsed words can overwrite the line, because removing
+    /// quotes never makes it longer.
     fn parse_inline(&mut self) -> Result<bool, ProtocolError> {
         let Some(line) = self.line("inline request")? else { return Ok(false) };
         let words = split_words(line).ok_or("unbalanced quotes in request")?;
@@ -175,12 +179,12 @@ impl Requests {
     }
 }
 
-/// The number in a line such as `$12\r\n`.
+/// Parses the number in a line such as `$12\r\n`.
 fn length(line: &[u8]) -> Option<i64> {
     integer(line[1..].strip_suffix(b"\r\n")?)
 }
 
-/// A decimal integer.
+/// Parses a decimal integer.
 pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
     let append = |value: i64, digit: &u8| {
@@ -189,8 +193,8 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     digits.iter().try_fold(0, append).filter(|_| !digits.is_empty()).map(|value| sign * value)
 }
 
-/// Splits a line as a shell does. Returns `None` if a quote is not closed, or if text directly
-/// follows a closing quote.
+/// Splits a line into words, using shell-style quoting. Returns `None` if a quote is not closed, or
+/// if text directly follows a closing quote.
 fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (mut rest, mut words) = (line.trim_ascii(), Vec::new());
     while !rest.is_empty() {
@@ -207,7 +211,7 @@ fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(words)
 }
 
-/// Appends the text up to the closing quote to `word`, and returns what follows.
+/// Appends the text up to the closing quote to `word`, and returns the remaining input.
 fn unquote<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         let (byte, bytes) = match (quote, rest) {
@@ -223,7 +227,8 @@ fn unquote<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a 
     }
 }
 
-/// The byte that the text after a backslash stands for, and the length of the whole escape.
+/// Decodes the escape sequence after a backslash. Returns the decoded byte and the length of the
+/// whole sequence.
 fn unescape(text: &[u8]) -> Option<(u8, usize)> {
     let hex = |at: usize| char::from(*text.get(at)?).to_digit(16);
     Some(match (text.first()?, hex(1).zip(hex(2))) {
@@ -243,7 +248,8 @@ mod tests {
 
     use super::*;
 
-    /// The requests in `bytes` as `arg|arg`, followed by the error if there is one.
+    /// Parses `bytes` and formats each request as `arg|arg`. A parse error, if any, is appended to
+    /// the list.
     fn parse(bytes: &[u8], piece_bytes: usize) -> Vec<String> {
         let (mut requests, mut found) = (Requests::default(), Vec::new());
         for piece in bytes.chunks(piece_bytes) {

@@ -1,7 +1,9 @@
-//! Exactly-once retries for clients (CR-9): the last sequence number and reply of each client that sends
-//! `QUORATE ONCE client sequence command...`. The table is replicated, so a retry may go to any node.
+//! Exactly-once retries for clients (CR-9). A table stores the last sequence number and reply of
+//! each client that sends `QUORATE ONCE client sequence command...`. The table is replicated, so a
+//! retry may go to any node.
 //!
-//! A full table refuses new commands. It never forgets a client early, because a retry would then run twice.
+//! When the table is full, new commands are refused. Clients are never evicted early, because a
+//! retried command could then run twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,12 +34,13 @@ struct Last {
 }
 
 impl Tags {
-    /// The reply to a command that must not run; `None` if the command is new.
+    /// Returns the stored reply or an error if the command must not run. Returns `None` if the
+    /// command should run.
     pub(crate) fn answer(&self, client: &[u8], sequence: i64) -> Option<&[u8]> {
         match self.clients.get(client) {
             Some(last) if last.sequence == sequence => Some(&last.reply),
             Some(last) if last.sequence > sequence => Some(SUPERSEDED),
-            // Known clients have headroom, so that new ones cannot lock them out.
+            // A higher limit applies to existing clients, so that new clients cannot lock them out.
             Some(_) => (self.bytes > 2 * TABLE_BYTES_MAX).then_some(FULL),
             None => (self.bytes > TABLE_BYTES_MAX).then_some(FULL),
         }

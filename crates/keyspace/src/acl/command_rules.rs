@@ -1,4 +1,5 @@
-//! Which commands a selector allows: `+@all` or `-@all`, then exceptions. The last rule that applies decides.
+//! The rules that determine which commands a selector allows. They start with `+@all` or `-@all`,
+//! followed by exceptions. The last matching rule wins.
 
 use super::{Applied, SYNTAX};
 use crate::args::is;

@@ -1,6 +1,7 @@
 //! Access control lists: users, their passwords, and the commands, keys and channels that they may use.
 //!
-//! Users are replicated state. A snapshot stores each user as the rules that ACL LIST shows.
+//! Users are replicated state. A snapshot stores each user as a list of rules, in the format of ACL
+//! LIST.
 
 mod command_rules;
 mod selector;
@@ -63,7 +64,7 @@ impl Default for Users {
 }
 
 impl Users {
-    /// Whether the user is enabled and accepts the password.
+    /// Whether the user is enabled and the password is valid for that user.
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> bool {
         self.get(name).is_some_and(|user| user.accepts(password))
     }
@@ -78,13 +79,14 @@ impl Users {
         self.0.contains_key(name)
     }
 
-    /// Checks that the user may run a command. The error is the reply.
+    /// Checks that the user may run a command. On failure, returns the error message for the
+    /// client.
     pub fn check(&self, user: &str, command: &Command, args: Args) -> Result<(), String> {
         self.denial(user, command, args).map_or(Ok(()), |denial| Err(denial.message()))
     }
 
-    /// The reason why the user may not run a command, if any. A deleted user may only authenticate
-    /// again.
+    /// The reason why the user may not run a command, if any. If the user has been deleted, the
+    /// client may only re-authenticate.
     pub fn denial<'a>(&self, user: &str, command: &Command, args: Args<'a>) -> Option<Denial<'a>> {
         match self.0.get(user) {
             _ if command.allows_no_auth() => None,
@@ -93,7 +95,8 @@ impl Users {
         }
     }
 
-    /// Whether the command may read keys that it does not name, as SORT does with BY and GET.
+    /// Whether the command may read keys that are not among its arguments, as SORT does with BY and
+    /// GET.
     pub(crate) fn may_read_any_key(&self, user: &str, command: &Command, args: Args) -> bool {
         let mut selectors = self.0.get(user).into_iter().flat_map(User::all_selectors);
         selectors
@@ -122,7 +125,7 @@ impl Users {
         Ok(())
     }
 
-    /// Returns how many of the users existed.
+    /// Deletes the named users, and returns how many of them existed.
     pub(crate) fn remove(&mut self, names: Args) -> Result<usize> {
         if names.contains(&DEFAULT_USER.as_bytes()) {
             return Err("ERR The 'default' user cannot be removed".into());
@@ -130,7 +133,8 @@ impl Users {
         Ok(names.iter().filter_map(|name| self.0.remove(str::from_utf8(name).ok()?)).count())
     }
 
-    /// Applies the setting `requirepass`: the default user's only password, or none if it is empty.
+    /// Applies the `requirepass` setting by making `password` the default user's only password. An
+    /// empty value means that no password is required.
     pub(crate) fn require_password(&mut self, password: &[u8]) -> Result {
         let rule = if password.is_empty() { b"nopass".to_vec() } else { [b">", password].concat() };
         self.set(DEFAULT_USER.as_bytes(), &[b"resetpass", &rule])
@@ -160,7 +164,8 @@ impl Wire for Users {
     }
 }
 
-/// A name or pattern that contains a separator cannot be written as a single word in a rule.
+/// Whether `text` contains a separator, which would prevent it from being written as a single word
+/// in a rule.
 fn has_separator(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0)
 }

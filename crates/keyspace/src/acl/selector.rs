@@ -1,4 +1,4 @@
-//! A selector: a set of commands, with the keys and channels that they may use.
+//! An ACL selector, which allows a set of commands to access certain keys and channels.
 
 use super::command_rules::CommandRules;
 use super::{Applied, Denial, SYNTAX, has_separator};
@@ -11,7 +11,8 @@ const AFTER_ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allk
 const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and \
     does not have any effect. Try 'resetchannels' to start with an empty list of channels";
 
-/// A pattern that allows everything is always the only one in its list.
+/// Invariant: if `keys` or `channels` contains a pattern that allows everything, it contains no
+/// other pattern.
 #[derive(Clone, Default)]
 pub(crate) struct Selector {
     commands: CommandRules,
@@ -155,7 +156,7 @@ impl KeyPattern {
         Self { glob: glob.to_vec(), read: true, write: true }
     }
 
-    /// Parses what follows the `%` in `%RW~glob`.
+    /// Parses the text after the `%` in `%RW~glob`.
     fn parse(text: &[u8]) -> Applied<Self> {
         let mut parts = text.splitn(2, |&byte| byte == b'~');
         let letters = parts.next().unwrap_or_default().to_ascii_uppercase();

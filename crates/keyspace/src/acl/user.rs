@@ -1,4 +1,5 @@
-//! One user: passwords and selectors. A command is allowed if a single selector allows all of it.
+//! An ACL user's passwords and selectors. A command is allowed only if one selector permits the
+//! command together with all its keys and channels.
 
 use sha2::{Digest, Sha256};
 
@@ -12,12 +13,13 @@ use crate::{Args, Command};
 pub(crate) struct User {
     enabled: bool,
     accepts_any_password: bool,
-    /// This flag is only displayed. RESTORE always checks its payload.
+    /// The payload sanitization flag. It is displayed but has no effect, because RESTORE always
+    /// validates its payload.
     sanitizing: Option<&'static str>,
-    /// SHA-256 in hexadecimal.
+    /// The SHA-256 hashes of the passwords, in hexadecimal.
     pub(crate) passwords: Vec<String>,
     pub(crate) root: Selector,
-    /// The additional selectors, which rules write in parentheses.
+    /// The additional selectors, which appear in parentheses in ACL rules.
     pub(crate) selectors: Vec<Selector>,
 }
 
@@ -37,7 +39,7 @@ impl User {
 
     pub(super) fn accepts(&self, password: &[u8]) -> bool {
         let given = hash(password);
-        // Compares every byte, so that timing reveals nothing about the stored hash.
+        // Compare every byte, so that timing reveals nothing about the stored hash.
         let matches = |known: &String| {
             known.bytes().zip(given.bytes()).fold(0, |bits, (a, b)| bits | a ^ b) == 0
         };
@@ -68,7 +70,7 @@ impl User {
             .collect()
     }
 
-    /// The rules that turn a new user into this one.
+    /// Returns the ACL rules that would recreate this user from scratch.
     pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules: Vec<_> = self.flags().into_iter().map(Vec::from).collect();
         rules.extend(self.passwords.iter().map(|hash| format!("#{hash}").into_bytes()));
@@ -83,7 +85,7 @@ impl User {
 
     pub(super) fn apply_all(&mut self, mut words: Args) -> Result {
         while let Some(first) = words.first() {
-            // A selector can span several arguments.
+            // Look for the closing parenthesis, because a selector can span several arguments.
             let last =
                 words.iter().position(|word| !first.starts_with(b"(") || word.ends_with(b")"));
             let last = last.ok_or_else(|| {

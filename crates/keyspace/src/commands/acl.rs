@@ -1,4 +1,4 @@
-//! ACL.
+//! The ACL command and its subcommands.
 
 use crate::acl::{Denial, Selector};
 use crate::args::{last_optional, shown};

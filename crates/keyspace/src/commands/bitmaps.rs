@@ -78,7 +78,7 @@ fn bitop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Shorter strings are padded with zeros.
+/// Combines the strings at `keys` byte by byte, padding shorter strings with zeros.
 fn combine(view: View, keys: Args, operation: impl Fn(u8, u8) -> u8) -> Result<Vec<u8>> {
     let mut result = view.string(keys[0])?.unwrap_or_default().to_vec();
     for key in &keys[1..] {

@@ -31,7 +31,7 @@ fn get(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Sets all parameters or none.
+/// Sets the parameters atomically. If any of them is invalid, none is changed.
 fn set(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let changes = parse_changes(&args[2..])?;
     // Use the raw argument, since a password need not be UTF-8.
@@ -64,7 +64,7 @@ fn refused(name: &[u8], reason: &str) -> String {
     format!("ERR CONFIG SET failed (possibly related to argument '{}') - {reason}", shown(name))
 }
 
-/// There is nothing to write: the settings are already as durable as the data.
+/// CONFIG REWRITE is a no-op, because settings are already persisted along with the data.
 fn rewrite(_: View, _: Args, reply: &mut Reply) -> Result {
     reply.ok();
     Ok(())

@@ -1,4 +1,5 @@
-//! The rows of the commands that the connection layer implements. A few have handlers, because scripts can call them.
+//! Table entries for the commands that the connection layer implements. A few have handlers,
+//! because scripts can call them.
 
 use super::databases::database_index;
 use crate::command::Access::Inspect;

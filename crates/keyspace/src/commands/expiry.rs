@@ -49,7 +49,7 @@ impl TimeFormat {
         }
     }
 
-    /// Parses a deadline for SET and GETEX, which refuse zero and negative times.
+    /// Parses a deadline for SET and GETEX, which reject zero and negative times.
     pub(super) fn positive_deadline(self, time: &[u8], now_ms: i64, command: &[u8]) -> Result<i64> {
         let time = integer(time)?;
         self.deadline(time, now_ms).filter(|_| time > 0).ok_or_else(|| invalid_time(command))
@@ -59,7 +59,7 @@ impl TimeFormat {
         time.checked_mul(self.unit_ms)?.checked_add(self.origin(now_ms))
     }
 
-    /// Rounds to the nearest unit.
+    /// Converts a deadline to this format, rounding to the nearest unit.
     fn time(self, deadline_ms: i64, now_ms: i64) -> i64 {
         (deadline_ms - self.origin(now_ms)).saturating_add(self.unit_ms / 2) / self.unit_ms
     }
@@ -151,7 +151,7 @@ fn ttl<const UNIT_MS: i64, const IS_RELATIVE: bool>(
 }
 
 impl Context<'_> {
-    /// A deadline that is not in the future deletes the key.
+    /// Sets the key's deadline, or deletes the key if the deadline is not in the future.
     pub(super) fn expire_at(&mut self, key: &[u8], deadline_ms: i64) {
         if deadline_ms <= self.caller.now_ms {
             self.delete(key);
@@ -161,7 +161,7 @@ impl Context<'_> {
         }
     }
 
-    /// Returns whether the key had a deadline.
+    /// Removes the key's deadline, and returns whether it had one.
     pub(super) fn persist(&mut self, key: &[u8]) -> bool {
         let was_volatile = self.view().deadline(key).flatten().is_some();
         if was_volatile {

@@ -94,7 +94,7 @@ fn hrandfield(view: View, args: Args, reply: &mut Reply) -> Result {
     }
     let sample = Sample::parse(&args[2..], "withvalues")?;
     let hash = view.get_or_empty::<Hash>(args[1])?;
-    // A compact hash has no random access.
+    // Unpack a compact hash first, because it does not support random access.
     let unpacked: Vec<_> = hash.iter().take_while(|_| hash.is_compact()).collect();
     sample.answer(view, hash.len(), reply, |position, reply| {
         let (field, value) = unpacked.get(position).copied().unwrap_or_else(|| hash.at(position));
@@ -116,7 +116,7 @@ fn hscan(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Returns how many fields are new.
+/// Sets the given fields, and returns how many of them are new.
 fn insert(context: &mut Context, key: &[u8], pairs: &[[&[u8]; 2]], event: &str) -> Result<usize> {
     let limits = context.limits();
     let hash = context.get_or_create::<Hash>(key)?;

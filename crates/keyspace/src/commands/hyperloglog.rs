@@ -1,6 +1,7 @@
 //! HyperLogLog commands.
 //!
-//! Redis' PFCOUNT caches its result in the string. Ours does not, so it is a read that any replica can serve.
+//! Redis' PFCOUNT caches its result in the string. This implementation does not, so PFCOUNT is
+//! read-only and any replica can serve it.
 
 mod registers;
 mod sketch;
@@ -76,7 +77,7 @@ fn pfdebug(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// The key's sketch, validated.
+/// Looks up and validates the sketch stored at `key`.
 fn find<'a>(view: View<'a>, key: &[u8]) -> Result<Option<&'a [u8]>> {
     let Some(bytes) = view.string(key)? else { return Ok(None) };
     sketch::check(bytes)?;

@@ -1,6 +1,6 @@
-//! COMMAND: the command table as clients see it.
+//! COMMAND, which lets clients inspect the command table.
 //!
-//! There is no COMMAND DOCS. Without it, `redis-cli` uses the help texts that it has built in.
+//! COMMAND DOCS is not implemented, so `redis-cli` falls back to its built-in help.
 
 use crate::args::{Keyword, is};
 use crate::command::{Access, Command, Keys, category, flag, inspect};
@@ -91,7 +91,7 @@ fn words(words: impl Iterator<Item: AsRef<str>> + Clone, reply: &mut Reply) {
     words.for_each(|word| reply.status(word.as_ref()));
 }
 
-/// The first position, last position and step of the keys that have fixed positions.
+/// Returns the first position, last position and step of the command's fixed-position keys.
 fn fixed_keys(command: &Command) -> [i64; 3] {
     let ranges = command.key_specs.iter().flatten().filter_map(|(keys, _)| match *keys {
         Keys::Fixed { first, last, step } => Some([first as i64, last as i64, step as i64]),

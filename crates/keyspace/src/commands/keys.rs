@@ -26,7 +26,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 const SAME_OBJECT: Error = Error::new("ERR source and destination objects are the same");
 
-/// Also implements TOUCH, because any read that goes through the log records the access.
+/// Implements both EXISTS and TOUCH. TOUCH needs no extra work, because any read that goes through
+/// the log records an access to its keys.
 fn exists(view: View, args: Args, reply: &mut Reply) -> Result {
     reply.count(args[1..].iter().filter(|key| view.exists(key)).count());
     Ok(())

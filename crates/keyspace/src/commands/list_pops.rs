@@ -63,8 +63,8 @@ fn pop(
     Ok(())
 }
 
-/// Pops from the first key that exists, and includes that key in the reply. Returns false if there
-/// is none.
+/// Pops from the first key that exists, and includes that key in the reply. Returns false if none
+/// of the keys exists.
 fn pop_first(
     context: &mut Context,
     keys: Args,
@@ -128,8 +128,8 @@ fn blmpop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Pushes before popping, so that no item is lost if the destination has the wrong type, and a list
-/// never becomes empty while it is rotated.
+/// Moves an item by pushing it before popping it. This order ensures that the item is not lost if
+/// the destination has the wrong type. It also keeps a list from becoming empty during a rotation.
 fn lmove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let (from, to) = (parse_end(args[3])?, parse_end(args[4])?);
     let source = context.view().get::<List>(args[1])?;

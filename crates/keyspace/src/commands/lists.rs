@@ -36,7 +36,8 @@ fn llen(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// The range of one item. It is empty if the index lies outside the list.
+/// Returns a range that contains only the item at `index`, or an empty range if the index is out of
+/// bounds.
 fn single(list: &List, index: &[u8]) -> Result<Range<usize>> {
     integer(index).map(|index| index_range(index, index, list.len()))
 }
@@ -94,7 +95,8 @@ impl Search {
     }
 }
 
-/// A negative number counts from the right.
+/// Splits a signed count into a starting end and a magnitude. A negative count starts from the
+/// right.
 fn signed(number: i64) -> (End, usize) {
     (if number < 0 { End::Right } else { End::Left }, number.unsigned_abs() as usize)
 }
@@ -111,7 +113,7 @@ fn lpos(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Returns the new length.
+/// Pushes the items and returns the list's new length.
 pub(super) fn push(context: &mut Context, key: &[u8], end: End, items: Args) -> Result<usize> {
     let list = context.get_or_create::<List>(key)?;
     items.iter().for_each(|item| list.push(end, item));

@@ -1,4 +1,5 @@
-//! The commands, one module for each family. A module starts with its rows of the command table.
+//! The command implementations, with one module per command family. Each module starts with its
+//! rows of the command table.
 
 mod acl;
 mod bitmaps;

@@ -52,7 +52,8 @@ fn encoding(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Every key owns its value. Redis shares small integers between keys.
+/// Always reports a reference count of 1. Unlike Redis, Quorate does not share small integers
+/// between keys.
 fn refcount(view: View, args: Args, reply: &mut Reply) -> Result {
     measure(view, args[2], reply, |_| Ok(1))
 }
@@ -102,7 +103,7 @@ fn stats(view: View, _: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Answers as Redis does without jemalloc.
+/// Gives the same reply as a Redis server built without jemalloc.
 fn malloc_stats(_: View, _: Args, reply: &mut Reply) -> Result {
     reply.verbatim("Stats not supported for the current allocator");
     Ok(())
@@ -131,7 +132,8 @@ fn describe(view: View, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Unlike Redis' digest, this one depends on the encoding and the order of a collection.
+/// Unlike in Redis, the digest of a collection depends on its encoding and the order of its
+/// elements.
 fn digest_value(view: View, args: Args, reply: &mut Reply) -> Result {
     reply.array(args[2..].len());
     for key in &args[2..] {

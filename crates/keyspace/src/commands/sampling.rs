@@ -7,8 +7,8 @@ use crate::error::{Error, Result};
 use crate::view::View;
 use crate::{Args, Reply};
 
-/// With a negative count, even a tiny collection can produce an arbitrarily large reply, so the
-/// count is limited.
+/// The maximum sample size for a negative count. A negative count allows repeats, so even a tiny
+/// collection could otherwise produce an arbitrarily large reply.
 const REPEATS_MAX: usize = 1 << 20;
 const REPEATED_BYTES_MAX: usize = 64 << 20;
 
@@ -31,7 +31,8 @@ impl Sample {
         Ok(Self { count: count.unsigned_abs() as usize, may_repeat: count < 0, with_values })
     }
 
-    /// Picks among `length` positions. `item` writes the member at a position, and its value if that was asked for.
+    /// Replies with a random sample from a collection of `length` members. The `item` callback
+    /// writes the member at a given position, along with its value if requested.
     pub(crate) fn answer(
         &self,
         view: View,
@@ -64,7 +65,8 @@ impl Sample {
     }
 }
 
-/// The first `count` steps of a Fisher-Yates shuffle that stores only the displaced positions.
+/// Picks distinct positions by running the first `count` steps of a Fisher-Yates shuffle. Only the
+/// swapped positions are stored.
 fn distinct(view: View, count: usize, length: usize) -> Vec<usize> {
     let mut displaced = BTreeMap::new();
     let draw = |step| {

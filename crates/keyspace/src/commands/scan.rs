@@ -1,8 +1,8 @@
 //! Code shared by SCAN, HSCAN, SSCAN and ZSCAN.
 //!
-//! A scan walks positions downwards, and its cursor is the number of positions left. Items only
-//! ever move down, so every item that exists throughout the scan is returned. A cursor is valid at
-//! every replica.
+//! A scan visits positions from highest to lowest, and its cursor is the number of positions left
+//! to visit. Items only ever move to lower positions, so the scan returns every item that exists
+//! for its whole duration. A cursor is valid on every replica.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ pub(crate) fn cursor(arg: &[u8]) -> Result<usize> {
         .ok_or(Error::new("ERR invalid cursor"))
 }
 
-/// Starts the reply; the array of items must follow.
+/// Writes the start of the reply. The caller must write the array of items next.
 pub(crate) fn header(next_cursor: usize, reply: &mut Reply) {
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next_cursor).as_bytes());
@@ -61,7 +61,7 @@ impl<'a> Scan<'a> {
     }
 
     /// The positions to visit. The start of the range is the next cursor. A compact collection is
-    /// returned whole.
+    /// returned in a single call.
     pub(crate) fn positions(&self, length: usize, is_compact: bool) -> Range<usize> {
         let end = if self.cursor == 0 { length } else { self.cursor.min(length) };
         if is_compact { 0..length } else { end.saturating_sub(self.count)..end }

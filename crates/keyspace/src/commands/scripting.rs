@@ -22,7 +22,8 @@ pub(super) const COMMANDS: &[Command] = &[
     inspect("script|debug", 3, debug).flags(NO_SCRIPT),
 ];
 
-/// A row for a command that runs a script. A script can touch keys that it has not declared.
+/// Defines a command that runs a script. Such a command can access any key, because scripts are not
+/// limited to the keys that they declare.
 pub(super) const fn invocation(
     name: &'static str,
     handler: WriteHandler,

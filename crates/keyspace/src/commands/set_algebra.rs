@@ -34,7 +34,7 @@ fn collect<'a>(view: View, members: impl Iterator<Item = Cow<'a, [u8]>>) -> Set 
     set
 }
 
-/// Walks the smallest set and probes the others.
+/// Computes the intersection by looking up each member of the smallest set in the other sets.
 fn common_members<'a>(sets: &'a mut [Cow<Set>]) -> impl Iterator<Item = Cow<'a, [u8]>> {
     sets.sort_by_key(|set| set.len());
     sets[0].iter().filter(|member| sets[1..].iter().all(|set| set.contains(member)))

@@ -1,6 +1,8 @@
-//! SORT and SORT_RO. Their patterns can name any key, so their routes are `WriteAny` and `ReadAny`.
+//! SORT and SORT_RO. Their patterns can refer to any key, so their routes are `WriteAny` and
+//! `ReadAny`.
 //!
-//! ALPHA compares bytes. Redis uses the server's locale, which could differ between replicas.
+//! ALPHA compares raw bytes. Unlike Redis, it ignores the server's locale, because the locale could
+//! differ between replicas.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -58,7 +60,7 @@ fn sort(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// The position of the key after the last STORE.
+/// Finds the destination key, which follows the last STORE option.
 fn store_position(args: Args) -> Range<usize> {
     let (mut at, mut found) = (2, 0..0);
     while let Some(word) = args.get(at).map(|arg| Keyword::new(arg)) {
@@ -107,7 +109,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// Patterns can name any key, so the user must be allowed to read all keys.
+    /// Patterns can refer to any key, so the user must be allowed to read all keys.
     fn authorize(self, view: View, args: Args) -> Result<Self> {
         let has_patterns = self.by.is_some() || !self.gets.is_empty();
         if has_patterns
@@ -190,10 +192,11 @@ impl<'a> Query<'a> {
     }
 }
 
-/// An element with its sort key. The element breaks ties, so the result does not depend on the sorting algorithm.
+/// An element with its sort key. Ties are broken by comparing the elements themselves, so the
+/// result does not depend on the sorting algorithm.
 #[derive(PartialEq, PartialOrd)]
 struct Row<'a> {
-    /// Never NaN.
+    /// The numeric sort key, which is never NaN.
     number: f64,
     text: Option<&'a [u8]>,
     element: &'a [u8],
@@ -212,7 +215,7 @@ enum Pattern<'a> {
     Element,
     /// `prefix*suffix` for a string, `prefix*suffix->field` for a field of a hash.
     Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
-    /// Any other text. Looking it up never finds a value.
+    /// Any other pattern. Such a pattern never resolves to a value.
     Constant,
 }
 
@@ -222,7 +225,7 @@ impl<'a> Pattern<'a> {
             return if text == b"#" { Self::Element } else { Self::Constant };
         };
         let (prefix, rest) = (&text[..star], &text[star + 1..]);
-        // An arrow at the very end is part of the key.
+        // A trailing `->` is treated as part of the key name.
         match rest.windows(3).position(|window| window.starts_with(b"->")) {
             Some(arrow) => {
                 Self::Key { prefix, suffix: &rest[..arrow], field: Some(&rest[arrow + 2..]) }

@@ -1,4 +1,4 @@
-//! Commands on streams, and the ID syntax and reply shapes that they share.
+//! Commands on streams, and the ID syntax and reply formats that they share.
 
 mod claims;
 mod groups;
@@ -49,7 +49,7 @@ fn parse_ids(args: Args) -> Result<Vec<StreamId>> {
     args.iter().map(|arg| parse_id(arg)).collect()
 }
 
-/// An ID, `-` or `+`.
+/// Parses a range bound, which is an ID, `-` or `+`.
 fn parse_bound(arg: &[u8], default_sequence: u64) -> Result<StreamId> {
     match arg {
         b"-" => Ok(StreamId::MIN),
@@ -58,20 +58,20 @@ fn parse_bound(arg: &[u8], default_sequence: u64) -> Result<StreamId> {
     }
 }
 
-/// The first ID of an interval. A leading `(` excludes the given ID.
+/// Parses the first ID of an interval. A leading `(` excludes the given ID.
 fn parse_first(arg: &[u8]) -> Result<StreamId> {
     let Some(excluded) = arg.strip_prefix(b"(") else { return parse_bound(arg, 0) };
     Ok(parse_id(excluded)?.next().ok_or("ERR invalid start ID for the interval")?)
 }
 
-/// The last ID of an interval. A leading `(` excludes the given ID.
+/// Parses the last ID of an interval. A leading `(` excludes the given ID.
 fn parse_last(arg: &[u8]) -> Result<StreamId> {
     let Some(excluded) = arg.strip_prefix(b"(") else { return parse_bound(arg, u64::MAX) };
     let excluded = StreamId::parse(excluded, u64::MAX).ok_or(INVALID_ID)?;
     Ok(excluded.previous().ok_or("ERR invalid end ID for the interval")?)
 }
 
-/// A COUNT or a LIMIT where 0 means "all".
+/// Converts a COUNT or LIMIT value, treating 0 as unlimited.
 fn count_or_all(count: i64) -> usize {
     if count > 0 { count as usize } else { usize::MAX }
 }
@@ -86,7 +86,7 @@ fn reply_entry(entry: StreamEntry, reply: &mut Reply) {
     reply.bulks(entry.items());
 }
 
-/// An array with one element for each of `items`, whose number is not known in advance.
+/// Writes an array with one element per item. The number of items need not be known in advance.
 fn reply_each<T>(
     items: impl IntoIterator<Item = T>,
     reply: &mut Reply,

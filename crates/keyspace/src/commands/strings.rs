@@ -64,8 +64,8 @@ fn strlen(view: View, args: Args, reply: &mut Reply) -> Result {
 fn getrange(view: View, args: Args, reply: &mut Reply) -> Result {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
     let bytes = view.string(args[1])?.unwrap_or_default();
-    // Unlike LRANGE, GETRANGE clamps an end position before the start of the string to the first
-    // byte.
+    // If the end position lies before the start of the string, GETRANGE clamps it to the first
+    // byte. LRANGE does not do this.
     let stop = if start < 0 && start > stop { stop } else { stop.max(-(bytes.len() as i64)) };
     reply.bulk(&bytes[index_range(start, stop, bytes.len())]);
     Ok(())
@@ -217,7 +217,8 @@ fn setrange(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     Ok(())
 }
 
-/// Pads the string with zeros as needed, and returns its new length.
+/// Writes `part` at `offset`, padding the string with zeros if necessary. Returns the string's new
+/// length.
 fn write_at(context: &mut Context, key: &[u8], offset: usize, part: &[u8]) -> Result<usize> {
     let end = offset.saturating_add(part.len());
     if end > context.limits().string_bytes {

@@ -1,4 +1,4 @@
-//! The `redis` table: how a script calls commands.
+//! The `redis` table, through which scripts call commands.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use super::native::{Call, Library, as_integer, as_number};
 use crate::number::{format_double, hex};
 use crate::{Args, Protocol, Reply};
 
-/// The cost of a command, apart from its arguments and its reply.
+/// The base cost of a command. Its arguments and its reply are charged separately.
 const STEPS_PER_COMMAND: usize = 50;
 
 const CONSTANTS: [(&str, i32); 10] = [
@@ -27,7 +27,7 @@ const CONSTANTS: [(&str, i32); 10] = [
     ("REDIS_VERSION_NUM", 0x07_02_00),
 ];
 
-/// The keyspace as a script sees it. `args` is never empty.
+/// The interface through which a script accesses the keyspace. `args` is never empty.
 pub(crate) trait Host {
     /// Runs a command and appends exactly one reply.
     fn call(&mut self, args: Args, reply: &mut Reply);
@@ -36,7 +36,8 @@ pub(crate) trait Host {
     fn may_call(&self, args: Args) -> Option<bool>;
 }
 
-/// Keeps the replies to a script's commands, so that the script can run again without repeating their effects.
+/// Records the replies to a script's commands, so that the script can be rerun without executing
+/// those commands again.
 pub(super) struct Journal<'a> {
     host: &'a mut dyn Host,
     replies: Reply,
@@ -65,7 +66,7 @@ impl<'a> Journal<'a> {
     }
 }
 
-/// The name of a script in the cache.
+/// Returns the hexadecimal SHA-1 digest, which identifies a script in the cache.
 pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
     hex(&Sha1::digest(bytes))
 }
@@ -80,7 +81,8 @@ pub(super) fn install(library: &Library) -> Result<()> {
     library.define("set_repl", set_repl)?;
     library.define("log", log)?;
     library.define("replicate_commands", |_| Ok(true))?;
-    // These return the same values as in Redis outside a debugging session.
+    // These debugger functions return the same values as they do in Redis when no debugging session
+    // is active.
     library.define("breakpoint", |_| Ok(false))?;
     library.define("debug", |_| Ok(()))
 }
@@ -108,8 +110,8 @@ pub(super) fn acl_check_cmd(call: &Call, journal: &mut Journal) -> Result<Value>
         .ok_or_else(|| error_reply("ERR Invalid command passed to redis.acl_check_cmd()"))
 }
 
-/// Passes the call's values to `run` as a command. The inner error is the reply to send if the
-/// values do not form a command.
+/// Converts the Lua arguments to a command and passes it to `run`. If they cannot be converted, the
+/// inner `Err` holds the error reply.
 fn with_args<T>(
     call: &Call,
     run: impl FnOnce(Args) -> T,
@@ -131,7 +133,8 @@ fn with_args<T>(
     Ok(Ok(run(&ranges.into_iter().map(|range| &bytes[range]).collect::<Vec<_>>())))
 }
 
-/// Lua's own conversion keeps only 14 digits.
+/// Formats a number as a command argument. Lua's own conversion is unsuitable because it keeps only
+/// 14 digits.
 fn number_argument(number: f64) -> String {
     as_integer(number).map_or_else(|| format_double(number), |integer| integer.to_string())
 }
@@ -158,7 +161,8 @@ fn reply_table(call: &Call, tag: &str, prepare: fn(&[u8]) -> Vec<u8>) -> Result<
     }
 }
 
-/// The first of several words is the error code. A single word gets the generic code.
+/// Ensures that an error message starts with an error code. If the message has several words, the
+/// first is taken as the code. A single word is prefixed with `ERR`.
 fn with_error_code(text: &[u8]) -> Vec<u8> {
     let text = text.strip_prefix(b"-").unwrap_or(text);
     let text = text.strip_suffix(b"\r\n").unwrap_or(text);
@@ -175,7 +179,7 @@ fn setresp(call: &Call) -> Result<()> {
     Ok(())
 }
 
-/// Only checks the argument: every write is replicated.
+/// Validates the argument but otherwise does nothing, because every write is always replicated.
 fn set_repl(call: &Call) -> Result<()> {
     require(call.values.len() == 1, "ERR redis.set_repl() requires one argument.")?;
     require(

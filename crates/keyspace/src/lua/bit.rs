@@ -33,7 +33,7 @@ fn shift(call: &Call, operation: fn(i32, u32) -> i32) -> Result<i32> {
     Ok(operation(word(call, 0)?, word(call, 1)? as u32))
 }
 
-/// A negative number of digits asks for upper case.
+/// Formats a number in hexadecimal. A negative digit count selects upper case.
 fn tohex(call: &Call) -> Result<String> {
     let (word, digits) = (word(call, 0)?, call.integer_or(1, 8)?);
     let mut text = if digits < 0 { format!("{word:08X}") } else { format!("{word:08x}") };

@@ -1,4 +1,5 @@
-//! Conversions between RESP replies and Lua values, by the rules in Redis' Lua API reference.
+//! Conversions between RESP replies and Lua values, following the rules in Redis' Lua API
+//! reference.
 
 use std::str::FromStr;
 
@@ -12,7 +13,7 @@ use crate::{Protocol, Reply};
 /// Tables nested deeper than this are replaced by an error in the reply.
 const DEPTH_MAX: usize = 128;
 
-/// The fields that make a table something other than an array, in order of precedence.
+/// The field names that mark a table as a reply type other than an array, in order of precedence.
 const TAGS: [&str; 7] = ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"];
 
 /// A table with one field, such as `{ ok = "OK" }`.
@@ -20,7 +21,7 @@ pub(super) fn tagged(call: &Call, tag: &str, value: impl IntoLua) -> Result<Valu
     call.lua.create_table_from([(tag, value)]).map(Value::Table)
 }
 
-/// Takes one reply from the front of `input`.
+/// Consumes one reply from the start of `input` and converts it to a Lua value.
 pub(super) fn from_reply(call: &Call, input: &mut &[u8]) -> Result<Value> {
     call.run.spend(STEPS_PER_VALUE)?;
     let length = input.iter().position(|&byte| byte == b'\r').ok_or_else(malformed)?;

@@ -1,6 +1,7 @@
-//! Converts errors for a script's `pcall` or for the client.
+//! Converts errors into the form that a script's `pcall` or the client expects.
 //!
-//! mlua wraps a Rust error in userdata with a traceback. Scripts must see neither, so every catch calls `explain`.
+//! mlua wraps Rust errors in userdata and attaches a traceback. Both must be hidden from scripts,
+//! so every caught error is passed through `explain`.
 
 use mlua::{Error, Lua, Result, Value};
 
@@ -47,7 +48,7 @@ fn cause(error: &Error) -> &Error {
     }
 }
 
-/// The innermost line of the script that is being executed.
+/// Returns the current line of the innermost stack frame that belongs to the script.
 fn position(lua: &Lua) -> Option<String> {
     (0..FRAMES_MAX).find_map(|level| {
         lua.inspect_stack(level, |frame| {
@@ -72,10 +73,12 @@ pub(super) fn locate(lua: &Lua, error: Error) -> Error {
     }
 }
 
-/// Converts a caught error to the value that a script sees in Redis, and records a failed allocation.
+/// Converts a caught error to the value that the script would see in Redis. Also records whether an
+/// allocation failed.
 pub(super) fn explain(lua: &Lua, run: &Run, caught: Value) -> Result<Value> {
-    // If a stack cannot double in size, Lua reports an ordinary error. This can happen only once
-    // the heap is about half full.
+    // When Lua cannot double the size of a stack, it reports an ordinary error instead of a memory
+    // error. That can happen only once the heap is about half full, so treat any error on a large
+    // shared heap as out of memory.
     if run.is_shared && lua.used_memory() > SHARED_BYTES_MAX / 3 {
         run.out_of_memory.set(true);
     }

@@ -16,7 +16,8 @@ use super::{
 };
 use crate::{Args, Reply};
 
-/// The budget for loading a library. It is not a setting: a stored library must always load again.
+/// The step budget for loading a library. It is not configurable, because a library that has been
+/// stored must always remain loadable.
 const LOAD_STEPS_MAX: i64 = 5_000_000;
 
 const SANDBOX: &str =
@@ -39,7 +40,7 @@ pub(super) struct Interpreter {
     run: Rc<Run>,
     scripts: Chunks,
     libraries: Chunks,
-    /// The three results of `entry.lua`.
+    /// This field and the next two hold the values returned by `entry.lua`.
     environment: Table,
     run_entry: Function,
     register_entry: Function,
@@ -120,7 +121,7 @@ impl Interpreter {
         self.lua.used_memory()
     }
 
-    /// Collects garbage if the heap has doubled.
+    /// Collects garbage if the heap has doubled in size since the last collection.
     pub(super) fn collect_garbage(&mut self) -> mlua::Result<()> {
         if self.heap_bytes() > 2 * self.live_bytes {
             collect(&self.lua)?;
@@ -137,8 +138,8 @@ impl Interpreter {
         let compiled = chunk.set_environment(self.environment.clone()).into_function()?;
         chunks.by_sha.raw_set(source.sha, &compiled)?;
         if !self.run.is_shared {
-            // Garbage from compilation must not count towards the limit, because a shared
-            // interpreter may already have had the chunk cached.
+            // Collect the compiler's garbage so that it does not count towards the memory limit. A
+            // shared interpreter that had the chunk cached would not have produced this garbage.
             collect(&self.lua)?;
         }
         Ok(compiled)
@@ -155,14 +156,16 @@ impl Interpreter {
     fn enter(&self, entry: &Function, arguments: impl IntoLuaMulti) -> mlua::Result<Value> {
         let (ok, result): (bool, Value) =
             self.lua.create_thread(entry.clone())?.resume(arguments)?;
-        // The error handler returns nil. Lua skips it if memory or the C stack has run out.
+        // The error handler returns nil, so any other value means that it did not run. Lua skips
+        // the handler when it runs out of memory or C stack.
         if !ok && !result.is_nil() {
             record_uncaught(&self.lua, &self.run, result.clone())?;
         }
         Ok(result)
     }
 
-    /// An exceeded limit takes precedence over the errors that it caused.
+    /// Determines the final result of a run. If the script exceeded a limit, that failure is
+    /// reported instead of any errors that it caused.
     fn judge<T>(&self, result: mlua::Result<T>) -> Result<T, Failure> {
         match result.map_err(Failure::from) {
             Err(Failure::OutOfMemory) => Err(Failure::OutOfMemory),
@@ -195,7 +198,8 @@ fn install_support(library: &Library) -> mlua::Result<()> {
         Some(Value::Table(known)) => order::refresh(call, call.table(0)?, known),
         _ => order::keys(call, call.table(0)?),
     })?;
-    // These two run in error handlers, so they must not fail when the budget is spent.
+    // These two functions run in error handlers, so they must work even when the budget is
+    // exhausted.
     let run = Rc::clone(library.run);
     let explain = move |lua: &Lua, caught| {
         Ok((failure::explain(lua, &run, caught)?, run.exceeded().is_some()))

@@ -1,9 +1,10 @@
-//! The hook that counts instructions, the memory limits, and the scheduling of garbage collection
-//! during a script.
+//! Counts a script's instructions, enforces its memory limit and schedules garbage collection while
+//! it runs.
 //!
-//! The shared interpreter never collects during a script, because its heap differs between replicas. Once a script
-//! has outgrown it, all replicas run that script in a new interpreter. Their heaps are then equal, so the size of the
-//! heap can trigger collections and be charged to the budget.
+//! The shared interpreter never collects garbage during a script, because its heap differs between
+//! replicas. If a script needs more memory than the shared interpreter allows, every replica reruns
+//! it in a new interpreter. The new heaps are identical, so it is safe to use the heap size to
+//! trigger collections and to compute their cost.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -12,16 +13,17 @@ use mlua::{HookTriggers, Lua, Result, VmState};
 
 use super::run::Run;
 
-/// Instructions are charged in batches of this size.
+/// Instructions are charged to the step budget in batches of this size.
 pub(super) const HOOK_INSTRUCTIONS: u32 = 1000;
 
-/// The heap limit of the interpreter that is kept between scripts.
+/// The heap limit of the interpreter that is reused across scripts.
 pub(super) const SHARED_BYTES_MAX: usize = 16 << 20;
 
 /// The heap limit of a new interpreter, which is also the memory limit of a script.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 256 << 20;
 
-/// A script with a heap of this size cannot fit into any shared interpreter.
+/// The heap size that triggers the first collection. It is above the shared interpreter's limit, so
+/// only a new interpreter can reach it.
 const FIRST_COLLECTION_BYTES: usize = SHARED_BYTES_MAX + (4 << 20);
 
 pub(super) fn enforce(lua: &Lua, run: Rc<Run>) -> Result<()> {

@@ -1,4 +1,5 @@
-//! The parts of `math` that would differ between replicas: random numbers and inexact functions.
+//! Deterministic replacements for the `math` functions that could differ between replicas: the
+//! random number generator and functions with inexact results.
 
 use mlua::{Error, Result};
 
@@ -47,7 +48,7 @@ fn random(call: &Call) -> Result<f64> {
     Ok(low + (fraction * (high - low + 1.0)).floor())
 }
 
-/// POSIX's `lrand48`, so that a script that sets a seed draws the same numbers as in Redis.
+/// Implements POSIX `lrand48`, so that a given seed produces the same numbers as in Redis.
 fn draw(call: &Call) -> f64 {
     call.run.random.update(|state| state.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48));
     f64::from((call.run.random.get() >> 17) as i32 % i32::MAX) / f64::from(i32::MAX)

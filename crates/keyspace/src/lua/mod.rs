@@ -1,33 +1,39 @@
-//! A Lua 5.1 sandbox in which a script has the same result on every replica.
+//! A Lua 5.1 sandbox in which a script produces the same result on every replica.
 //!
-//! Every replica runs every script, and a replica that was restored from a snapshot has a new interpreter. So a script
-//! must not observe addresses, time, the garbage collector or anything that an earlier script did:
+//! Every replica runs every script, but their interpreters differ. For example, a replica restored
+//! from a snapshot starts with a new one. A script must therefore be unable to observe memory
+//! addresses, the clock, the garbage collector or any state left by earlier scripts:
 //!
 //! | Source of difference | Remedy |
 //! | --- | --- |
 //! | globals and libraries | read-only proxies (`sandbox.lua`) |
-//! | a function library's variables | its body runs again before each call |
+//! | a function library's variables | the library's body is rerun before each call |
 //! | `cjson` settings, `math.random` | reset and seeded for each run (`run.rs`) |
 //! | addresses in `tostring` | objects are numbered in each run |
 //! | iteration order | depends only on the set of keys (`order.rs`) |
 //! | garbage collection, weak tables | the collector runs at the same instructions everywhere (`limits.rs`) |
 //! | the platform's `libm` | the `libm` crate (`math.rs`) |
-//! | time limit | a budget of steps, which `pcall` cannot catch (`run.rs`) |
-//! | memory limit | decided in a new interpreter (`Engine::attempt`) |
+//! | time limit | a step budget; `pcall` cannot catch the resulting error (`run.rs`) |
+//! | memory limit | enforced in a new interpreter (`Engine::attempt`) |
 //!
-//! These limits remain:
+//! Known limitations:
 //!
-//! - A script that exceeds a limit keeps the writes that it has made, as after any other error.
-//! - The memory limit counts garbage until it is collected.
-//! - `next(t)` reads the whole table, so emptying a large table with it exhausts the budget. `pairs` is linear.
-//! - A table that has tables, functions or coroutines as keys can be indexed but not iterated. If such a table also
-//!   has holes in its array part, `#` may choose a different border on each replica.
-//! - The `^` operator and the sign of a NaN come from the platform, and the point at which a script exceeds a limit
-//!   depends on the build. Replicas on different platforms or versions may disagree on such scripts.
-//! - Comparing, joining or converting long strings counts as one instruction, and a command is charged only for its
-//!   arguments and its reply. A loop of these can take much longer than the budget suggests. So can holding
-//!   very many similar strings, which collide in Lua 5.1's hash function.
-//! - The interpreter is C code. Deny `@scripting` to users that you do not trust.
+//! - If a script exceeds a limit, its earlier writes are not rolled back. The same is true of any
+//!   other error.
+//! - Garbage counts towards the memory limit until it is collected.
+//! - Each call to `next(t)` scans the whole table, so using it to empty a large table exhausts the
+//!   budget. Iterating with `pairs` takes linear time.
+//! - A table that has tables, functions or coroutines as keys can be indexed but not iterated. If
+//!   such a table also has holes in its array part, `#` may return a different length on each
+//!   replica.
+//! - The `^` operator and the sign of a NaN are platform-dependent. The point at which a script
+//!   exceeds a limit depends on the build. Replicas on different platforms or versions may disagree
+//!   on such scripts.
+//! - Comparing, concatenating or converting long strings counts as one instruction, and a command
+//!   is charged only for its arguments and its reply. A loop that performs these operations can
+//!   take much longer than the budget suggests. A script can also be slow if it holds many similar
+//!   strings, because they collide in Lua 5.1's hash function.
+//! - The interpreter is written in C. Deny `@scripting` to users that you do not trust.
 
 mod api;
 mod bit;
@@ -59,7 +65,7 @@ use crate::{Args, Reply};
 /// The text of a script or of a function library.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
-    /// Identifies `code` among the compiled chunks.
+    /// The key under which the compiled form of `code` is cached.
     pub sha: &'a str,
     pub code: &'a [u8],
 }
@@ -82,7 +88,8 @@ pub(crate) struct Registration {
     pub flags: Vec<String>,
 }
 
-/// Runs scripts. It is only a cache: replacing it with a new one changes no result.
+/// Runs scripts. The engine holds only cached state, so replacing it with a new one never affects a
+/// result.
 #[derive(Default)]
 pub(crate) struct Engine {
     shared: Option<Box<Interpreter>>,
@@ -121,7 +128,8 @@ impl Engine {
         self.shared.as_ref().map_or(0, |shared| shared.heap_bytes())
     }
 
-    /// Does `work` in the shared interpreter. If that runs out of memory, repeats the work in a new one.
+    /// Runs `work` in the shared interpreter, and retries in a new interpreter if the shared one
+    /// runs out of memory.
     ///
     /// The point at which the shared interpreter runs out of memory depends on earlier scripts, so
     /// that failure must have no visible effect. A new interpreter fails at the same allocation on
@@ -130,7 +138,8 @@ impl Engine {
         &mut self,
         mut work: impl FnMut(&Interpreter) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        // In some places mlua panics if it cannot grow a stack.
+        // Treat a panic as out of memory, because mlua sometimes panics when it cannot grow a
+        // stack.
         let mut work = |interpreter: &Interpreter| {
             catch_unwind(AssertUnwindSafe(|| work(interpreter)))
                 .unwrap_or(Err(Failure::OutOfMemory))

@@ -1,4 +1,5 @@
-//! The `cmsgpack` library: MessagePack without its binary and extension types, as in Redis.
+//! The `cmsgpack` library. As in Redis, it does not support MessagePack's binary and extension
+//! types.
 
 use mlua::{Error, MultiValue, Result, Table, Value};
 
@@ -26,8 +27,8 @@ fn pack(call: &Call) -> Result<Value> {
     call.new_string(&packer.out)
 }
 
-/// Without a limit and an offset, returns all values. Otherwise the values are preceded by the next
-/// offset, which is -1 at the end of the input.
+/// Unpacks values from the input. If there is no limit or offset, returns all values. Otherwise,
+/// returns the next offset (-1 at the end of the input) followed by the values.
 fn unpack(call: &Call, limit: i64, offset: i64) -> Result<MultiValue> {
     let data = call.string(0)?;
     let data = data.as_bytes();
@@ -111,7 +112,8 @@ impl Packer<'_> {
         }
     }
 
-    /// Writes `bits` in the 1, 2, 4 or 8 bytes that `magnitude` needs. The tags of these widths are consecutive.
+    /// Writes `bits` using the smallest width (1, 2, 4 or 8 bytes) that can hold `magnitude`. The
+    /// four widths have consecutive tags, starting at `first_tag`.
     fn narrowest(&mut self, first_tag: u8, bits: u64, magnitude: u64) {
         let width = (magnitude.ilog2() / 8 + 1).next_power_of_two();
         self.put(first_tag + width.ilog2() as u8, bits, width as usize);
@@ -146,7 +148,7 @@ impl<'a> Unpacker<'a> {
         }
     }
 
-    /// The length of a string, array or map, and 0 for other types.
+    /// Reads the length of a string, array or map. Returns 0 for other types.
     fn length(&mut self, tag: u8) -> Result<u64> {
         match tag {
             0x80..=0x9f => Ok(u64::from(tag & 0x0f)),

@@ -29,7 +29,7 @@ impl Library<'_> {
         self.define_boxed(name, Box::new(move |call| body(call)?.into_lua_multi(call.lua)))
     }
 
-    /// Not generic, so that mlua's glue is compiled once.
+    /// This function is deliberately not generic, so that mlua's glue code is compiled only once.
     fn define_boxed(&self, name: &'static str, body: Box<Body>) -> Result<()> {
         let run = Rc::clone(self.run);
         let function = self.lua.create_function(move |lua, values| {
@@ -41,7 +41,7 @@ impl Library<'_> {
 
 type Body = dyn Fn(&Call) -> Result<MultiValue>;
 
-/// One call of a native function. Arguments are counted from 0.
+/// One call of a native function. Arguments are indexed from 0.
 pub(super) struct Call<'a> {
     pub lua: &'a Lua,
     pub run: &'a Run,
@@ -60,7 +60,7 @@ impl<'a> Call<'a> {
         Ok(Self { lua, run, values, name })
     }
 
-    /// An argument, unless it is missing or nil.
+    /// Returns the argument at `index`, or `None` if it is missing or nil.
     pub(super) fn given(&self, index: usize) -> Option<&Value> {
         self.values.get(index).filter(|value| !value.is_nil())
     }
@@ -87,7 +87,7 @@ impl<'a> Call<'a> {
         self.given(index).and_then(Value::as_table).ok_or_else(|| self.expected(index, "table"))
     }
 
-    /// Creates a Lua string and charges for it.
+    /// Creates a Lua string and charges its cost to the step budget.
     pub(super) fn new_string(&self, bytes: &[u8]) -> Result<Value> {
         self.run.spend_bytes(bytes.len())?;
         self.lua.create_string(bytes).map(Value::String)
@@ -103,7 +103,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Appends to the results of a call, up to their limit.
+/// Appends a value to a call's results. Fails if there would be too many results.
 pub(super) fn push_result(results: &mut MultiValue, value: Value) -> Result<()> {
     if results.len() >= RESULTS_MAX {
         return Err(Error::runtime("stack overflow (too many results)"));

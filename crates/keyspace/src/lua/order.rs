@@ -1,14 +1,15 @@
 //! The order in which scripts and encoders iterate over a table.
 //!
-//! Lua's own order depends on every key that the table ever had, and some keys are hashed by address. So the keys are
-//! sorted and inserted into a new table, whose order depends on nothing else. Arrays keep their order.
+//! Lua's native order is not deterministic: it depends on every key that the table has ever held,
+//! and some keys are hashed by address. This module therefore sorts the keys and inserts them into
+//! a new table, whose order depends only on those keys. Arrays keep their order.
 
 use mlua::{Error, Result, Table, Value};
 
 use super::native::{Call, as_number};
 use super::run::STEPS_PER_VALUE;
 
-/// The cost of ordering a table, apart from its keys.
+/// The base cost of ordering a table. Each key is charged separately.
 const STEPS_PER_TABLE: usize = 200;
 
 /// Returns a table that has the keys of `table` in the canonical order.
@@ -16,7 +17,8 @@ pub(super) fn keys(call: &Call, table: &Table) -> Result<Table> {
     call.run.spend(STEPS_PER_TABLE)?;
     let (mut numbers, mut strings, mut booleans) = (Vec::new(), Vec::new(), Vec::new());
     let mut unordered = false;
-    // Visits every key before it fails, so that the charge does not depend on Lua's order.
+    // Visit every key before reporting an unsupported one, so that the cost does not depend on
+    // Lua's iteration order.
     table.for_each(|key: Value, _: Value| {
         match (as_number(&key), key) {
             (Some(number), _) => numbers.push(number),
@@ -42,8 +44,8 @@ pub(super) fn keys(call: &Call, table: &Table) -> Result<Table> {
     Ok(keys)
 }
 
-/// Like `keys`, but reuses the order in `known` unless the table has a new key. A traversal may
-/// delete keys as it goes.
+/// Like `keys`, but reuses the order in `known` unless the table has a new key. This lets a script
+/// delete keys while it iterates.
 pub(super) fn refresh(call: &Call, table: &Table, known: &Table) -> Result<Table> {
     let mut complete = true;
     table.for_each(|key: Value, _: Value| {

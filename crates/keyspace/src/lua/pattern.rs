@@ -1,7 +1,8 @@
 //! Lua's patterns (reference manual 5.1, section 5.4.1).
 //!
-//! Lua's own matcher can backtrack for hours and overflow the C stack. This one charges the budget and does not
-//! recurse. Patterns have no alternatives, so backtracking only needs one choice for each repeated item.
+//! Lua's own matcher can backtrack for hours and overflow the C stack. This matcher charges its
+//! work to the step budget and does not recurse. Lua patterns have no alternation, so it needs only
+//! one backtracking point per repeated item.
 
 use std::ops::Range;
 
@@ -11,7 +12,8 @@ use super::run::Run;
 
 const CAPTURES_MAX: usize = 32;
 
-/// The cost of compiling one byte of a pattern. It also bounds the memory for the items.
+/// The cost of compiling one byte of a pattern. This charge also limits how much memory a compiled
+/// pattern can use.
 const STEPS_PER_PATTERN_BYTE: usize = 8;
 
 pub(super) struct Pattern<'a> {
@@ -50,7 +52,8 @@ enum Class<'a> {
     Set { members: &'a [u8], negated: bool },
 }
 
-/// A repeated item that currently ends at `end`. A greedy one can give bytes back down to `end_min`.
+/// A backtracking point for a repeated item whose match currently ends at `end`. A greedy match can
+/// be shortened until it ends at `end_min`.
 struct Choice {
     item: usize,
     end: usize,
@@ -162,7 +165,8 @@ impl<'a> Pattern<'a> {
         Ok(Some(at))
     }
 
-    /// Changes the latest choice that has an alternative. Returns the item and the position to continue with.
+    /// Backtracks to the most recent choice that has an untried alternative. Returns the pattern
+    /// item and text position at which matching resumes.
     fn backtrack(&mut self, text: &[u8]) -> Result<Option<(usize, usize)>> {
         while let Some(Choice { item, end, end_min }) = self.choices.pop() {
             let end = match self.items[item] {
@@ -176,7 +180,7 @@ impl<'a> Pattern<'a> {
         Ok(None)
     }
 
-    /// How many leading bytes of `text` are in `class`, up to `max`.
+    /// Counts the leading bytes of `text` that belong to `class`, stopping at `max`.
     fn span(&self, class: Class, text: &[u8], max: usize) -> Result<usize> {
         let mut length = 0;
         while length < max.min(text.len()) && self.test(class, text[length])? {

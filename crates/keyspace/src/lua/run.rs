@@ -1,5 +1,5 @@
-//! The state of one run of a script, shared by all native functions: the budget, and the settings
-//! that a script can configure.
+//! The state that all native functions share during one run of a script. It includes the step
+//! budget and the settings that the script can change.
 //!
 //! The budget is counted in steps. A step is one Lua instruction, or other work that takes about as long.
 
@@ -25,7 +25,7 @@ pub(super) struct Run {
     pub uncaught: Cell<Option<Failure>>,
     pub random: Cell<u64>,
     pub json: Cell<json::Settings>,
-    /// The protocol in which `redis.call` receives replies.
+    /// The protocol version used for replies to `redis.call`.
     pub protocol: Cell<Protocol>,
 }
 
@@ -43,7 +43,7 @@ impl Run {
         self.protocol.take();
     }
 
-    /// Charges the budget. Once the script has exceeded a limit, every charge fails.
+    /// Deducts `steps` from the budget. Once the script has exceeded a limit, every call fails.
     pub(super) fn spend(&self, steps: usize) -> Result<()> {
         self.steps_left.update(|left| left.saturating_sub_unsigned(steps as u64));
         match self.exceeded() {
@@ -52,12 +52,13 @@ impl Run {
         }
     }
 
-    /// Charges for copying or scanning bytes.
+    /// Deducts the cost of copying or scanning `bytes` bytes from the budget.
     pub(super) fn spend_bytes(&self, bytes: usize) -> Result<()> {
         self.spend(bytes / BYTES_PER_STEP)
     }
 
-    /// Charges for `bytes` and appends them, so that the budget also bounds buffers outside Lua's heap.
+    /// Appends `bytes` to `out` and deducts the cost from the budget. This way, the budget also
+    /// limits the size of buffers outside Lua's heap.
     pub(super) fn append(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         self.spend_bytes(bytes.len())?;
         out.extend_from_slice(bytes);

@@ -1,5 +1,5 @@
-//! The search functions of the `string` library. `stdlib.lua` builds `gmatch` and the rest of
-//! `gsub` on `search`.
+//! The search functions of the `string` library. `stdlib.lua` uses `search` to implement `gmatch`
+//! and the remaining forms of `gsub`.
 
 use std::ops::Range;
 
@@ -26,8 +26,8 @@ pub(super) fn install(library: &Library) -> Result<()> {
     library.define("gsub", gsub)
 }
 
-/// Returns the bounds of a match, followed by the results of `string.match`. There is no match
-/// beyond the end of the text.
+/// Returns the bounds of a match, followed by the results of `string.match`. A search that starts
+/// past the end of the text never matches.
 pub(super) fn search(call: &Call) -> Result<MultiValue> {
     let from = (call.integer(2)? - 1) as usize;
     first_match(call, from, Wanted::Both)
@@ -94,13 +94,14 @@ fn expand(
     Ok(())
 }
 
-/// The offset given by the third argument. A negative one counts from the end.
+/// Returns the start offset given by the third argument. A negative value counts from the end of
+/// the string.
 fn start(call: &Call) -> Result<usize> {
     let (length, position) = (call.string(0)?.as_bytes().len() as i64, call.integer_or(2, 1)?);
     Ok((if position < 0 { length + position } else { position - 1 }).clamp(0, length) as usize)
 }
 
-/// Searches the first argument for the second.
+/// Finds the first match of the pattern (the second argument) in the text (the first argument).
 fn first_match(call: &Call, from: usize, wanted: Wanted) -> Result<MultiValue> {
     let (text, pattern) = (call.string(0)?, call.string(1)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());

@@ -1,4 +1,5 @@
-//! The `struct` library: binary records described by a format string. Native sizes are those of x86-64 everywhere.
+//! The `struct` library, which packs and unpacks binary records according to a format string.
+//! Native types have their x86-64 sizes on every platform.
 
 use mlua::{Error, MultiValue, Result, Value};
 
@@ -19,9 +20,10 @@ enum Kind {
     Unsigned,
     Float,
     Padding,
-    /// `c`: a size of 0 stands for the whole string, or for the number unpacked before it.
+    /// `c`: a fixed-length string. When packing, a size of 0 means the whole string. When
+    /// unpacking, it means that the previous value gives the length.
     Characters,
-    /// `s`: ends with a zero byte.
+    /// `s`: a zero-terminated string.
     Terminated,
 }
 
@@ -151,7 +153,7 @@ fn pack(call: &Call) -> Result<Value> {
     call.new_string(&out)
 }
 
-/// Returns the fields, then the position after them.
+/// Returns the unpacked values, followed by the position of the first unread byte.
 fn unpack(call: &Call) -> Result<MultiValue> {
     let data = call.string(1)?;
     let data = data.as_bytes();

@@ -2,10 +2,10 @@
 
 use super::Items;
 
-/// Ends a ziplist, zipmap or listpack.
+/// The end marker of a ziplist, zipmap or listpack.
 pub(super) const END: u8 = 0xff;
 
-/// Takes fields from the front of a slice. Integers are little-endian.
+/// Reads fields from the front of a slice. Integers are little-endian.
 pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
 impl<'a> Cursor<'a> {
@@ -17,12 +17,12 @@ impl<'a> Cursor<'a> {
         self.bits(width).map(|bits| bits as usize)
     }
 
-    /// A signed integer of 1 to 8 bytes, as text.
+    /// Reads a signed integer of 1 to 8 bytes, and returns it as decimal text.
     pub(super) fn decimal(&mut self, width: usize) -> Option<Vec<u8>> {
         Some(signed_decimal(self.bits(width)?, 8 * width))
     }
 
-    /// Reads a 16-bit count, then items up to the end marker. The maximum count means that the
+    /// Reads a 16-bit count, then items up to the end marker. A count of `u16::MAX` means that the
     /// number of items is unknown.
     pub(super) fn items(mut self, item: fn(&mut Self) -> Option<Vec<u8>>) -> Option<Items> {
         let (count, mut items) = (self.unsigned(2)?, Vec::new());
@@ -46,7 +46,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The lowest `count` bits as a two's complement number.
+/// Interprets the lowest `count` bits as a two's complement number, and returns it as decimal text.
 pub(super) fn signed_decimal(bits: u64, count: usize) -> Vec<u8> {
     ((bits << (64 - count)) as i64 >> (64 - count)).to_string().into_bytes()
 }

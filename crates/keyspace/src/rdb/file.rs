@@ -1,4 +1,5 @@
-//! RDB files: a header, records that each start with an opcode or the kind of a value, and a checksum.
+//! Reads and writes RDB files. A file consists of a header, a sequence of records and a checksum.
+//! Each record starts with an opcode or a value type.
 
 use std::io::{self, Read, Write};
 
@@ -37,9 +38,9 @@ pub enum Record {
         db: usize,
         /// The key.
         key: Vec<u8>,
-        /// When the key expires, in Unix time. It can be in the past.
+        /// The Unix time at which the key expires, which may be in the past.
         deadline_ms: Option<i64>,
-        /// The value, for RESTORE.
+        /// The value, encoded as a RESTORE payload.
         payload: Vec<u8>,
     },
     /// The text of a function library, for FUNCTION LOAD.
@@ -50,7 +51,7 @@ pub enum Record {
 #[derive(Debug, thiserror::Error)]
 #[error("byte {offset}{}: {problem}", key.as_ref().map(|key| format!(", key \"{}\"", key.escape_ascii())).unwrap_or_default())]
 pub struct ReadError {
-    /// How many bytes had been read.
+    /// The number of bytes read before the failure.
     pub offset: u64,
     /// The key whose value was being read.
     pub key: Option<Vec<u8>>,
@@ -58,18 +59,19 @@ pub struct ReadError {
     pub problem: Problem,
 }
 
-/// Iterates over an RDB file with one value in memory at a time, and ends after the first error.
+/// Iterates over the records of an RDB file, holding only one value in memory at a time. Iteration
+/// stops after the first error.
 ///
-/// The structure of each value is checked before it is returned, but the file's checksum only at
-/// the end. The reader never reads past the checksum. It makes many small reads, so the source
-/// should be buffered.
+/// The structure of each value is checked before it is returned, but the file's checksum is
+/// verified only at the end. The reader never reads past the checksum. It makes many small reads,
+/// so the source should be buffered.
 pub struct Reader<R> {
     source: R,
     parser: Parser,
 }
 
 struct Parser {
-    /// Zero until the header is read.
+    /// The file's RDB version, or zero if the header has not been read yet.
     version: u16,
     ended: bool,
     offset: u64,
@@ -166,7 +168,7 @@ impl Parser {
         Ok(None)
     }
 
-    /// Skips an empty collection, as Redis does.
+    /// Reads a key and its value. Empty collections are skipped, as in Redis.
     fn key(&mut self, kind: u8, input: &mut Input) -> Result<Option<Record>> {
         let (key, deadline_ms) = (input.string()?, self.deadline_ms.take());
         let start = input.consumed.len();
@@ -181,7 +183,8 @@ impl Parser {
         }))
     }
 
-    /// With `rdbchecksum no`, Redis stores zero.
+    /// Verifies the checksum at the end of the file. Zero is always accepted, because Redis writes
+    /// it when configured with `rdbchecksum no`.
     fn end(&mut self, input: &mut Input) -> Result {
         self.ended = true;
         if self.version < FIRST_VERSION_WITH_CHECKSUM {
@@ -194,7 +197,8 @@ impl Parser {
     }
 }
 
-/// Writes all keys and function libraries as an RDB file. The format has no place for users, settings or scripts.
+/// Writes all keys and function libraries as an RDB file. Users, settings and scripts are omitted,
+/// because the format cannot store them.
 pub fn write(keyspace: &Keyspace, target: &mut dyn Write) -> io::Result<()> {
     let out = Output(format!("REDIS{VERSION_WRITTEN:04}").into_bytes());
     let mut writer = Writer { target, out, checksum: CHECKSUM.digest() };

@@ -8,7 +8,7 @@ use crate::number::parse_double;
 
 pub(super) struct Input<'a> {
     source: &'a mut dyn Read,
-    /// All bytes read so far, for checksums and payloads.
+    /// All bytes read so far. They are kept to compute checksums and build payloads.
     pub(super) consumed: Vec<u8>,
 }
 
@@ -76,7 +76,8 @@ impl<'a> Input<'a> {
         (0..self.length()?).map(|_| item(self)).collect()
     }
 
-    /// Reads the id with which a module's data starts: nine characters of six bits each, then a version.
+    /// Reads the id at the start of a module's data. The id consists of nine 6-bit characters
+    /// followed by a version.
     pub(super) fn module_name(&mut self) -> Result<String> {
         let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let id = self.length()?;

@@ -1,4 +1,5 @@
-//! Listpacks: a size, a count, items and an end marker. Each item is followed by its own size, for reading backwards.
+//! A listpack consists of its size, an item count, the items and an end marker. Each item is
+//! followed by its own size, so that the list can be read backwards.
 
 use super::compact::{Cursor, END, signed_decimal};
 use super::{Items, Problem, Result};
@@ -34,8 +35,8 @@ fn read_item(input: &mut Cursor) -> Option<Vec<u8>> {
     input.take(length).map(<[u8]>::to_vec)
 }
 
-/// A trailer holds seven bits in each byte. For trailers of two or more bytes, Redis' thresholds
-/// for adding another byte are one lower than necessary.
+/// Returns the number of bytes in an item's size trailer, which stores seven bits per byte. From
+/// two bytes upwards, Redis switches to the next width one value earlier than necessary.
 fn trailer_width(size: usize) -> usize {
     1 + [1 << 7, (1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1]
         .iter()

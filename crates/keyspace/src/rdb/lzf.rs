@@ -1,11 +1,11 @@
-//! Decompresses LZF: a sequence of literal runs and references to earlier output.
+//! Decompresses LZF data, which is a sequence of literal runs and references to earlier output.
 
 use super::compact::Cursor;
 
-/// Redis' default limit for one string.
+/// Redis' default maximum string length.
 const LENGTH_MAX: usize = 512 << 20;
 
-/// `None` unless the input is valid and gives exactly `length` bytes.
+/// Returns `None` if the input is invalid or does not decompress to exactly `length` bytes.
 pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
     let (mut input, mut out) = (Cursor(input), Vec::new());
     while out.len() < length.min(LENGTH_MAX) {
@@ -15,7 +15,8 @@ pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
             (short, high) => {
                 let count = 2 + short + if short == 7 { input.unsigned(1)? } else { 0 };
                 let start = out.len().checked_sub(1 + (high << 8 | input.unsigned(1)?))?;
-                // The source range can overlap the bytes being appended.
+                // Copy one byte at a time, because the source range can overlap the bytes being
+                // appended.
                 (start..start + count).for_each(|at| out.push(out[at]));
             }
         }

@@ -1,8 +1,8 @@
 //! Redis' RDB format, for files and for the payloads of DUMP and RESTORE.
 //!
-//! [`Reader`] reads versions 1 to 12 (Redis 7.4). [`write()`] writes version 10, which Redis 7.0 and later load. Module
-//! data and hash fields with their own expiry are refused. No length in the input is trusted: memory grows only as
-//! data arrives.
+//! [`Reader`] reads versions 1 to 12 (Redis 7.4). [`write()`] writes version 10, which Redis 7.0
+//! and later can load. Module data and hash fields with their own expiry are rejected. Lengths in
+//! the input are not trusted, so memory is allocated only as data arrives.
 //!
 //! | File | Contents |
 //! | --- | --- |
@@ -30,7 +30,7 @@ pub use file::{ReadError, Reader, Record, write};
 const VERSION_WRITTEN: u16 = 10;
 const VERSION_MAX: u16 = 12;
 
-/// Precedes the text of a function library.
+/// The opcode that precedes the source code of a function library.
 const LIBRARY: u8 = 245;
 
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
@@ -56,14 +56,14 @@ pub enum Problem {
     /// The data belongs to the module type with this name.
     #[error("data of the Redis module type {0} is not supported")]
     Module(String),
-    /// The data uses a feature that the keyspace lacks.
+    /// The data uses a feature that the keyspace does not support.
     #[error("{0} are not supported")]
     Unsupported(&'static str),
 }
 
 type Result<T = (), E = Problem> = std::result::Result<T, E>;
 
-/// The elements of a collection. Integers are in decimal.
+/// The elements of a collection. Integers are represented as decimal text.
 type Items = Vec<Vec<u8>>;
 
 fn require(condition: bool, damage: &'static str) -> Result {

@@ -1,4 +1,5 @@
-//! The payloads of DUMP and FUNCTION DUMP: RDB data, then its version and a checksum.
+//! The payloads of DUMP and FUNCTION DUMP. A payload consists of RDB data followed by the RDB
+//! version and a checksum.
 
 use super::input::Input;
 use super::output::Output;
@@ -29,7 +30,7 @@ pub(crate) fn from_libraries(libraries: &Libraries) -> Vec<u8> {
     seal(out.0, VERSION_WRITTEN)
 }
 
-/// The text of each library.
+/// Extracts the source code of each library from a payload.
 pub(crate) fn to_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>> {
     let (mut body, mut texts) = (unseal(payload).ok_or(BAD_FOOTER)?, Vec::new());
     while let Some(&kind) = body.split_off_first() {

@@ -15,15 +15,16 @@ use crate::settings::Limits;
 use crate::types::stream::{Entries, StreamEntry, StreamId};
 
 const DELETED: i64 = 1;
-/// The entry has the node's fields and stores only values.
+/// Marks an entry that uses the node's shared field names and stores only its values.
 const SAME_FIELDS: i64 = 2;
 
-/// A node ends with the entry that reaches one of these limits, which are Redis' defaults.
+/// A new node is started once the current one reaches either of these limits. The values are Redis'
+/// defaults.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
 /// Because entries share field names, a node can expand to much more than its encoded size. This
-/// limits the expansion factor.
+/// constant limits the expansion factor.
 const EXPANSION_MAX: usize = 2 * NODE_ENTRIES;
 
 pub(super) fn write(entries: &Entries, out: &mut Output) {
@@ -113,7 +114,7 @@ impl<'a> Node<'a> {
         Some(StreamId { ms, sequence: base.sequence.wrapping_add_signed(self.integer()?) })
     }
 
-    /// An entry's fields and values, alternating.
+    /// Reads an entry as a list of alternating field names and values.
     fn items(&mut self, flags: i64, fields: &'a [Vec<u8>]) -> Option<Vec<&'a [u8]>> {
         if flags & SAME_FIELDS == 0 {
             return Some(self.counted(2)?.iter().map(Vec::as_slice).collect());
@@ -123,7 +124,7 @@ impl<'a> Node<'a> {
         Some(fields.iter().zip(values).flat_map(|(field, value)| [&field[..], value]).collect())
     }
 
-    /// Takes a count, then that many groups of `width` items.
+    /// Reads a count, then that many groups of `width` items.
     fn counted(&mut self, width: usize) -> Option<&'a [Vec<u8>]> {
         let count = usize::try_from(self.integer()?).ok()?;
         self.rest.split_off(..count.checked_mul(width)?)

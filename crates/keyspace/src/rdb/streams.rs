@@ -1,7 +1,7 @@
 //! A stream in RDB: its nodes, its counters, and its consumer groups.
 //!
 //! `STREAM_2` (Redis 7.0) added the counters used to compute a group's lag. `STREAM_3` (7.2) added
-//! each consumer's time of last activity, which is lost when we write.
+//! each consumer's time of last activity. That time is omitted from the RDB data that we write.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::{Problem, Result, require, stream_nodes};
 use crate::settings::Limits;
 use crate::types::stream::{Entries, Group, Stream, StreamId};
 
-/// Stands for an unknown count or time.
+/// The sentinel value for an unknown count or time.
 const UNKNOWN: i64 = -1;
 
 pub(super) fn write(stream: &Stream, out: &mut Output) {
@@ -101,7 +101,8 @@ fn known(value: i64) -> Option<i64> {
     (value > UNKNOWN).then_some(value)
 }
 
-/// The result is never negative, so that computing an idle time cannot overflow.
+/// Reads a timestamp. Negative values are clamped to zero, so that computing an idle time cannot
+/// overflow.
 fn read_time(input: &mut Input) -> Result<i64> {
     Ok(input.time_ms()?.max(0))
 }

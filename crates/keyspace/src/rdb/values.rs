@@ -1,4 +1,5 @@
-//! The value of one key. Every encoding is read; only the plain ones are written, and Redis compacts them on loading.
+//! Reads and writes the value of one key. The reader supports every encoding. The writer uses only
+//! the plain encodings, which Redis compacts when it loads them.
 
 use super::compact::{intset, ziplist, zipmap};
 use super::input::Input;
@@ -72,7 +73,7 @@ fn write_scored(set: &SortedSet, out: &mut Output) {
     }
 }
 
-/// The result can be an empty collection.
+/// Reads a value of the given kind. The result may be an empty collection.
 pub(super) fn read(kind: u8, input: &mut Input, limits: Limits) -> Result<Value> {
     match kind {
         STRING => input.string().map(Value::String),

@@ -7,11 +7,11 @@ use crate::error::Result;
 pub(crate) struct Flags(u8);
 
 impl Flags {
-    /// The flag names, indexed by bit position. Only the first two have an effect here.
+    /// The flag names, indexed by bit position. Only the first two have an effect in Quorate.
     const NAMES: [&str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-    /// The error is the first unknown name.
+    /// Parses flag names. On failure, returns the first unknown name.
     pub(super) fn parse<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<Self, &'a str> {
         names.try_fold(Self(0), |flags, name| {
             let bit = Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name));
@@ -35,7 +35,8 @@ impl Flags {
     }
 }
 
-/// The code after the header. It keeps the line break, so that line numbers stay right.
+/// Returns the code after the header. The header's line break is included, so that line numbers are
+/// preserved.
 pub(super) fn body(text: &[u8]) -> &[u8] {
     &text[length(text).unwrap_or(0)..]
 }
@@ -85,7 +86,8 @@ fn length(text: &[u8]) -> Option<usize> {
     text.starts_with(b"#!").then(|| memchr::memchr(b'\n', text))?
 }
 
-/// The engine and the options, without quotes. No valid option contains a space.
+/// Returns the engine name and the options, with quotes removed. Splitting on whitespace is safe,
+/// because no valid option contains a space.
 fn parse(text: &[u8]) -> Option<(String, Vec<String>)> {
     let line = String::from_utf8_lossy(&text[..length(text)?]);
     let mut words = line.split_ascii_whitespace().map(|word| word.replace(['"', '\''], ""));

@@ -10,7 +10,7 @@ use crate::lua::{Host, Job};
 use crate::table::resolve;
 use crate::{Args, Caller, Command, Event, Keyspace, Reply};
 
-/// Commands that a read-only script may not call although they are not flagged `write`.
+/// Commands that lack the `write` flag but are still forbidden in read-only scripts.
 const HIDDEN_WRITES: [&str; 3] = ["publish", "spublish", "pfcount"];
 
 /// The parsed arguments of EVAL, FCALL or one of their variants.
@@ -79,7 +79,7 @@ impl<'a> Invocation<'a> {
 
 struct Session<'a> {
     keyspace: &'a mut Keyspace,
-    /// A copy, because SELECT in a script does not affect its client.
+    /// A copy of the caller, so that SELECT inside a script does not change the client's database.
     caller: Caller<'a>,
     events: &'a mut Vec<Event>,
     may_write: bool,
@@ -90,7 +90,8 @@ impl Host for Session<'_> {
     fn call(&mut self, args: Args, reply: &mut Reply) {
         match self.permit(args) {
             Ok(command) => {
-                // After its first write, a script must not be stopped halfway by `maxmemory`.
+                // Ignore `maxmemory` after the first write, so that the script is not stopped
+                // halfway through its changes.
                 self.may_grow |= command.is_write();
                 self.keyspace.run(&mut self.caller, command, args, reply, self.events);
             }

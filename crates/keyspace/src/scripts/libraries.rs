@@ -1,4 +1,4 @@
-//! Function libraries. Function names are unique across all libraries and ignore case.
+//! Function libraries. Function names are unique across all libraries and are case-insensitive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use super::{Flags, Script, failed, header};
 use crate::error::{Error, Result};
 use crate::lua::{Engine, Failure, Registration};
 
-/// Cheap to clone, so that a command can prepare its change on a copy.
+/// The loaded libraries. Cloning is cheap, so a command can stage its changes on a copy.
 #[derive(Clone, Default)]
 pub(crate) struct Libraries(BTreeMap<String, Arc<Library>>);
 
@@ -55,14 +55,14 @@ impl Libraries {
         self.0.contains_key(name)
     }
 
-    /// Returns whether the library existed.
+    /// Removes a library, and returns whether it existed.
     pub(crate) fn remove(&mut self, name: &str) -> bool {
         self.0.remove(name).is_some()
     }
 }
 
 impl Library {
-    /// Runs the library's body to learn its functions.
+    /// Runs the library's body to find out which functions it registers.
     pub(crate) fn load(text: &[u8], engine: &mut Engine) -> Result<Self> {
         let (name, script) = (header::library_name(text)?, Script::new(text));
         check_name(&name)?;

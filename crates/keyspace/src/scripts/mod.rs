@@ -1,4 +1,5 @@
-//! The replicated state of scripting: the script cache and the function libraries. `lua/` runs them.
+//! The replicated scripting state, which consists of the script cache and the function libraries.
+//! The code that runs scripts is in `lua/`.
 
 mod header;
 mod host;
@@ -24,7 +25,7 @@ pub(crate) struct Scripts {
     /// The scripts that were cached only through EVAL, oldest first.
     evictable: VecDeque<String>,
     pub(crate) libraries: Libraries,
-    /// Local to this replica.
+    /// The Lua engine, which is local to this replica.
     pub(crate) engine: Engine,
 }
 
@@ -39,7 +40,7 @@ impl Script {
         Self { sha: sha1_hex(text), text: text.to_vec() }
     }
 
-    /// `None` for a script without a header.
+    /// Returns the flags declared in the script's header, or `None` if there is no header.
     pub(crate) fn flags(&self) -> Result<Option<Flags>> {
         header::script_flags(&self.text)
     }
@@ -54,7 +55,7 @@ impl Scripts {
         self.cache.get(&str::from_utf8(sha).ok()?.to_ascii_lowercase())
     }
 
-    /// Caches a script if it compiles. It can be evicted until it is pinned.
+    /// Caches a script if it compiles. The script may later be evicted, unless it is pinned.
     pub(crate) fn add(&mut self, text: &[u8]) -> Result<Arc<Script>> {
         let script = Arc::new(Script::new(text));
         if !self.cache.contains_key(&script.sha) {

@@ -1,4 +1,4 @@
-//! The values of CONFIG. They are replicated, because they change what commands do.
+//! The CONFIG settings. They are replicated, because they affect the behavior of commands.
 
 mod parameters;
 
@@ -11,7 +11,8 @@ use crate::eviction::{Order, Policy};
 use crate::notify::Notifications;
 pub(crate) use parameters::Parameter;
 
-/// Snapshots write the length of a string in 32 bits, regardless of `proto-max-bulk-len`.
+/// A hard limit on string length that applies regardless of `proto-max-bulk-len`, because snapshots
+/// store lengths in 32 bits.
 const STRING_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The maximum string length, and the sizes up to which collections keep their compact encodings.

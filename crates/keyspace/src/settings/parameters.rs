@@ -70,7 +70,8 @@ const PARAMETERS: &[Parameter] = &[
     // Parameters that exist because clients query them.
     row("databases", "16", Kind::Immutable),
     row("cluster-enabled", "no", Kind::Immutable),
-    // These tune parts of Redis that Quorate does not have. Tools set them, so they are stored, without any effect.
+    // These parameters tune Redis features that Quorate does not have. They have no effect, but are
+    // accepted and stored because tools set them.
     row("activedefrag", "no", SWITCH),
     row("activerehashing", "yes", SWITCH),
     row("aof-use-rdb-preamble", "yes", SWITCH),
@@ -116,7 +117,8 @@ impl Parameter {
         PARAMETERS.iter().find(|parameter| is(name, parameter.name))
     }
 
-    /// The value as CONFIG GET will show it, or the reason why it is invalid.
+    /// Returns the value in the form that CONFIG GET shows, or an error that explains why it is
+    /// invalid.
     pub(crate) fn normalize(&self, value: &[u8]) -> Result<String, String> {
         let text = String::from_utf8_lossy(value);
         match self.kind {

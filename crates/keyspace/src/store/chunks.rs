@@ -1,11 +1,12 @@
-//! A vector in copy-on-write chunks. Growing never moves all items, and a clone costs one pointer for each chunk.
+//! A vector stored as copy-on-write chunks. It grows without moving all its items, and cloning it
+//! copies only one pointer per chunk.
 
 use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 
 const CHUNK: usize = 256;
 
-/// Every chunk but the last is full, and none is empty.
+/// Invariant: every chunk except the last is full, and no chunk is empty.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunks<T> {
     chunks: Vec<Rc<Vec<T>>>,
@@ -35,7 +36,7 @@ impl<T: Clone> Chunks<T> {
         self.length += 1;
     }
 
-    /// Removes an item and moves the last one to its position.
+    /// Removes an item and moves the last item into the gap.
     pub(crate) fn swap_remove(&mut self, position: usize) -> T {
         self.length -= 1;
         let last = Rc::make_mut(&mut self.chunks[self.length / CHUNK]).remove(self.length % CHUNK);

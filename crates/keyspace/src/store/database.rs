@@ -1,4 +1,4 @@
-//! One database: its entries, their deadlines, and the memory that they take.
+//! A single database, which stores entries and their deadlines and tracks their memory usage.
 
 use std::rc::Rc;
 
@@ -10,7 +10,8 @@ use crate::value::Value;
 
 const DEADLINE_BYTES: usize = 16;
 
-/// The last millisecond in which the entry at `position` exists.
+/// The expiry time of the entry at `position`. The entry is live up to and including this
+/// millisecond.
 #[derive(Clone, Copy)]
 pub(crate) struct Deadline {
     pub(crate) at_ms: i64,
@@ -20,7 +21,8 @@ pub(crate) struct Deadline {
 #[derive(Default)]
 pub(crate) struct Database {
     entries: Table<Entry>,
-    /// A binary min-heap. An entry and its deadline point at each other.
+    /// A binary min-heap of deadlines. Each deadline stores its entry's position, and each entry
+    /// stores its deadline's heap slot.
     deadlines: Chunks<Deadline>,
     entry_bytes: usize,
 }
@@ -50,7 +52,7 @@ impl Database {
         self.entries.iter()
     }
 
-    /// Copy-on-write copies of the entries and the deadlines.
+    /// Returns copy-on-write clones of the entries and the deadlines.
     pub(crate) fn freeze(&self) -> (Chunks<Entry>, Chunks<Deadline>) {
         (self.entries.items().clone(), self.deadlines.clone())
     }
@@ -62,7 +64,8 @@ impl Database {
         self.entries.push(entry)
     }
 
-    /// Replaces the value, keeps deadline and usage, and returns the old value.
+    /// Replaces a key's value and returns the old one. The key keeps its deadline and access
+    /// statistics.
     pub(crate) fn replace(&mut self, position: usize, mut entry: Entry) -> Entry {
         self.entries.at_mut(position).swap_values(&mut entry);
         self.account(position, entry.memory());
@@ -79,7 +82,8 @@ impl Database {
         entry
     }
 
-    /// Call [`account`](Self::account) after the change.
+    /// Returns a value for modification. The caller must call [`account`](Self::account) after
+    /// changing it.
     pub(crate) fn value_mut(&mut self, position: usize) -> &mut Value {
         self.entries.at_mut(position).value_mut()
     }
@@ -113,7 +117,8 @@ impl Database {
         self.deadlines.get(0).is_some_and(|first| first.at_ms < now_ms)
     }
 
-    /// Looks at the top of the heap first, which usually saves a cache miss.
+    /// Whether the entry has expired. The earliest deadline in the heap is checked first, which
+    /// usually avoids a cache miss.
     pub(crate) fn is_expired(&self, entry: &Entry, now_ms: i64) -> bool {
         self.has_expired_keys(now_ms) && self.deadline(entry).is_some_and(|at_ms| at_ms < now_ms)
     }
@@ -126,7 +131,8 @@ impl Database {
         self.get(key).is_some_and(|entry| !self.is_expired(entry, now_ms))
     }
 
-    /// Setting deadlines in slot order reproduces the original heap.
+    /// Sets or clears a key's deadline. Restoring a heap's deadlines in slot order reproduces that
+    /// heap exactly.
     pub(crate) fn set_deadline(&mut self, position: usize, at_ms: Option<i64>) {
         match (self.at(position).deadline_slot(), at_ms.map(|at_ms| Deadline { at_ms, position })) {
             (None, None) => {}
@@ -184,7 +190,8 @@ impl Wire for Deadline {
     }
 }
 
-/// The entries of flushed databases. Freeing millions at once would stall the replica.
+/// The entries of flushed databases. They are freed incrementally, because freeing millions at once
+/// would stall the replica.
 #[derive(Default)]
 pub(crate) struct Garbage(Vec<Rc<Vec<Entry>>>);
 
@@ -197,7 +204,7 @@ impl Garbage {
         self.0.is_empty()
     }
 
-    /// Returns whether any garbage remains.
+    /// Frees up to `chunks` chunks, and returns whether any garbage remains.
     pub(crate) fn free(&mut self, chunks: usize) -> bool {
         self.0.truncate(self.0.len().saturating_sub(chunks));
         !self.0.is_empty()

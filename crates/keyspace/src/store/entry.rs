@@ -9,12 +9,12 @@ use crate::eviction::Usage;
 use crate::number::parse_integer;
 use crate::value::{Value, ValueRef};
 
-/// Longer strings get a buffer of their own.
+/// The maximum length of an inline string. Longer strings are stored in a separate buffer.
 const INLINE_BYTES_MAX: usize = 1024;
 /// The maximum length of a string that Redis reports as `embstr`.
 const EMBEDDED_BYTES_MAX: usize = 44;
-/// The overhead counted in addition to the key and value: the entry, its index slot and the
-/// allocator's headers.
+/// The memory overhead charged per key. It covers the entry, its index slot and the allocator's
+/// headers.
 const INLINE_OVERHEAD: usize = 48;
 const SHARED_OVERHEAD: usize = 128;
 const NO_DEADLINE: u32 = u32::MAX;
@@ -34,7 +34,7 @@ enum Data {
     /// A one-byte key length, followed by the key and the string. These bytes stay shared when a
     /// chunk is copied during a snapshot.
     Inline(triomphe::Arc<[u8]>),
-    /// Shared with a running snapshot until the first change.
+    /// A key and value that are shared with any snapshot in progress until they are first modified.
     Shared(Rc<(Box<[u8]>, Value)>),
 }
 
@@ -65,7 +65,7 @@ impl Entry {
         Self { data, usage: Usage::default(), deadline_slot: NO_DEADLINE }
     }
 
-    /// The same value under another key.
+    /// Returns an entry with the same value and a different key.
     pub(crate) fn renamed(self, key: &[u8]) -> Self {
         match self.data {
             Data::Inline(bytes) => Self::string(key, split(&bytes).1),
@@ -87,7 +87,7 @@ impl Entry {
         }
     }
 
-    /// Moves an inline string into a buffer that can grow.
+    /// Returns the value for modification. An inline string is first moved into a growable buffer.
     pub(super) fn value_mut(&mut self) -> &mut Value {
         match self.data {
             Data::Shared(ref mut shared) => &mut Rc::make_mut(shared).1,
@@ -138,7 +138,7 @@ impl Keyed for Entry {
     }
 }
 
-/// In a snapshot, the parts of the value follow the head.
+/// Snapshot encoding. An entry is written as a head, followed by the parts of its value.
 impl Entry {
     pub(crate) fn encode_head(&self, out: &mut WireWriter) {
         out.u32(self.usage.0);

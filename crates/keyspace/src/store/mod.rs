@@ -1,8 +1,8 @@
 //! How keys are stored.
 //!
 //! Entries are stored in a dense sequence with a separate hash index. Iteration, SCAN and random
-//! picks use positions in the sequence. They depend only on the history of commands, so each
-//! replica can seed its hash function at random.
+//! sampling use positions in that sequence. Positions depend only on the command history, so each
+//! replica can safely use its own random hash seed.
 
 mod chunks;
 mod database;

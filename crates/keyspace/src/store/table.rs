@@ -1,4 +1,4 @@
-//! A hash table whose items have dense positions.
+//! A hash table whose items can also be addressed by consecutive positions.
 
 use std::hash::BuildHasher;
 
@@ -6,7 +6,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::Chunks;
 
-/// A large index is split into shards, so that growing rehashes only a small part at a time.
+/// A large index is split into shards, so that each resize rehashes only a small part of it.
 const SHARDS: usize = 1024;
 const UNSHARDED_MAX: usize = 14_000;
 
@@ -14,11 +14,12 @@ pub(crate) trait Keyed {
     fn key(&self) -> &[u8];
 }
 
-/// An item only ever moves to a lower position. A scan from the top therefore misses none.
+/// Items only ever move to lower positions, so a scan from the highest position downwards never
+/// misses one.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<T> {
     items: Chunks<T>,
-    /// Positions by key. The number of shards is a power of two.
+    /// The index that maps each key to its position. The number of shards is a power of two.
     shards: Box<[HashTable<u32>]>,
     hasher: DefaultHashBuilder,
 }
@@ -53,7 +54,7 @@ impl<T: Keyed + Clone> Table<T> {
         &self.items[position]
     }
 
-    /// The item's key must not change.
+    /// Returns an item for modification. The caller must not change the item's key.
     pub(crate) fn at_mut(&mut self, position: usize) -> &mut T {
         &mut self.items[position]
     }
@@ -78,7 +79,7 @@ impl<T: Keyed + Clone> Table<T> {
         position
     }
 
-    /// Removes an item and moves the last one to its position.
+    /// Removes an item and moves the last item into the gap.
     pub(crate) fn swap_remove(&mut self, position: usize) -> T {
         self.unindex(position);
         let last = self.len() - 1;

@@ -1,4 +1,5 @@
-//! A hash: packed in insertion order while it is small, a table once it has outgrown the limits.
+//! The hash type. A small hash is packed in insertion order, and is converted to a hash table when
+//! it exceeds the size limits.
 
 use std::ops::Range;
 
@@ -102,7 +103,7 @@ impl Hash {
         self.range(position..position + 1).next().unwrap_or_default()
     }
 
-    /// Returns whether the field is new.
+    /// Sets a field, and returns whether it is new.
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8], limits: Limits) -> bool {
         let found = self.find(field);
         let length = self.len() + usize::from(found.is_none());
@@ -119,7 +120,7 @@ impl Hash {
         found.is_none()
     }
 
-    /// Returns whether the field existed.
+    /// Removes a field, and returns whether it existed.
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
         self.find(field).map(|position| self.remove_at(position)).is_some()
     }

@@ -1,4 +1,5 @@
-//! A list: a deque of packed, copy-on-write nodes. No reply depends on where the nodes are split.
+//! The list type, stored as a deque of packed, copy-on-write nodes. Node boundaries are never
+//! visible to clients.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,7 +11,7 @@ use super::packed::Packed;
 use crate::parts::{Frame, Parts};
 use crate::value::Collection;
 
-/// The maximum size of a node, unless it holds only one item.
+/// The maximum size of a node. A node that holds a single item may be larger.
 const NODE_BYTES: usize = 2048;
 const OVERHEAD: usize = 160;
 
@@ -77,7 +78,8 @@ impl List {
         }
     }
 
-    /// Removes up to `limit` occurrences of `item`, starting at `end`, and returns how many.
+    /// Removes up to `limit` occurrences of `item`, starting at `end`, and returns the number
+    /// removed.
     pub(crate) fn remove_equal(&mut self, end: End, item: &[u8], limit: usize) -> usize {
         let (mut removed, mut searched) = (0, 0);
         while removed < limit && searched < self.nodes.len() {
@@ -96,8 +98,8 @@ impl List {
         if end == End::Left { n } else { self.nodes.len() - 1 - n }
     }
 
-    /// Finds an item's node and its offset in that node, searching from the nearer end. The end of
-    /// the list is offset 0 after the last node.
+    /// Finds an item's node and its offset in that node, searching from the nearer end. An index at
+    /// the end of the list maps to one past the last node, with offset 0.
     fn locate(&self, index: usize) -> (usize, usize) {
         let (mut node, mut first) =
             if index < self.length / 2 { (0, 0) } else { (self.nodes.len(), self.length) };
@@ -170,7 +172,8 @@ impl Parts for List {
     fn encode_head(&self, _: &mut WireWriter) {}
 
     fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
-        // A cursor names a node and an offset in it. A node has fewer than `NODE_BYTES` items.
+        // The cursor is `node * NODE_BYTES + offset`. This is unambiguous, because a node holds
+        // fewer than `NODE_BYTES` items.
         let nodes = cursor / NODE_BYTES..self.nodes.len();
         let items = nodes.flat_map(|node| (node * NODE_BYTES..).zip(self.nodes[node].iter()));
         frame.fill(items.skip(cursor % NODE_BYTES), WireWriter::bytes)

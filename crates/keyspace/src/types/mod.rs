@@ -1,4 +1,4 @@
-//! The collections as data structures, without commands or replies.
+//! The data structures behind the collection types. They are independent of commands and replies.
 
 mod hash;
 mod list;

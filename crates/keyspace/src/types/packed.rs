@@ -1,7 +1,8 @@
 //! A short sequence of strings in one allocation.
 //!
-//! Each string has its length before and after it, so the sequence can be read from both ends. A length takes one
-//! byte, or five: the marker [`LONG`] on the outside and a `u32` next to the string.
+//! Each string's length is stored both before and after it, so the sequence can be read from either
+//! end. A short length takes one byte. A long length takes five: a `u32` adjacent to the string,
+//! and the [`LONG`] marker on the outer side.
 
 use std::ops::Range;
 
@@ -26,7 +27,8 @@ impl Packed {
         Items(&self.bytes)
     }
 
-    /// Iterates over the strings that were pushed since the sequence was `size` bytes long.
+    /// Iterates over the strings starting at byte offset `size`, which must be the start of a
+    /// string.
     pub(super) fn iter_at(&self, size: usize) -> Items<'_> {
         Items(&self.bytes[size..])
     }
@@ -68,7 +70,7 @@ impl Packed {
         tail
     }
 
-    /// Walks from the nearer end.
+    /// Finds the byte offset of the item at `index` by scanning from the nearer end.
     fn offset(&self, index: usize) -> usize {
         let mut items = self.iter();
         if index <= self.length / 2 {

@@ -1,4 +1,5 @@
-//! A set: a sorted vector while it holds only a few integers, otherwise a hash with empty values.
+//! The set type. A small set of integers is stored as a sorted vector. Any other set is stored as a
+//! hash with empty values.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -62,7 +63,7 @@ impl Set {
         self.range(position..position + 1).next().unwrap_or_default()
     }
 
-    /// Returns whether the member is new.
+    /// Adds a member, and returns whether it is new.
     pub(crate) fn insert(&mut self, member: &[u8], limits: Limits) -> bool {
         let numbers = match self {
             Self::Integers(numbers) => numbers,
@@ -88,7 +89,7 @@ impl Set {
         true
     }
 
-    /// Returns how many members are new.
+    /// Adds the members, and returns how many of them are new.
     pub(crate) fn extend(
         &mut self,
         members: impl IntoIterator<Item: AsRef<[u8]>>,
@@ -97,7 +98,7 @@ impl Set {
         members.into_iter().filter(|member| self.insert(member.as_ref(), limits)).count()
     }
 
-    /// Returns whether the member existed.
+    /// Removes a member, and returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         self.find(member).map(|position| self.remove_at(position)).is_some()
     }
@@ -118,7 +119,8 @@ impl Set {
 }
 
 impl Collection for Set {
-    /// Redis 7.0 has no name for a packed set of strings.
+    /// A packed set of strings is reported as `hashtable`, because Redis 7.0 has no such packed
+    /// encoding.
     fn encoding(&self) -> &'static str {
         if matches!(self, Self::Integers(_)) { "intset" } else { "hashtable" }
     }

@@ -1,6 +1,8 @@
-//! A sorted set: members ordered by score, then by their bytes. No score is NaN or -0.
+//! The sorted set type. Members are ordered by score, and ties are broken by comparing their bytes.
+//! A score is never NaN or -0.
 //!
-//! A small set is packed in that order. A set that has outgrown the limits is indexed by name and by rank.
+//! A small set is packed in sorted order. Once a set exceeds the size limits, it is indexed by both
+//! name and rank.
 
 mod indexed;
 mod rank_tree;
@@ -66,7 +68,7 @@ impl SortedSet {
         }
     }
 
-    /// How many members sort before this one, which need not be in the set.
+    /// Counts the members that sort before `member`, which does not have to be in the set.
     pub(crate) fn rank(&self, member: &[u8], score: f64) -> usize {
         match &self.0 {
             Form::Packed { members, scores } => scores
@@ -78,7 +80,7 @@ impl SortedSet {
         }
     }
 
-    /// The rank of the first member whose score fails `is_before`.
+    /// Returns the rank of the first member for which `is_before(score)` is false.
     pub(crate) fn partition_by_score(&self, is_before: impl Fn(f64) -> bool) -> usize {
         match &self.0 {
             Form::Packed { scores, .. } => scores.partition_point(|&score| is_before(score)),
@@ -86,10 +88,12 @@ impl SortedSet {
         }
     }
 
-    /// The rank of the first member that fails `is_before`, if all scores are equal.
+    /// Returns the rank of the first member for which `is_before` is false, assuming that all
+    /// scores are equal.
     ///
-    /// Otherwise the names are not sorted and the result is arbitrary. Replicas must still agree on it, so this bisects
-    /// the ranks instead of descending the tree, whose shape differs after a restore.
+    /// If the scores differ, the names are not sorted and the result is arbitrary, but it must
+    /// still be the same on every replica. This function therefore does a binary search over ranks.
+    /// Descending the tree would not work, because its shape changes after a restore.
     pub(crate) fn partition_by_member(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
         let (mut low, mut high) = (0, self.len());
         while low < high {
@@ -159,7 +163,8 @@ impl SortedSet {
         }
     }
 
-    /// Inserts without changing the representation. A packed set must not hold the member yet.
+    /// Inserts without changing the representation. If the set is packed, it must not already
+    /// contain the member.
     fn place(&mut self, member: &[u8], score: f64) {
         match &mut self.0 {
             Form::Packed { members, scores } => {

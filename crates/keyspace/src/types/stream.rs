@@ -29,7 +29,7 @@ impl Stream {
         &self.groups
     }
 
-    /// Returns false if the name is taken.
+    /// Adds a consumer group. Returns false if a group with that name already exists.
     pub(crate) fn add_group(&mut self, name: &[u8], group: Group) -> bool {
         let is_new = !self.groups.contains_key(name);
         if is_new {
@@ -39,7 +39,7 @@ impl Stream {
         is_new
     }
 
-    /// Returns whether the group existed.
+    /// Removes a consumer group, and returns whether it existed.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.groups.remove(name) else { return false };
         self.groups_memory -= name.len() + group.memory();

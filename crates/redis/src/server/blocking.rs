@@ -1,8 +1,9 @@
 //! `BLPOP` and the other blocking commands.
 //!
-//! Blocked clients are not replicated, so no elements are lost to the clients of a dead node. When
-//! a key gets data, each node proposes the commands of its own waiters again, oldest first. It does
-//! so in waves, so that one element does not wake thousands of clients.
+//! The set of blocked clients is not replicated, so elements are not handed to clients of a node
+//! that has died. When a key receives data, each node retries the commands of its own blocked
+//! clients, oldest first. Retries are proposed in small groups, called waves, so that a single
+//! element does not wake thousands of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,10 +24,10 @@ const TIMEOUT_MAX_MS: u64 = 1 << 40;
 
 /// A database and a key in it.
 type Key = (usize, Vec<u8>);
-/// Numbers waiters in order of arrival, starting at 1.
+/// A waiter's sequence number, assigned in order of arrival and starting at 1.
 type Ticket = u64;
 
-/// A round of retries for the waiters of one key, starting at a given ticket.
+/// A round of retries for the clients blocked on one key, starting with the ticket `from`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Wave {
     key: Key,
@@ -37,10 +38,12 @@ struct Waiter {
     command: &'static Command,
     args: OwnedArgs,
     ticket: Ticket,
-    /// Empty until the first attempt has failed.
+    /// The keys that the client is blocked on. The list is empty until the first attempt has
+    /// failed.
     keys: Vec<Key>,
     deadline: Option<Time>,
-    /// An attempt is in flight. It may take an element, so the waiter cannot time out before the result.
+    /// Whether an attempt is in flight. The waiter must not time out until the result arrives,
+    /// because the attempt may pop an element.
     is_trying: bool,
 }
 
@@ -147,7 +150,7 @@ impl Server {
         self.waiters.all.insert(connection.id, waiter);
     }
 
-    /// Proposes the attempts that are due, and returns whether there were any.
+    /// Proposes the retries that are due, and returns whether there were any.
     pub(super) fn run_waves(&mut self, store: &Store) -> bool {
         let (mut seen, mut has_retried) = (BTreeSet::new(), false);
         for wave in &std::mem::take(&mut self.waiters.waves) {
@@ -181,7 +184,8 @@ impl Server {
         }
     }
 
-    /// Ends a client's wait with a reply. Returns `false` if it is not blocked, or has an attempt in flight.
+    /// Unblocks a client and sends it a reply. Returns `false` if the client is not blocked or has
+    /// an attempt in flight.
     pub(super) fn unblock(&mut self, id: ConnectionId, write: impl FnOnce(&mut Reply)) -> bool {
         let Some(waiter) = self.waiters.all.get(&id).filter(|it| !it.is_trying) else {
             return false;
@@ -202,8 +206,9 @@ impl Turn<'_> {
     pub(super) fn finish_attempt(&mut self, reply: &[u8], ending: Ending) {
         let Server { waiters, statistics, now, .. } = self.server;
         let Some(waiter) = waiters.all.get(&self.connection.id) else { return };
-        // A key of the wrong type does not unblock the client, unless it is the destination of a
-        // move or has replaced the stream that XREADGROUP reads.
+        // A WRONGTYPE error on a retry normally leaves the client blocked. The exceptions are a
+        // move to a destination of the wrong type, and an XREADGROUP on a stream that has been
+        // replaced.
         let is_other_type = !waiter.keys.is_empty()
             && reply.starts_with(b"-WRONGTYPE")
             && !matches!(waiter.command.name, "blmove" | "brpoplpush" | "xreadgroup");

@@ -9,20 +9,20 @@ use super::{Outputs, Port, Server};
 use crate::Store;
 use crate::entry::{Entry, SessionId};
 
-/// The retry interval for this module's unanswered proposals.
+/// How long to wait before resending a session or expiry proposal that has not been applied.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
-/// The shortest time between two expiry entries. While one is in flight, every read must query the
-/// tail.
+/// The minimum interval between expiry entries. They are rate-limited because every read must query
+/// the tail while one is in flight.
 const EXPIRE_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Chain {
-    /// The source of the seeds that this node gives to entries as the head.
+    /// The value from which this node derives each entry's random seed while it is the head.
     pub(super) seed: u64,
     pub(super) head: Option<NodeId>,
     /// The head that was last announced to Sentinel subscribers.
     pub(super) announced_head: Option<NodeId>,
-    /// The serving replicas, by id.
+    /// The serving replicas, sorted by id.
     pub(super) serving: Vec<NodeId>,
     /// The session that this node is trying to open, and when to propose it again.
     opening: Option<(SessionId, Time)>,
@@ -83,8 +83,8 @@ impl Server {
         }
     }
 
-    /// Ends the session when this node misses entries, because it then cannot know the state of its
-    /// clients' writes, watches and subscriptions.
+    /// Ends this node's session. This is necessary when the node misses entries, because it no
+    /// longer knows the state of its clients' writes, watches and subscriptions.
     pub(super) fn end_session(&mut self) {
         self.close_where(|it| it.peer.port == Port::Data && it.depends_on_session());
         self.pipeline.restart(None);
@@ -116,7 +116,8 @@ impl Server {
         self.chain.expire_at = next_ms.map(|at_ms| {
             let delay_ms = at_ms.saturating_sub(self.unix_ms(self.now)).clamp(0, HORIZON_MS) + 1;
             let at = self.now + Duration::from_millis(delay_ms.cast_unsigned());
-            // Applying more entries must not keep postponing the expiry of an overdue key.
+            // If a key is already overdue, keep the earlier timer. Otherwise each applied entry
+            // would postpone the expiry again.
             let at = self.chain.expire_at.filter(|_| delay_ms == 1).map_or(at, |old| old.min(at));
             at.max(self.chain.expire_not_before)
         });

@@ -1,4 +1,4 @@
-//! `CLIENT`: names, lists and ends the connections of this node.
+//! The `CLIENT` command, which can name, list and close this node's connections.
 
 use quorate_keyspace::{Args, Protocol, Reply};
 
@@ -87,7 +87,8 @@ impl Turn<'_> {
                 }
                 reply.ok();
             }
-            // Clients are never evicted because of their memory usage.
+            // This option has no effect, because clients are never evicted for using too much
+            // memory.
             ("no-evict", [value]) if is(value, "on") || is(value, "off") => reply.ok(),
             ("no-evict", _) => return Err(SYNTAX.into()),
             ("getredir", _) => reply.integer(-1),
@@ -115,8 +116,8 @@ impl Turn<'_> {
         self.connection.reply.verbatim(&text);
     }
 
-    /// Clients parse every field that Redis prints. Fields that describe Redis internals are
-    /// reported as 0.
+    /// Describes a connection with all the fields that Redis prints, because clients expect to
+    /// parse them. Fields that describe Redis internals are reported as 0.
     fn describe(&self, connection: &Connection) -> String {
         let Connection { id: ConnectionId(id), peer, db, user, transaction, .. } = connection;
         let Labels { name, library, library_version, last_command } = &connection.labels;

@@ -13,7 +13,7 @@ use crate::request::Requests;
 
 pub(super) const DEFAULT_USER: &str = "default";
 
-/// A command that outlives the connection's input buffer.
+/// An owned copy of a command's arguments, which can outlive the connection's input buffer.
 pub(super) type OwnedArgs = Vec<Vec<u8>>;
 
 pub(super) fn own(args: Args<'_>) -> OwnedArgs {
@@ -24,7 +24,7 @@ pub(super) fn borrow(args: &OwnedArgs) -> Vec<&[u8]> {
     args.iter().map(Vec::as_slice).collect()
 }
 
-/// What a connection waits for before its next command.
+/// The event that a connection must wait for before it can run its next command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wait {
     Nothing,
@@ -42,7 +42,8 @@ pub(super) enum Wait {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Access {
-    /// Undecided until a read barrier has passed: a replica that is behind may not know the passwords.
+    /// The access level is unknown until a read barrier completes, because a lagging replica may
+    /// not have the current passwords.
     Unknown,
     Anonymous,
     Authenticated,
@@ -61,19 +62,19 @@ pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) peer: Peer,
     pub(super) requests: Requests,
-    /// Replies that the driver has not been given yet.
+    /// Replies that have not been passed to the driver yet.
     pub(super) reply: Reply,
     pub(super) wait: Wait,
-    /// Operations that await their results.
+    /// The number of operations that are still waiting for a result.
     pub(super) in_flight: usize,
-    /// The number of in-flight operations with replies written in advance. Nothing is sent until
-    /// they have committed.
+    /// The number of in-flight operations whose replies have been buffered in advance. No output is
+    /// sent until these operations have committed.
     pub(super) unconfirmed: usize,
-    /// Reads up to this stream offset have passed a barrier.
+    /// Read requests up to this offset in the input stream are covered by a completed read barrier.
     pub(super) fresh_until: u64,
     /// The stream offset of the last `AUTH` or `HELLO` that started a barrier.
     pub(super) login_end: u64,
-    /// Reads and writes up to these stream offsets have waited too long.
+    /// Reads and writes up to these offsets in the input stream have timed out and will be refused.
     pub(super) reads_refused_until: u64,
     pub(super) writes_refused_until: u64,
     /// Until this batch is applied, reads go through the log. See `results`.
@@ -86,7 +87,7 @@ pub(super) struct Connection {
     pub(super) staleness_max: Duration,
     pub(super) transaction: Option<Transaction>,
     pub(super) is_watching: bool,
-    /// Indexed like `SUBSCRIPTIONS`.
+    /// The subscribed channels and patterns of each kind, in the order of `SUBSCRIPTIONS`.
     pub(super) subscriptions: [BTreeSet<Vec<u8>>; 3],
     pub(super) labels: Labels,
     pub(super) opened_at: Time,
@@ -145,8 +146,8 @@ impl Connection {
         !waits && now.since(self.active_at) > duration
     }
 
-    /// Whether the connection would miss a result, a message or a change if the node's session
-    /// ended.
+    /// Whether ending the node's session could make this connection miss a result, a published
+    /// message or a change to a key.
     pub(super) fn depends_on_session(&self) -> bool {
         self.in_flight > 0 || self.is_watching || self.is_listening()
     }

@@ -1,4 +1,5 @@
-//! Checks a command, and routes it to the log, the local state, or the connection.
+//! Validates each command and decides whether it is replicated through the log, served from local
+//! state, or handled by the connection itself.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::entry::{Operation, key_hash};
 const TAG_BYTES_MAX: usize = 128;
 
 impl Turn<'_> {
-    /// Runs or proposes a command, or answers it with an error. Fails if the command must wait.
+    /// Runs, proposes or rejects a command. Returns `Err` if the command has to wait.
     pub(super) fn dispatch(&mut self, args: Args<'_>) -> Result<(), Wait> {
         let found = lookup(args);
         let command = found.as_ref().ok().copied();
@@ -23,7 +24,8 @@ impl Turn<'_> {
             _ if self.connection.peer.port == Port::Sentinel => self.run_sentinel(command, args),
             Ok(command) => self.route(command, args),
             Err(_) if is(args[0], "quorate") => self.run_extension(args),
-            // A web page can make a browser send commands here, in the body of an HTTP request.
+            // Close connections that look like HTTP. A malicious web page could otherwise make a
+            // browser send commands in a request body.
             Err(_) if is(args[0], "post") || is(args[0], "host:") => {
                 self.connection.close();
                 Ok(())
@@ -89,8 +91,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A read that follows unanswered writes also goes through the log. This preserves the order of
-    /// commands without an extra round trip.
+    /// Whether a read would have to wait for pending writes. Such a read is sent through the log as
+    /// well, which preserves the order of commands without an extra round trip.
     fn follows_writes(&self) -> bool {
         let is_open = |batch| !self.server.pipeline.has_applied(batch);
         self.connection.in_flight > 0 || self.connection.reads_after_batch.is_some_and(is_open)
@@ -135,7 +137,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// `QUORATE ONCE client sequence command...` (CR-9) and `QUORATE STALENESS milliseconds|ANY` (CR-6).
+    /// Handles `QUORATE ONCE client sequence command...` (CR-9) and
+    /// `QUORATE STALENESS milliseconds|ANY` (CR-6).
     fn run_extension(&mut self, args: Args<'_>) -> Result<(), Stop> {
         self.require_authenticated()?;
         match args {
@@ -150,7 +153,8 @@ impl Turn<'_> {
                 } else {
                     Duration::from_millis(number(bound)?)
                 };
-                // A barrier that passed under the old bound does not count for the new one.
+                // Later reads need a new barrier, because the last one used the old staleness
+                // bound.
                 self.connection.fresh_until = self.request_end;
                 self.connection.reply.ok();
                 Ok(())

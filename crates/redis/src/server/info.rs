@@ -95,7 +95,8 @@ fn server(turn: &Turn<'_>, fields: &mut Fields) {
 
 fn clients(turn: &Turn<'_>, fields: &mut Fields) {
     let counters = turn.server.counters();
-    // The caller is not among the server's connections during its turn.
+    // Add one for the calling connection, which is taken out of the server's map while its command
+    // runs.
     fields.add("connected_clients", counters.connected_clients + 1);
     fields.add("blocked_clients", counters.blocked_clients);
     fields.add("maxclients", turn.server.settings.clients_max);

@@ -16,7 +16,7 @@ pub struct Config {
     pub addresses: Addresses,
     /// If fewer replicas than this are serving, writes wait and are eventually refused.
     pub replicas_min: usize,
-    /// The default user's password, unless ACL commands have given it one.
+    /// The default user's password. A password set through ACL commands takes precedence.
     pub password: Option<Vec<u8>>,
     /// Whether clients from other hosts may connect while the default user has no password.
     pub allows_anonymous: bool,
@@ -29,7 +29,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults: no password, and no timing of commands.
+    /// Returns the default settings, in which no password is required and commands are not timed.
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
@@ -51,9 +51,9 @@ pub struct ConnectionId(pub u64);
 /// Which of the node's ports a client connected to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Port {
-    /// Redis' commands.
+    /// The port that serves Redis commands.
     Data,
-    /// Sentinel's commands.
+    /// The port that serves Sentinel commands.
     Sentinel,
 }
 
@@ -75,7 +75,8 @@ pub enum Request {
     Connected(ConnectionId, Box<Peer>),
     /// The client sent bytes.
     Received(ConnectionId, Bytes),
-    /// The client has closed its sending side. It still gets the replies to its complete requests.
+    /// The client has closed its sending side. Any complete requests that it has already sent are
+    /// still answered.
     Ended(ConnectionId),
     /// The connection broke.
     Closed(ConnectionId),
@@ -83,7 +84,7 @@ pub enum Request {
     Writable(ConnectionId),
     /// Asks for [`Response::CaughtUp`] once this replica has every write acknowledged so far.
     CatchUp(u64),
-    /// The node is about to stop: start no more commands.
+    /// The node is shutting down, so the server must not start any more commands.
     Drain,
 }
 
@@ -92,12 +93,13 @@ pub enum Request {
 pub enum Response {
     /// Send bytes.
     Send(ConnectionId, Vec<u8>),
-    /// Close the connection after sending everything.
+    /// Close the connection once all pending output has been sent.
     Close(ConnectionId),
     /// Stop reading from the connection (`true`), or resume reading (`false`).
     Throttle(ConnectionId, bool),
     /// Send [`Request::Writable`] once the connection can take more replies.
     AwaitWritable(ConnectionId),
-    /// The answer to [`Request::CatchUp`] with the same number; `false` if the replica gave up.
+    /// The answer to the [`Request::CatchUp`] with the same number. The flag is `false` if the
+    /// replica could not catch up.
     CaughtUp(u64, bool),
 }

@@ -15,7 +15,8 @@ use crate::request::integer;
 
 pub(super) const SYNTAX: &str = "ERR syntax error";
 
-/// `Ok` if the handler has written its reply, or else the error to send.
+/// A handler's result. `Ok` means that the reply has been written, and `Err` holds the error
+/// message to send.
 pub(super) type Handled = Result<(), String>;
 
 pub(super) fn is(arg: &[u8], word: &str) -> bool {
@@ -37,7 +38,8 @@ impl Turn<'_> {
         self.require_answered()?;
         match command.name {
             "auth" | "hello" => self.require_fresh_users()?,
-            // `PING` is the health check: a node that cannot serve reads must fail it.
+            // Clients use `PING` as a health check, so it must fail on a node that cannot serve
+            // reads.
             "ping" => self.require_fresh(|| Some(USERS))?,
             "exec" | "watch" | "subscribe" | "psubscribe" | "ssubscribe"
                 if self.connection.peer.port == Port::Data =>
@@ -120,7 +122,7 @@ impl Turn<'_> {
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "sync" | "psync" => {
                 return Err("ERR Quorate keeps no RDB or AOF file; use `quorate backup` or `quorate export redis`".into());
             }
-            // Every node already accepts writes.
+            // `REPLICAOF NO ONE` is a no-op, because every node already accepts writes.
             "replicaof" | "slaveof" if is(args[0], "no") && is(args[1], "one") => self.ok()?,
             "replicaof" | "slaveof" | "failover" => {
                 return Err("ERR Quorate manages replication itself; to copy a Redis server, use `quorate import redis`".into());
@@ -140,7 +142,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Returns the connection to its initial state, and releases everything that it holds in the server.
+    /// Resets the connection to its initial state, and releases its resources in the server.
     pub(super) fn reset(&mut self) {
         self.end_transaction();
         self.drop_subscriptions();
@@ -187,7 +189,7 @@ impl Turn<'_> {
         self.ok()
     }
 
-    /// Every answered write is on all serving replicas already, so there is nothing to wait for.
+    /// Replies immediately, because every acknowledged write is already on all serving replicas.
     fn wait(&mut self, name: &str, args: Args<'_>) -> Handled {
         args.iter().try_for_each(|arg| number::<u64>(arg).map(drop))?;
         let others = self.server.chain.serving.len().saturating_sub(1) as i64;

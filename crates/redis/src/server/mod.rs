@@ -3,22 +3,23 @@
 //!
 //! Invariants:
 //!
-//! - The commands of a connection take effect, and are answered, in the order in which they arrived.
-//! - A read is answered from the local state only after a read barrier that started after the read arrived.
-//! - An error that clients retry (`NOREPLICAS`, `MASTERDOWN`) is sent only for a command that was never proposed.
-//!   If the outcome is unknown, the connection closes.
+//! - A connection's commands are executed and answered in the order in which they arrived.
+//! - Before a read is served from local state, a read barrier must complete. That barrier must have
+//!   started after the read arrived.
+//! - Retryable errors (`NOREPLICAS`, `MASTERDOWN`) are sent only for commands that were never
+//!   proposed. If a command's outcome is unknown, the server closes the connection instead.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `interface` | inputs and outputs |
 //! | `connection` | the state of one connection |
 //! | `turn` | runs a connection's commands until one must wait |
-//! | `dispatch` | checks a command, and sends it to the log, the local state or the connection |
-//! | `pipeline` | collects writes into batches, and proposes them until they are applied |
+//! | `dispatch` | validates a command and decides where it runs |
+//! | `pipeline` | collects writes into batches, and retries them until they are applied |
 //! | `results` | turns applied batches into replies |
 //! | `chain` | this node's session, and the head's duties |
-//! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; `BLPOP` and its kin; subscriptions |
-//! | `local`, `clients`, `info`, `statistics`, `sentinel` | commands that need no log |
+//! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
+//! | `local`, `clients`, `info`, `statistics`, `sentinel` | commands that are not replicated |
 
 mod blocking;
 mod chain;
@@ -53,7 +54,8 @@ pub use interface::{Config, ConnectionId, Peer, Port, Request, Response};
 pub use statistics::Counters;
 use turn::Turn;
 
-/// How long a write waits for the chain before it is refused, or its connection is closed.
+/// How long a write may wait for the chain. After this timeout, the server refuses the write or
+/// closes its connection.
 const WRITE_PATIENCE: Duration = Duration::from_secs(10);
 /// How often connections are checked for write timeouts and idleness.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -65,12 +67,12 @@ pub struct Server {
     config: Config,
     random: Random,
     now: Time,
-    /// The time of day at `Time::ZERO`.
+    /// The Unix time that corresponds to `Time::ZERO`.
     epoch_ms: i64,
     connections: FxHashMap<ConnectionId, Box<Connection>>,
-    /// Connections that get a turn before this step ends.
+    /// The connections that will be processed before this step ends.
     runnable: VecDeque<ConnectionId>,
-    /// Connections with a write that the pipeline cannot take yet.
+    /// The connections that are waiting for the pipeline to accept a write.
     held_writers: BTreeSet<ConnectionId>,
     barriers: FxHashMap<RequestId, (Reader, ReadOptions)>,
     next_barrier: RequestId,
@@ -88,16 +90,16 @@ pub struct Server {
 /// A reader that is waiting for a read barrier.
 #[derive(Clone, Copy)]
 enum Reader {
-    /// The connection's requests up to this offset in its stream.
+    /// A connection's requests, up to the given offset in its input stream.
     Connection(ConnectionId, u64),
     Driver(u64),
-    /// Subscribers and blocked clients, which would otherwise not notice that their node is cut
-    /// off.
+    /// All subscribers and blocked clients. Without a barrier, they would not notice that their
+    /// node is cut off from the chain.
     Listeners,
 }
 
 impl Server {
-    /// `seed` must be different each time the node starts.
+    /// Creates a server. `seed` must be different each time the node starts.
     pub fn new(config: Config, seed: u64) -> Self {
         let mut random = Random::new(seed);
         Self {
@@ -131,7 +133,8 @@ impl Server {
         self.epoch_ms + (at.as_nanos() / 1_000_000).cast_signed()
     }
 
-    /// Ignores rounding noise, which could make a TTL increase between two reads.
+    /// Updates the wall clock. Differences of up to 1 ms are ignored, because such rounding errors
+    /// could make a TTL increase between two reads.
     fn set_clock(&mut self, unix_ms: i64) {
         let drift_ms = unix_ms - self.unix_ms(self.now);
         if drift_ms.abs() > 1 {
@@ -139,7 +142,7 @@ impl Server {
         }
     }
 
-    /// Changes a connection, if it still exists, and gives it a turn.
+    /// Applies `change` to a connection, if it still exists, and schedules the connection to run.
     fn update(&mut self, id: ConnectionId, change: impl FnOnce(&mut Connection)) {
         if let Some(connection) = self.connections.get_mut(&id) {
             change(connection);
@@ -149,7 +152,7 @@ impl Server {
         }
     }
 
-    /// The ids of the connections that match, in order.
+    /// Returns the sorted ids of the connections that satisfy `matches`.
     fn select(&self, matches: impl Fn(&Connection) -> bool) -> BTreeSet<ConnectionId> {
         self.connections.values().filter(|it| matches(it)).map(|it| it.id).collect()
     }
@@ -247,7 +250,7 @@ impl Server {
 impl Service for Server {
     type Machine = Store;
     type Message = Infallible;
-    /// Everything that happened in one round of the driver.
+    /// All events from one iteration of the driver's loop.
     type Request = Vec<Request>;
     type Reply = Response;
 
@@ -318,8 +321,8 @@ impl Service for Server {
             }
             ServiceInput::ReadReady { id } => self.finish_barrier(id, true, out),
             ServiceInput::ReadRefused { id, .. } => self.finish_barrier(id, false, out),
-            // Another copy of the proposal may be in the log, so a refusal does not mean that the
-            // write failed.
+            // Retry instead of failing the write, because another copy of the refused proposal may
+            // already be in the log.
             ServiceInput::Refused { .. } => self.pipeline.repeat_soon(now),
             ServiceInput::Leader { leader, .. } => self.change_head(leader, store),
             ServiceInput::Members { voters, .. } => self.change_members(voters, store, out),

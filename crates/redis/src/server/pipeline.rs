@@ -1,4 +1,5 @@
-//! Collects the writes of all connections into numbered batches, and proposes each until it is applied.
+//! Collects the writes from all connections into numbered batches, and retries each batch until it
+//! is applied.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,12 +16,14 @@ use crate::entry::{Batch, Entry, Operation, SessionId, key_hash};
 const BATCH_BYTES: usize = 256 << 10;
 /// Writers must wait while more than this many bytes are in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
-/// While this many batches are in flight, the next one keeps growing: fewer, larger batches cost less.
+/// While this many batches are in flight, the next batch stays open and collects more writes. A few
+/// large batches are cheaper than many small ones.
 const IN_FLIGHT_BATCHES: usize = 2;
-/// Batches are proposed again after this long without progress. The delay doubles each time.
+/// How long to wait without progress before proposing batches again. The delay doubles after each
+/// retry.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(2);
-/// The delay after a refusal, or a change of the chain.
+/// The retry delay after a proposal is refused or the chain is reconfigured.
 const REPEAT_SOON: Duration = Duration::from_millis(50);
 
 /// What to do with the result of an operation.
@@ -28,11 +31,12 @@ pub(super) enum Pending {
     Nothing,
     /// Send the reply.
     Reply(&'static Command),
-    /// Release a reply that was written in advance.
+    /// Allow the reply that was buffered in advance to be sent.
     Confirmation,
     /// Complete the reply to `EXEC`, which ran these commands.
     Transaction(Vec<(&'static Command, OwnedArgs)>),
-    /// Send the reply, or keep the client blocked. Then wake more clients, if a wave ends here.
+    /// Send the reply, or keep the client blocked. If this was the last retry in a wave, start the
+    /// next wave.
     Blocking(Option<Box<Wave>>),
 }
 
@@ -42,7 +46,7 @@ pub(super) struct OpenBatch {
     operations: Vec<u8>,
     key_hashes: Vec<u8>,
     touches_any: bool,
-    /// The origin of the last operation, if the next one may share it.
+    /// The origin of the last operation, if it can be reused for the next operation.
     origin: Option<(ConnectionId, usize, Protocol)>,
     pending: Vec<(ConnectionId, Pending)>,
 }
@@ -78,7 +82,8 @@ impl OpenBatch {
         self.push(Operation::Command, args);
     }
 
-    /// Reads count as well, because they delete any expired keys that they encounter.
+    /// Records the keys that a command may modify. This includes read commands, because they delete
+    /// any expired keys that they encounter.
     pub(super) fn touch_keys(&mut self, command: &Command, args: Args<'_>) {
         self.touches_any |= matches!(command.route, Route::ReadAny | Route::WriteAny);
         command.for_each_key(args, |key| self.touch_key(key));
@@ -117,7 +122,7 @@ impl Pipeline {
         self.session.map(|(id, _)| id)
     }
 
-    /// Drops all unanswered batches, and numbers the next ones within this session.
+    /// Drops all pending batches, and restarts batch numbering for `session`.
     pub(super) fn restart(&mut self, session: Option<SessionId>) {
         self.applied = self.open_number() + 1;
         self.session = session.map(|id| (id, self.applied));
@@ -135,7 +140,7 @@ impl Pipeline {
             && self.sealed_bytes + self.open.operations.len() < IN_FLIGHT_BYTES_MAX
     }
 
-    /// The position of the open batch, for [`Self::has_applied`].
+    /// Returns the number of the open batch, which can later be passed to [`Self::has_applied`].
     pub(super) fn open_number(&self) -> u64 {
         self.applied + self.sealed.len() as u64
     }
@@ -144,7 +149,8 @@ impl Pipeline {
         batch < self.applied
     }
 
-    /// Starts an operation of a connection. The caller pushes it into the returned batch.
+    /// Registers a new operation for a connection. The caller must then push the operation into the
+    /// returned batch.
     pub(super) fn add(&mut self, connection: &mut Connection, pending: Pending) -> &mut OpenBatch {
         if self.open.operations.len() > BATCH_BYTES {
             self.seal();
@@ -153,7 +159,8 @@ impl Pipeline {
         if self.open.origin != origin {
             connection.origin().encode(&mut self.open.operations);
         }
-        // The user cannot change while a reply is pending.
+        // The origin can be reused while a reply is pending, because the connection cannot switch
+        // users during that time.
         self.open.origin = origin.filter(|_| matches!(pending, Pending::Reply(_)));
         connection.in_flight += usize::from(!matches!(pending, Pending::Nothing));
         connection.unconfirmed += usize::from(matches!(pending, Pending::Confirmation));
@@ -172,8 +179,9 @@ impl Pipeline {
         self.next_request
     }
 
-    /// Without a session, the open batch holds only the cleanup of closed connections. It can be
-    /// dropped, because opening the next session performs the same cleanup.
+    /// Seals the open batch, or drops it if there is no session. In that case, the batch contains
+    /// only cleanup operations for closed connections, and opening the next session performs the
+    /// same cleanup.
     fn seal(&mut self) {
         if let Some((session, first)) = self.session {
             let id = self.take_request_id();
@@ -193,7 +201,8 @@ impl Pipeline {
         self.open.clear();
     }
 
-    /// A batch that is smaller than the one in flight keeps growing, because each costs a sync on every replica.
+    /// Whether the open batch should be sealed now. It stays open while it is smaller than the
+    /// batch in flight, because every batch costs a disk sync on every replica.
     fn is_seal_due(&self) -> bool {
         let operations_min = self.sealed.back().map_or(1, |batch| batch.pending.len());
         self.open.pending.len() >= operations_min && self.sealed.len() < IN_FLIGHT_BATCHES
@@ -228,8 +237,8 @@ impl Pipeline {
         self.repeat_at = self.repeat_at.min(now + REPEAT_SOON);
     }
 
-    /// Retries after a change of the chain. The retry interval is short, because the head drops
-    /// proposals until it has learned of the change.
+    /// Schedules an immediate retry after the chain is reconfigured. The retry interval is short,
+    /// because the head drops proposals until it has learned of the change.
     pub(super) fn repeat_now(&mut self) {
         (self.repeat_at, self.repeat_after) = (Time::ZERO, REPEAT_SOON);
     }

@@ -1,5 +1,6 @@
-//! Subscriptions. `PUBLISH` goes through the log, so subscribers on all nodes see messages in the same order.
-//! Each node delivers to its own subscribers; only their counts are replicated.
+//! Subscriptions. `PUBLISH` goes through the log, so subscribers on all nodes see messages in the
+//! same order. Each node delivers messages to its own subscribers. Only the subscriber counts are
+//! replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,8 +55,8 @@ impl Server {
         }
     }
 
-    /// Sends a message to a subscriber, or disconnects the subscriber if it has lost its
-    /// permission.
+    /// Sends a message to the subscribers of `name`. A subscriber that is no longer permitted to
+    /// receive it is disconnected.
     fn send_message(
         &mut self,
         port: Port,
@@ -97,7 +98,7 @@ impl Turn<'_> {
         }
     }
 
-    /// If `names` is empty, ends all subscriptions of this kind.
+    /// Unsubscribes from `names`. If `names` is empty, removes all subscriptions of this kind.
     pub(super) fn unsubscribe(&mut self, kind: Kind, names: Args<'_>) {
         let all = &self.connection.subscriptions[kind as usize];
         let names = if names.is_empty() { all.iter().cloned().collect() } else { own(names) };

@@ -1,4 +1,4 @@
-//! Turns an applied entry into replies, messages and wake-ups.
+//! Handles an applied entry by sending replies, publishing messages and waking blocked clients.
 
 use quorate_contracts::RequestId;
 use quorate_keyspace::Event;
@@ -11,7 +11,8 @@ use crate::Store;
 use crate::store::{Ending, Results};
 
 impl Server {
-    /// Hands the results of a batch to its connections, if this node proposed it.
+    /// If this node proposed the batch, delivers each result to the connection that is waiting for
+    /// it.
     pub(super) fn deliver(
         &mut self,
         id: Option<RequestId>,
@@ -41,8 +42,8 @@ impl Server {
                     turn.finish(pending, reply, ending, took_us);
                 }
             });
-            // Even if the connection has closed, start the next wave of retries that was waiting
-            // for its result.
+            // If the connection has closed, its results are discarded. Any wave of retries that was
+            // waiting for one of them must still start.
             for (_, pending, ..) in of_connection {
                 if let Pending::Blocking(wave) = pending {
                     self.waiters.continue_wave(wave);
@@ -63,9 +64,9 @@ impl Server {
             }
         }
         if self.run_waves(store) {
-            // In Redis, a client that pushes to a list never sees an element that a blocked client
-            // was waiting for. To match that, the next reads of the connections answered by this
-            // entry are ordered after the blocked clients' retries.
+            // In Redis, a pushed element goes to a blocked client before the pushing client can
+            // read it. To get the same behavior, make the connections that were just answered run
+            // their next reads after the blocked clients' retries.
             let batch = Some(self.pipeline.open_number());
             for id in &self.runnable {
                 self.connections.entry(*id).and_modify(|it| it.reads_after_batch = batch);

@@ -1,7 +1,7 @@
-//! The Sentinel protocol, which lets a client find another node when its node dies.
+//! The Sentinel protocol, which lets a client find another node when its current node fails.
 //!
 //! Sentinels report the head as the master, because write latency is lowest there. A client that
-//! stays with another node still gets correct answers.
+//! stays connected to another node still gets correct answers.
 
 use quorate_contracts::NodeId;
 use quorate_keyspace::{Args, Command, Reply};
@@ -11,7 +11,7 @@ use super::turn::{Stop, Turn, USERS};
 use super::{Port, Server};
 use crate::{Addresses, Store};
 
-/// The name that Sentinel's documentation and most deployments use.
+/// The master name used in Sentinel's documentation and in most deployments.
 pub(super) const MASTER_NAME: &str = "mymaster";
 
 const COMMANDS: [&str; 16] = [
@@ -79,7 +79,8 @@ impl Turn<'_> {
         match (command, args) {
             (_, [name, verb, rest @ ..]) if is(name, "sentinel") => {
                 self.require_authenticated()?;
-                // Only a node with a lease knows which replicas are serving.
+                // Wait for a read barrier, because only a node with a valid lease knows which
+                // replicas are serving.
                 self.require_fresh(|| Some(USERS))?;
                 self.answer_sentinel(&verb.to_ascii_lowercase(), rest)
             }

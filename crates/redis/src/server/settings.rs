@@ -1,4 +1,5 @@
-//! The replicated `CONFIG` values that the server needs for every command, parsed once.
+//! A cache of the parsed `CONFIG` values that the server needs for every command. The values
+//! themselves are replicated.
 
 use std::time::Duration;
 

@@ -15,16 +15,17 @@ use super::turn::Turn;
 use super::{ConnectionId, Server};
 use crate::entry::{Entry, Operation, Origin};
 
-/// Limits the error codes that are tracked, because scripts can produce any number of distinct
-/// codes.
+/// The maximum number of distinct error codes to track. A limit is needed because scripts can
+/// return arbitrary codes.
 const ERROR_CODES_MAX: usize = 128;
 const SLOW_ARGS_MAX: usize = 32;
 const SLOW_ARG_BYTES_MAX: usize = 128;
-/// All commands in a slow batch have the same duration, so the slow log samples only this many of
-/// its operations.
+/// The maximum number of operations from one batch that are added to the slow log. A sample is
+/// enough, because all commands in a batch have the same duration.
 const SLOW_OPERATIONS_MAX: usize = 16;
 
-/// Totals since startup or the last `CONFIG RESETSTAT`, and current gauges.
+/// The server's counters and gauges. Counters accumulate from startup or from the last
+/// `CONFIG RESETSTAT`.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(missing_docs, reason = "named as in INFO")]
 pub struct Counters {
@@ -51,10 +52,10 @@ pub(super) struct Calls {
 #[derive(Default)]
 pub(super) struct Statistics {
     pub(super) counters: Counters,
-    /// Indexed by `Command::index`.
+    /// Per-command statistics, indexed by `Command::index`.
     calls: Vec<Calls>,
     pub(super) errors: BTreeMap<String, u64>,
-    /// Newest first.
+    /// The slow log, with the newest entry first.
     slow: VecDeque<Slow>,
     slow_count: i64,
     last_sample: (Time, u64),
@@ -70,7 +71,7 @@ struct Slow {
 /// A client's address and name.
 type Client = [String; 2];
 
-/// When a local command started, and where its reply starts.
+/// The start time of a local command, and the offset of its reply in the output buffer.
 pub(super) struct Timer {
     started_us: u64,
     reply_at: usize,
@@ -113,7 +114,7 @@ impl Statistics {
         &mut self.calls[index]
     }
 
-    /// The commands that were used.
+    /// Returns the statistics of each command that has been used.
     pub(super) fn calls(&self) -> impl Iterator<Item = (&'static str, Calls)> {
         let all = commands().filter_map(|it| Some((it.name, *self.calls.get(it.index())?)));
         all.filter(|(_, calls)| calls.count + calls.rejected > 0)
@@ -143,8 +144,8 @@ impl Server {
         }
     }
 
-    /// For each command that was used: its name, its call count, and the total duration in
-    /// microseconds.
+    /// Returns the name, call count and total duration in microseconds of each command that has
+    /// been used.
     pub fn calls(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
         self.statistics.calls().map(|(name, calls)| (name, calls.count, calls.total_us))
     }

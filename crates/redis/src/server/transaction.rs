@@ -1,5 +1,5 @@
 //! `MULTI`, `EXEC` and `WATCH`. Commands are queued here, and go through the log as one operation.
-//! Watches are replicated, so that every replica takes the same decision at `EXEC`.
+//! Watches are replicated, so that every replica reaches the same decision at `EXEC`.
 
 use quorate_keyspace::{Args, Command, Route};
 
@@ -34,7 +34,8 @@ impl Turn<'_> {
         args: Args<'_>,
     ) -> Result<(), Stop> {
         let keyspace = self.store.keyspace();
-        // The replicas run a transaction under one user and one protocol.
+        // `AUTH` and `HELLO` are rejected too, because the user and the protocol version cannot
+        // change within a transaction.
         if !command.allows_multi() || matches!(command.name, "auth" | "hello") {
             return Err("ERR Command not allowed inside a transaction".into());
         }
@@ -102,7 +103,8 @@ impl Turn<'_> {
         if !self.server.monitors.is_empty() {
             commands().for_each(|(command, args)| self.feed_monitors(command, &args));
         }
-        // The transaction may select another database for the commands that follow it.
+        // Later commands must wait for the result, because the transaction may select a different
+        // database.
         (self.connection.is_watching, self.connection.wait) = (false, Wait::Results);
         Ok(())
     }
@@ -143,7 +145,7 @@ impl Turn<'_> {
         self.ok()
     }
 
-    /// Drops the queue and the watches.
+    /// Discards the queued commands and unwatches all keys.
     pub(super) fn end_transaction(&mut self) {
         self.connection.transaction = None;
         if std::mem::take(&mut self.connection.is_watching) {

@@ -1,5 +1,5 @@
-//! A connection's turn: it runs its buffered commands until one must wait, and its replies are then
-//! sent together.
+//! Processes one connection at a time. During its turn, a connection runs its buffered commands
+//! until one of them has to wait. The replies are then sent together.
 
 use quorate_contracts::{Object, ReadOptions, ServiceOutput};
 
@@ -8,13 +8,14 @@ use super::{ConnectionId, Outputs, Reader, Response, Server};
 use crate::Store;
 use crate::request::{Limits, Requests};
 
-/// The server stops reading from a waiting connection while this much of its input is buffered.
+/// The server stops reading from a waiting connection once its buffered input exceeds this size.
 const INPUT_BYTES_MAX: usize = 1 << 20;
-/// After this much output, the driver must confirm that the client is reading.
+/// After sending this many bytes, the server waits for the driver to confirm that the client is
+/// still reading.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// An object that no key hashes to. It is made dirty only by entries that may change any state,
-/// which include ACL changes.
+/// A placeholder object for reads of the ACL users. No key hashes to it, so it becomes dirty only
+/// through entries that can modify arbitrary state, such as ACL changes.
 pub(super) const USERS: Object = Object(u64::MAX);
 
 pub(super) const NOT_SERVING: &str = "MASTERDOWN this node is not serving: it is joining the chain, or cannot reach a majority of the cluster";
@@ -23,7 +24,7 @@ const PROTECTED: &str = "DENIED the default user has no password, so only client
 
 /// Why a command has not run.
 pub(super) enum Stop {
-    /// The command stays in the buffer, and runs after the wait.
+    /// The command has to wait. It stays in the input buffer and runs later.
     Wait(Wait),
     /// The command is answered with this error.
     Error(String),
@@ -35,13 +36,14 @@ impl<T: Into<String>> From<T> for Stop {
     }
 }
 
-/// The server and one connection, which is removed from the server for the duration of the turn.
+/// The context for processing one connection. The connection is taken out of the server's map until
+/// its turn ends.
 pub(super) struct Turn<'a> {
     pub(super) server: &'a mut Server,
     pub(super) connection: &'a mut Connection,
     pub(super) store: &'a Store,
     out: &'a mut Outputs,
-    /// The stream offsets at which the current request and all received bytes end.
+    /// The stream offsets of the end of the current request and the end of the received input.
     pub(super) request_end: u64,
     input_end: u64,
 }
@@ -106,7 +108,8 @@ impl Turn<'_> {
         self.connection.sent_bytes + self.connection.reply.bytes.len() > OUTPUT_BYTES_MAX
     }
 
-    /// Returns whether a request was complete. An error here is fatal to the connection.
+    /// Runs the next request, or returns `false` if it has not fully arrived. A `Stop::Error` from
+    /// this function closes the connection.
     fn run_next(&mut self, requests: &mut Requests) -> Result<bool, Stop> {
         if self.connection.access == Access::Unknown {
             self.admit()?;
@@ -124,7 +127,8 @@ impl Turn<'_> {
         Ok(true)
     }
 
-    /// Decides whether a new connection needs a password. The barrier covers only the stream's first byte.
+    /// Decides whether a new connection needs a password. The read barrier for this check covers
+    /// only the first byte of input, so later reads need their own barrier.
     fn admit(&mut self) -> Result<(), Stop> {
         self.request_end = 1;
         self.pass_barrier(1, ReadOptions { object: Some(USERS), ..ReadOptions::default() })?;
@@ -141,8 +145,9 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Succeeds once the local state is up to date for the current request. A lone request waits only for the object
-    /// that it reads; a pipeline shares one barrier for everything.
+    /// Succeeds once the local state is up to date for the current request. A single request waits
+    /// only for the object that it reads. Pipelined requests share one barrier that covers all
+    /// objects.
     pub(super) fn require_fresh(
         &mut self,
         object: impl FnOnce() -> Option<Object>,
@@ -155,7 +160,8 @@ impl Turn<'_> {
         self.pass_barrier(self.input_end, ReadOptions { object, staleness_max })
     }
 
-    /// Succeeds once the passwords are up to date. A barrier that allowed staleness does not count.
+    /// Succeeds once the local copy of the passwords is up to date. Earlier barriers are not
+    /// reused, because they may have allowed stale reads.
     pub(super) fn require_fresh_users(&mut self) -> Result<(), Stop> {
         let end = self.request_end;
         if std::mem::replace(&mut self.connection.login_end, end) != end {
@@ -187,7 +193,7 @@ impl Turn<'_> {
         Err(Stop::Wait(Wait::Pipeline))
     }
 
-    /// Succeeds if all earlier commands are answered.
+    /// Succeeds if all earlier commands have been answered.
     pub(super) fn require_answered(&self) -> Result<(), Stop> {
         if self.connection.in_flight == 0 { Ok(()) } else { Err(Stop::Wait(Wait::Results)) }
     }
@@ -201,7 +207,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Applies backpressure in both directions, and closes a half-closed connection that has all its replies.
+    /// Applies backpressure to input and output. Also closes a half-closed connection once all its
+    /// replies have been sent.
     fn control_flow(&mut self) {
         let id = self.connection.id;
         if self.connection.wait == Wait::Nothing && self.is_output_full() {

@@ -1,5 +1,5 @@
-//! Runs the operations of one batch. Every replica does this; only the node that proposed the batch
-//! uses the replies.
+//! Runs the operations of one batch. Every replica runs them, but only the node that proposed the
+//! batch uses the replies.
 
 use quorate_contracts::{Malformed, NodeId, WireReader};
 use quorate_keyspace::{
@@ -10,26 +10,27 @@ use super::Store;
 use crate::entry::{Batch, Operation, Origin, SUBSCRIPTIONS, Stamp};
 use crate::request::integer;
 
-/// Once the replies of a batch reach this size, further large replies are replaced by an error.
+/// Once a batch's replies reach this total size, any further large reply is replaced by an error.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 const SMALL_REPLY_BYTES: usize = 1 << 10;
 
 const OUT_OF_MEMORY: &str = "EXECABORT Transaction discarded because of: \
     OOM command not allowed when used memory > 'maxmemory'.";
 
-/// The results of a batch: one for each transaction, and one for each other operation except `Origin`.
+/// The results of a batch. Every operation except `Origin` has one result, and a transaction counts
+/// as a single operation.
 pub struct Results {
     /// All replies, concatenated.
     pub(crate) replies: Vec<u8>,
-    /// The length of each reply, and how its operation ended.
+    /// The reply length and the outcome of each operation.
     pub(crate) endings: Vec<(usize, Ending)>,
-    /// Every node closes the connections of these users.
+    /// The users that the batch deleted. Every node closes their connections.
     pub(crate) deleted_users: Vec<Vec<u8>>,
 }
 
 pub(crate) enum Ending {
     Done,
-    /// A blocking command found nothing.
+    /// A blocking command found no data and has to wait.
     Blocked(Box<Block>),
     /// A transaction ran and left database `db` selected. Its connection-level commands have not
     /// run yet. For each of them, `gaps` holds its position in the transaction, and the offset in
@@ -40,7 +41,7 @@ pub(crate) enum Ending {
     },
 }
 
-/// Where a command runs.
+/// The context in which a command runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     MayBlock,
@@ -131,7 +132,8 @@ impl<'a> Execution<'a> {
         Ok(Ending::Done)
     }
 
-    /// Checks permissions again, because they may have changed since the node accepted the command.
+    /// Runs a command after rechecking the user's permissions, which may have changed since the
+    /// node accepted the command.
     fn run_command(&mut self, command: &'static Command, args: Args<'_>, mode: Mode) -> Ending {
         if let Err(denied) = self.store.keyspace.users().check(self.origin.user, command, args) {
             self.reply.error(&denied);
@@ -213,7 +215,8 @@ impl<'a> Execution<'a> {
     }
 }
 
-/// The proposing node knew the command. A replica that does not know it must stop, or it would diverge.
+/// Looks up a command from the log. A replica that does not recognize the command must stop,
+/// because it would otherwise diverge from the node that proposed it.
 fn find(args: Args<'_>) -> Result<&'static Command, Malformed> {
     lookup(args).map_err(|_| Malformed("a newer build logged a command that this one lacks"))
 }

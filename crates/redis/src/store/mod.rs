@@ -1,7 +1,7 @@
 //! The replicated state: the keyspace, each node's session, and the table of tagged commands.
 //!
-//! Invariant: the batches of a session are applied in the order of their numbers, each at most once. So a node can
-//! propose its unanswered batches again whenever it suspects a loss.
+//! Invariant: a session's batches are applied in sequence, and each is applied at most once. A node
+//! can therefore safely resend its pending batches whenever it suspects that one was lost.
 //!
 //! ```text
 //! snapshot   version 4 | length 4 | sessions and tags | the keyspace's snapshot
@@ -24,7 +24,8 @@ use execution::Execution;
 pub(crate) use execution::{Ending, Results};
 
 const SNAPSHOT_VERSION: u32 = 1;
-/// The maximum number of keys that one entry expires, so that other work can run in between.
+/// The maximum number of expired keys deleted by one log entry. The limit keeps expiry from
+/// delaying other work.
 const EXPIRED_KEYS_MAX: usize = 2_000;
 
 /// The state machine.
@@ -33,14 +34,14 @@ pub struct Store {
     keyspace: Keyspace,
     sessions: BTreeMap<NodeId, Session>,
     tags: Tags,
-    /// The encoded sessions and tags of the snapshot in progress, kept until its first slice is
-    /// written.
+    /// The sessions and tags, encoded for the snapshot in progress. They are kept until the
+    /// snapshot's first slice is written.
     unwritten_tables: Option<Bytes>,
     has_restored_tables: bool,
 }
 
-/// A node's newest session. A closed session is kept, because the next one is opened by
-/// compare-and-set against it.
+/// A node's newest session. It is kept after it closes, because the compare-and-set that opens the
+/// next session needs its id.
 pub(crate) struct Session {
     pub(crate) id: SessionId,
     pub(crate) is_open: bool,
@@ -52,7 +53,8 @@ pub(crate) struct Session {
 pub enum Applied {
     /// A batch ran.
     Batch(Results),
-    /// A batch was a duplicate, followed a lost one, or belonged to a closed session.
+    /// A batch was skipped because it was a duplicate, an earlier batch was missing, or its session
+    /// was closed.
     Skipped,
     /// A session may have opened or closed.
     Session,

@@ -1,4 +1,4 @@
-//! BITFIELD, and GETBIT and SETBIT, which access a field of one bit.
+//! BITFIELD, GETBIT and SETBIT. The last two are treated as operations on a one-bit field.
 
 use super::field::{Field, Overflow};
 use crate::args::{Keyword, Options, integer};
@@ -88,7 +88,8 @@ fn update_fields(
     Ok(())
 }
 
-/// The length that the string needs for the writes among `steps`, if there are any.
+/// Returns the string length needed to hold all writes in `steps`, or `None` if there are no
+/// writes.
 fn written_len(steps: &[(Field, Action)]) -> Option<usize> {
     steps
         .iter()
@@ -130,7 +131,8 @@ fn parse_overflow(arg: &[u8]) -> Result<Overflow> {
     }
 }
 
-/// `type offset`. An offset that starts with `#` counts in fields instead of bits.
+/// Parses `type offset`. An offset that starts with `#` is measured in field widths instead of
+/// bits.
 fn parse_field(view: View, args: Args) -> Result<Field> {
     let (&sign, width) = args[0].split_first().ok_or(INVALID_TYPE)?;
     let width = match (sign, parse_integer(width)) {

@@ -1,4 +1,5 @@
-//! An integer of 1 to 64 bits at any bit offset of a string. Arithmetic is in `i128`, where it cannot overflow.
+//! An integer of 1 to 64 bits at any bit offset of a string. Arithmetic uses `i128`, so
+//! intermediate results cannot overflow.
 
 use std::ops::Range;
 
@@ -18,17 +19,17 @@ pub(super) enum Overflow {
 }
 
 impl Field {
-    /// The range of bytes that the field overlaps, at most nine.
+    /// The range of bytes that the field overlaps. A field spans at most nine bytes.
     pub(super) fn bytes(self) -> Range<usize> {
         self.offset / 8..(self.offset + self.width).div_ceil(8)
     }
 
-    /// Bits beyond the end of the string are zeros.
+    /// Reads the field. Bits beyond the end of the string are read as zero.
     pub(super) fn get(self, string: &[u8]) -> i128 {
         self.wrap(self.window(string) >> self.shift())
     }
 
-    /// The string must be long enough.
+    /// Writes the field. The string must already be long enough to hold it.
     pub(super) fn set(self, string: &mut [u8], value: i128) {
         let others = self.window(string) & !(self.mask() << self.shift());
         let window = others | (value & self.mask()) << self.shift();
@@ -49,7 +50,7 @@ impl Field {
             .fold(0, |window, at| window << 8 | string.get(at).map_or(0, |&byte| i128::from(byte)))
     }
 
-    /// The bits between the end of the field and the end of its last byte.
+    /// The number of bits between the end of the field and the end of its last byte.
     fn shift(self) -> usize {
         self.bytes().end * 8 - self.offset - self.width
     }

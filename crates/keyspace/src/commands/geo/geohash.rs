@@ -1,7 +1,8 @@
-//! Geohashes: a point as a 52-bit integer, which is its score in a sorted set.
+//! A geohash encodes a point as a 52-bit integer, which serves as the point's score in a sorted
+//! set.
 //!
-//! A geohash interleaves the column and the row of a grid cell. All points in a cell of a coarser grid therefore
-//! share a prefix and form one range of scores.
+//! A geohash interleaves the bits of a grid cell's column and row numbers. All points in a cell of
+//! a coarser grid therefore share a prefix and form one range of scores.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -10,13 +11,14 @@ use super::sphere::{Area, LATITUDE_MAX, LONGITUDE_MAX, Point};
 /// Bits per coordinate. Grid level `n` has 2^n columns and 2^n rows.
 const LEVEL_MAX: u32 = 26;
 const HALF_EQUATOR_M: f64 = 20_037_726.37;
-/// A cell and its neighbours as (east, north) steps, in the order in which Redis returns unsorted results.
+/// The (east, north) offsets of a cell and its neighbours. Their order matches the order in which
+/// Redis returns unsorted results.
 const NEIGHBOURHOOD: [(i64, i64); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
 const LONGITUDE: Axis = Axis { max: LONGITUDE_MAX };
 const LATITUDE: Axis = Axis { max: LATITUDE_MAX };
-/// Textual geohashes reach from pole to pole.
+/// The latitude range of textual geohashes, which extends from pole to pole.
 const STANDARD_LATITUDE: Axis = Axis { max: 90.0 };
 
 pub(super) fn encode(point: Point) -> u64 {
@@ -41,7 +43,7 @@ pub(super) fn text(point: Point) -> [u8; 11] {
     )
 }
 
-/// At most nine disjoint ranges of geohashes that include every point of `area`.
+/// Returns up to nine disjoint geohash ranges that together cover `area`.
 pub(super) fn cover(area: &Area) -> Vec<Range<u64>> {
     let Point { longitude, latitude } = area.center;
     let (east, north) = (area.longitude_reach(), area.latitude_reach());
@@ -73,7 +75,8 @@ pub(super) fn cover(area: &Area) -> Vec<Range<u64>> {
     ranges
 }
 
-/// A level whose cells are somewhat larger than the area's radius. Cells are narrower near the poles.
+/// Picks a grid level whose cells are somewhat larger than the area's radius. The estimate allows
+/// for cells being narrower near the poles.
 fn estimate_level(area: &Area) -> u32 {
     let narrowing =
         [66.0, 80.0].iter().filter(|&&limit| area.center.latitude.abs() > limit).count();
@@ -81,7 +84,8 @@ fn estimate_level(area: &Area) -> u32 {
     (level as u32).clamp(1, LEVEL_MAX)
 }
 
-/// The cells of the finest grid that an area touches on one axis. A `shift` selects a grid that many levels coarser.
+/// The cells that an area overlaps along one axis of the finest grid. The methods take a `shift`,
+/// which makes the grid coarser by that many levels.
 struct Span {
     first: i64,
     center: i64,
@@ -99,7 +103,7 @@ impl Span {
     }
 }
 
-/// A coordinate from `-max` to `max` degrees, divided into the cells of the finest grid.
+/// An axis that runs from `-max` to `max` degrees, divided into the cells of the finest grid.
 struct Axis {
     max: f64,
 }

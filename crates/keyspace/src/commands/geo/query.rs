@@ -1,4 +1,4 @@
-//! Parses GEOSEARCH, GEORADIUS, GEORADIUSBYMEMBER and their variants into one kind of query.
+//! Parses GEOSEARCH, GEORADIUS, GEORADIUSBYMEMBER and their variants into a common query type.
 
 use std::ops::Range;
 
@@ -27,7 +27,7 @@ pub(super) enum Center<'a> {
 /// Which matches the client wants, and in what form.
 #[derive(Default)]
 pub(super) struct Output<'a> {
-    /// ASC or DESC.
+    /// The sort order, if ASC or DESC was given.
     pub(super) nearest_first: Option<bool>,
     pub(super) count: Option<usize>,
     /// ANY: the search stops after `count` matches, which need not be the nearest.
@@ -130,7 +130,8 @@ impl Output<'_> {
     }
 }
 
-/// The position of the key after the last STORE or STOREDIST of GEORADIUS and GEORADIUSBYMEMBER.
+/// Finds the destination key of GEORADIUS or GEORADIUSBYMEMBER, which follows the last STORE or
+/// STOREDIST option.
 pub(super) fn store_position(args: Args) -> Range<usize> {
     let (mut at, mut found) = (5, 0..0);
     while let Some(arg) = args.get(at) {

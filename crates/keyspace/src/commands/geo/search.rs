@@ -1,4 +1,5 @@
-//! Runs a geospatial query: scans the ranges of scores that cover its area, and keeps the members inside it.
+//! Runs a geospatial query by scanning the score ranges that cover the search area and filtering
+//! out members outside the area.
 
 use super::query::{Center, Output, Query};
 use super::sphere::Area;

@@ -1,6 +1,7 @@
 //! Points, distances and search areas on a spherical Earth.
 //!
-//! Trigonometry comes from `libm`, so that replicas on different platforms store the same distances.
+//! Trigonometric functions come from `libm`, so that replicas on different platforms store the same
+//! distances.
 
 use std::f64::consts::FRAC_PI_2;
 
@@ -66,7 +67,8 @@ impl Area {
         }
     }
 
-    /// The distance from the center to the farthest point, as if the area were flat.
+    /// The distance from the center to the farthest point of the area, ignoring the Earth's
+    /// curvature.
     pub(super) fn radius_m(&self) -> f64 {
         match self.shape {
             Shape::Circle { radius_m } => radius_m,

@@ -1,7 +1,8 @@
 //! The HyperLogLog algorithm: hashing an element to a register, and estimating a cardinality from the registers.
 //!
-//! The estimator is the improved raw estimator of Ertl, "New cardinality estimation algorithms for HyperLogLog
-//! sketches" (2017). The hash and all parameters equal Redis', so sketches of both systems can be merged.
+//! The estimator is the improved raw estimator of Ertl, "New cardinality estimation algorithms for
+//! HyperLogLog sketches" (2017). The hash function and all parameters are the same as in Redis, so
+//! sketches from the two systems can be merged.
 
 use std::f64::consts::LN_2;
 
@@ -9,7 +10,7 @@ const INDEX_BITS: usize = 14;
 const RUN_BITS: usize = 64 - INDEX_BITS;
 pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
 
-/// A decoded sketch: one byte per register, each below 64.
+/// A decoded sketch, with one byte per register. Every value is below 64.
 pub(super) type Registers = [u8; REGISTERS];
 
 /// Returns the register that an element hashes to, and the minimum value that this register must

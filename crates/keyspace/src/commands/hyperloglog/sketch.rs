@@ -4,8 +4,9 @@
 //! "HYLL" | encoding: u8 | 3 zero bytes | cached cardinality: u64, little-endian | registers
 //! ```
 //!
-//! The top bit of the cache marks it as stale. Dense registers have 6 bits each, least significant bit first.
-//! Clients can write any bytes to a string, so [`check`] must accept a sketch before another function reads it.
+//! The top bit of the cache marks it as stale. Dense registers have 6 bits each, least significant
+//! bit first. Clients can write any bytes to a string, so a sketch must be validated with [`check`]
+//! before any other function reads it.
 
 use super::registers::{self, REGISTERS, Registers};
 use super::sparse::{self, Run};
@@ -17,7 +18,7 @@ const SPARSE: u8 = 1;
 /// The bit that marks the cache as stale, in the last byte of the header.
 const STALE: u8 = 0x80;
 
-/// Validates a string as a sketch. The error is the reply's text.
+/// Checks that a string is a valid sketch. On failure, returns the error message for the client.
 pub(super) fn check(sketch: &[u8]) -> Result<(), &'static str> {
     match (sketch.strip_prefix(b"HYLL"), sketch.len()) {
         (Some([DENSE, ..]), DENSE_BYTES) => Ok(()),
@@ -40,7 +41,8 @@ pub(super) fn body(sketch: &[u8]) -> &[u8] {
     &sketch[HEADER_BYTES..]
 }
 
-/// Adds an element and returns whether the sketch changed. Beyond `sparse_bytes_max`, the sketch becomes dense.
+/// Adds an element and returns whether the sketch changed. A sparse sketch that outgrows
+/// `sparse_bytes_max` is converted to the dense encoding.
 pub(super) fn add(sketch: &mut Vec<u8>, element: &[u8], sparse_bytes_max: usize) -> bool {
     let (index, value) = registers::observe(element);
     if is_sparse(sketch) && value > sparse::VALUE_MAX {
@@ -65,7 +67,7 @@ pub(super) fn add(sketch: &mut Vec<u8>, element: &[u8], sparse_bytes_max: usize)
     true
 }
 
-/// Raises each of `registers` to at least its value in `sketch`.
+/// Merges `sketch` into `registers`, keeping the larger value for each register.
 pub(super) fn merge_into(sketch: &[u8], registers: &mut Registers) {
     if is_sparse(sketch) {
         return sparse::merge_into(body(sketch), registers);

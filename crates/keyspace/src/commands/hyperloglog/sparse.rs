@@ -1,4 +1,4 @@
-//! The sparse encoding of HyperLogLog registers: runs of equal values.
+//! The sparse encoding of HyperLogLog registers, which is a form of run-length encoding.
 //!
 //! ```text
 //! 00nnnnnn            n + 1 zeros
@@ -19,7 +19,7 @@ pub(super) struct Run {
     pub(super) len: usize,
 }
 
-/// Decodes runs up to the end of `bytes` or an incomplete run. Yields each run with its range in
+/// Decodes runs until the input ends or a run is incomplete. Yields each run with its range in
 /// `bytes`.
 fn runs(bytes: &[u8]) -> impl Iterator<Item = (Run, Range<usize>)> {
     let mut at = 0;
@@ -43,7 +43,8 @@ pub(super) fn is_valid(bytes: &[u8]) -> bool {
     totals == (REGISTERS, bytes.len())
 }
 
-/// Raises each of `registers` to at least its value in `bytes`, which must be valid.
+/// Merges `bytes` into `registers`, keeping the larger value for each register. `bytes` must be a
+/// valid sparse encoding.
 pub(super) fn merge_into(bytes: &[u8], registers: &mut Registers) {
     let mut start = 0;
     for (Run { value, len }, _) in runs(bytes) {
@@ -56,7 +57,8 @@ pub(super) fn merge_into(bytes: &[u8], registers: &mut Registers) {
     }
 }
 
-/// The edit that raises a register to `value`: a part of `bytes` and its replacement. `None` if none is needed.
+/// Computes the edit that raises a register to `value`. Returns the range of `bytes` to replace and
+/// its replacement, or `None` if no change is needed.
 pub(super) fn raise(bytes: &[u8], mut index: usize, value: u8) -> Option<(Range<usize>, Vec<u8>)> {
     let mut runs = runs(bytes);
     let (mut previous, mut start) = (Run::default(), 0);
@@ -71,7 +73,7 @@ pub(super) fn raise(bytes: &[u8], mut index: usize, value: u8) -> Option<(Range<
     if run.value >= value {
         return None;
     }
-    // The neighbours are encoded again too, because the new value may continue their runs.
+    // Re-encode the neighbouring runs too, because the new value may merge with them.
     let (next, end) = runs.next().map_or((Run::default(), end), |(next, place)| (next, place.end));
     let (before, after) = (Run { len: index, ..run }, Run { len: run.len - index - 1, ..run });
     Some((start..end, encode([previous, before, Run { value, len: 1 }, after, next])))
@@ -96,7 +98,7 @@ pub(super) fn encode(runs: impl IntoIterator<Item = Run>) -> Vec<u8> {
     bytes
 }
 
-/// The runs in the notation of PFDEBUG DECODE.
+/// Formats the runs for PFDEBUG DECODE.
 pub(super) fn describe(bytes: &[u8]) -> String {
     let words = runs(bytes).map(|(Run { value, len }, place)| match (value, place.len()) {
         (0, 1) => format!("z:{len}"),

@@ -101,7 +101,7 @@ impl Add {
         Ok(())
     }
 
-    /// `None` if the options exclude the member.
+    /// Returns the member's new score, or `None` if the options prevent the update.
     fn new_score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>> {
         let Some(old) = old else { return Ok((!self.only_existing).then_some(given)) };
         let new = if self.increments { old + given } else { given };

@@ -1,4 +1,5 @@
-//! Union, intersection and difference. A plain set is a valid input; its members have the score 1.
+//! Union, intersection and difference. Plain sets are also accepted as inputs, with a score of 1
+//! for each member.
 
 use std::borrow::Cow;
 
@@ -46,7 +47,8 @@ impl Operation {
         Ok(())
     }
 
-    /// Returns the sorted result of `numkeys key... [options]`, and whether WITHSCORES is among the options.
+    /// Evaluates `numkeys key... [options]`. Returns the sorted result and whether WITHSCORES was
+    /// given.
     fn evaluate<'a>(
         self,
         view: View<'a>,
@@ -95,7 +97,8 @@ pub(super) fn zintercard(view: View, args: Args, reply: &mut Reply) -> Result {
 
 /// The result is in no particular order.
 fn union(mut inputs: Vec<Input>, aggregate: Aggregate) -> Vec<Scored> {
-    // Rounding depends on the order of addition. Redis starts with the smallest input.
+    // Start with the smallest input, as Redis does, because floating-point rounding depends on the
+    // order of addition.
     inputs.sort_by_key(Input::len);
     let mut scores = HashMap::new();
     for (member, score) in inputs.into_iter().flat_map(Input::members) {
@@ -115,7 +118,8 @@ fn intersection(mut inputs: Vec<Input>, aggregate: Aggregate) -> impl Iterator<I
 }
 
 fn difference<'a>(first: Input<'a>, others: &[Input<'a>]) -> Vec<Scored<'a>> {
-    // Merge the small inputs, so that together they cost only one lookup per member.
+    // Merge the small inputs into one set, so that a single lookup checks a member against all of
+    // them.
     let (small, large): (Vec<Input>, _) =
         others.iter().partition(|other| other.len() < first.len());
     let merged: HashSet<_> =

@@ -20,7 +20,8 @@ pub(super) enum Interval<'a> {
     Lex([Cut<&'a [u8]>; 2]),
 }
 
-/// A boundary between values. An inclusive minimum cuts before its value, an inclusive maximum after it.
+/// A boundary between values. The boundary lies just before the value for an inclusive minimum, and
+/// just after it for an inclusive maximum.
 #[derive(Clone, Copy)]
 pub(super) enum Cut<T> {
     Before(T),
@@ -37,7 +38,8 @@ impl<'a> Interval<'a> {
         })
     }
 
-    /// The interval of a reverse query, which gives its maximum first and counts ranks from the end.
+    /// Parses the interval of a reverse query, in which the maximum comes first and ranks count
+    /// from the end.
     pub(super) fn parse_reverse(by: By, max: &'a [u8], min: &'a [u8]) -> Result<Self> {
         Ok(match Self::parse(by, min, max)? {
             Self::Rank(min, max) => Self::Rank(-1 - min, -1 - max),

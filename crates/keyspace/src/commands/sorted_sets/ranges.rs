@@ -1,4 +1,5 @@
-//! ZRANGE in all its forms, and counting. An offset costs nothing, because it only narrows a range of ranks.
+//! All variants of ZRANGE, and the commands that count the members in a range. A LIMIT offset adds
+//! no cost, because it only narrows the range of ranks.
 
 use std::ops::Range;
 
@@ -85,7 +86,7 @@ impl<'a> Query<'a> {
             By::Lex | By::Score => {}
         }
         let parse = if is_reverse { Interval::parse_reverse } else { Interval::parse };
-        // A negative offset skips everything, and a negative count takes everything.
+        // A negative offset gives an empty result, and a negative count means no limit.
         let [offset, count] =
             [offset, count].map(|value| usize::try_from(value).unwrap_or(usize::MAX));
         Ok(Self {

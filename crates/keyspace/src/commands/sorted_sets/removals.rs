@@ -92,7 +92,8 @@ fn pop_pairs(context: &mut Context, request: Request, reply: &mut Reply) -> Resu
     })
 }
 
-/// Pops from the first key that exists, and passes the key and the members to `report`. Returns whether one exists.
+/// Pops from the first key that exists, and passes the key and the members to `report`. Returns
+/// whether any of the keys existed.
 fn pop(
     context: &mut Context,
     (keys, is_max, count): Request,

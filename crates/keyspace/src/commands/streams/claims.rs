@@ -1,4 +1,5 @@
-//! XCLAIM and XAUTOCLAIM: a consumer takes over pending entries that have been idle for too long.
+//! XCLAIM and XAUTOCLAIM, which let a consumer take over pending entries that have been idle for
+//! too long.
 
 use super::groups::{no_key_or_group, update_group};
 use super::{elapsed_ms, parse_first, parse_id, reply_each, reply_entry};
@@ -9,7 +10,7 @@ use crate::number::parse_integer;
 use crate::types::stream::{Entries, Group, StreamEntry, StreamId};
 use crate::{Args, Reply};
 
-/// XAUTOCLAIM examines at most this many pending entries for each one that it may return.
+/// XAUTOCLAIM examines at most `COUNT * SCAN_FACTOR` pending entries.
 const SCAN_FACTOR: usize = 10;
 
 pub(super) fn xclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
@@ -70,7 +71,7 @@ struct Claim<'a> {
     count: Option<i64>,
     /// FORCE: also claims entries that are not pending.
     is_forced: bool,
-    /// JUSTID: returns no fields, so the claim does not count as a delivery.
+    /// JUSTID: returns only IDs, and does not count the claim as a delivery.
     ids_only: bool,
     /// LASTID: the group's position advances at least to this ID.
     last_id: StreamId,
@@ -79,7 +80,7 @@ struct Claim<'a> {
 #[derive(Default)]
 struct Taken<'a> {
     claimed: Vec<StreamEntry<'a>>,
-    /// Pending IDs that were dropped because their entries are gone.
+    /// Pending IDs that were dropped because their entries are no longer in the stream.
     deleted: Vec<StreamId>,
 }
 
@@ -111,7 +112,8 @@ impl<'a> Claim<'a> {
                 _ => return Err(unrecognized()),
             }
         }
-        // The client's clock can be ahead of ours, so an impossible time is not an error.
+        // Ignore an out-of-range time instead of rejecting it, because the client's clock may be
+        // ahead of ours.
         self.delivered_ms = self.delivered_ms.filter(|ms| (0..=self.now_ms).contains(ms));
         Ok(())
     }

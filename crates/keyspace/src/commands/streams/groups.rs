@@ -88,7 +88,8 @@ pub(super) fn find_group<'a>(view: View<'a>, key: &[u8], name: &[u8]) -> Result<
     Ok(view.get::<Stream>(key)?.and_then(|stream| stream.groups().get(name)))
 }
 
-/// Applies `change` if the stream and the group exist. Sends the notification if that creates a consumer.
+/// Applies `change` if the stream and the group exist. Sends a keyspace notification if the change
+/// creates a consumer.
 pub(super) fn update_group<T>(
     context: &mut Context,
     key: &[u8],

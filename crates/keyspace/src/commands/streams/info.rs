@@ -189,8 +189,8 @@ fn reply_delivery(id: StreamId, delivery: &Delivery, time_ms: i64, reply: &mut R
     reply.integer(delivery.count);
 }
 
-/// Writes seven fields. Our node index is flat, so it is reported as a radix tree with a single
-/// root above the nodes.
+/// Writes the seven map fields that describe the stream's counters. The node index is flat, so it
+/// is reported as a radix tree in which every node is a child of the root.
 fn counter_fields(entries: &Entries, reply: &mut Reply) {
     field(reply, "length").count(entries.len());
     field(reply, "radix-tree-keys").count(entries.node_count());
@@ -201,7 +201,7 @@ fn counter_fields(entries: &Entries, reply: &mut Reply) {
     field(reply, "recorded-first-entry-id").bulk(&entries.first_id().text());
 }
 
-/// Writes three fields.
+/// Writes the three map fields that describe the group's position in the stream.
 fn position_fields(entries: &Entries, group: &Group, reply: &mut Reply) {
     field(reply, "last-delivered-id").bulk(&group.last_delivered_id.text());
     for (name, value) in [("entries-read", group.entries_read), ("lag", group.lag(entries))] {
@@ -212,7 +212,7 @@ fn position_fields(entries: &Entries, group: &Group, reply: &mut Reply) {
     }
 }
 
-/// Writes a key of a map. Its value must follow.
+/// Writes a map key. The caller must write the value next.
 fn field<'a>(reply: &'a mut Reply, name: &str) -> &'a mut Reply {
     reply.bulk(name.as_bytes());
     reply

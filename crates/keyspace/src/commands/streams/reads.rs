@@ -68,7 +68,8 @@ pub(super) fn xread(view: View, args: Args, reply: &mut Reply) -> Result {
         }
         positions.push(after);
     }
-    // A retry must not evaluate `$` again, or it would skip the entries that woke it.
+    // Retry with the resolved IDs. Evaluating `$` again would skip the very entries that woke the
+    // client.
     let before_ids = args[..args.len() - positions.len()].iter().map(|arg| arg.to_vec());
     let retry = || Some(before_ids.chain(positions.into_iter().map(StreamId::text)).collect());
     request.finish(served, view.caller, retry, reply)
@@ -150,7 +151,8 @@ impl<'a> Request<'a> {
         if request.keys.len() == request.ids.len() { Ok(request) } else { Err(UNBALANCED) }
     }
 
-    /// Replies with the streams that were served. If there are none, the request can block.
+    /// Replies with the results collected from the streams. If there are no results, the request
+    /// may block instead.
     fn finish(
         &self,
         served: Served,
@@ -190,7 +192,7 @@ impl Served {
         Self { streams: 0, body: Reply::new(reply.protocol) }
     }
 
-    /// Starts the part for one stream. Its entries must follow.
+    /// Starts the reply section for one stream. The caller must write the stream's entries next.
     fn add(&mut self, key: &[u8]) -> &mut Reply {
         self.streams += 1;
         if !self.body.is_resp3() {
@@ -201,7 +203,7 @@ impl Served {
     }
 }
 
-/// A consumer during one XREADGROUP.
+/// The consumer on whose behalf an XREADGROUP command runs.
 struct Reader<'a> {
     consumer: &'a [u8],
     count: usize,
@@ -224,7 +226,8 @@ impl Reader<'_> {
         );
     }
 
-    /// Delivers the consumer's pending entries again. A deleted entry has null in place of its fields.
+    /// Delivers the consumer's pending entries again. For a deleted entry, the reply contains null
+    /// instead of the fields.
     fn read_pending(
         &self,
         entries: &Entries,

@@ -163,7 +163,7 @@ struct Trim {
 }
 
 impl Trim {
-    /// Consumes options up to the first one that is not a trimming option.
+    /// Consumes trimming options, and stops at the first argument that is not one.
     fn parse(&mut self, options: &mut Options) -> Result {
         while options.rest.len() >= 2 {
             if options.accept("limit") {
@@ -206,7 +206,7 @@ impl Trim {
     }
 
     fn apply(&self, entries: &mut Entries, limits: Limits) -> usize {
-        // By default, one approximate trim removes about 100 nodes at most.
+        // By default, an approximate trim is limited to about 100 nodes.
         let default_limit = match limits.stream_node_entries {
             _ if !self.is_approximate => usize::MAX,
             0 => 10_000,

@@ -86,7 +86,8 @@ impl Request {
     }
 }
 
-/// The length of the LCS for each pair of prefixes, one row for each prefix of `a`.
+/// Computes a table of the LCS length for every pair of prefixes. The table has one row per prefix
+/// of `a`.
 fn prefix_lengths(a: &[u8], b: &[u8]) -> Vec<u32> {
     let width = b.len() + 1;
     let mut lengths = vec![0; (a.len() + 1) * width];
@@ -102,7 +103,7 @@ fn prefix_lengths(a: &[u8], b: &[u8]) -> Vec<u32> {
     lengths
 }
 
-/// The runs of the LCS, the last one first.
+/// Returns the runs that make up the LCS, in reverse order.
 fn common_runs(a: &[u8], b: &[u8]) -> Vec<Run> {
     let (lengths, width) = (prefix_lengths(a, b), b.len() + 1);
     let (mut runs, mut i, mut j) = (Vec::new(), a.len(), b.len());

@@ -1,4 +1,5 @@
-//! `cjson.decode`, with CJSON's messages. By default it also accepts `inf`, `nan`, `+1`, `01` and `0x1f`.
+//! Implements `cjson.decode`, with the same error messages as CJSON. By default it also accepts
+//! `inf`, `nan`, `+1`, `01` and `0x1f`.
 
 use mlua::{Error, Result, Table, Value};
 
@@ -55,7 +56,7 @@ struct Decoder<'a> {
     settings: Settings,
     text: &'a [u8],
     at: usize,
-    /// Where the latest token starts, or where it is invalid.
+    /// The offset of the most recent token, or of the error if that token is invalid.
     token_at: usize,
 }
 

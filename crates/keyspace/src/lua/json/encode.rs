@@ -1,4 +1,4 @@
-//! `cjson.encode`. Strings are bytes and need not be UTF-8.
+//! Implements `cjson.encode`. Strings are treated as raw bytes and need not be valid UTF-8.
 
 use mlua::{Error, Result, Table, Value};
 
@@ -36,7 +36,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// Returns 0 for a table that must be written as an object.
+    /// Returns the table's length as a JSON array, or 0 if the table must be encoded as an object.
     fn array_length(&self, table: &Table, depth: usize) -> Result<usize> {
         let Settings { sparse_ratio, sparse_safe, sparse_as_object, .. } = self.settings;
         if depth > self.settings.encode_depth_max.min(DEPTH_MAX) {

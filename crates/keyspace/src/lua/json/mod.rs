@@ -1,4 +1,5 @@
-//! The `cjson` library, with the interface of Lua CJSON 2.1. Its settings last for one run of a script.
+//! The `cjson` library, with the interface of Lua CJSON 2.1. Its settings are reset for each run of
+//! a script.
 
 mod decode;
 mod encode;
@@ -20,8 +21,8 @@ pub(super) struct Settings {
     encode_depth_max: usize,
     decode_depth_max: usize,
     precision: usize,
-    /// An array is too sparse if its last index is above `sparse_safe` and above `sparse_ratio`
-    /// times its number of entries.
+    /// An array is too sparse if its highest index exceeds both `sparse_safe` and its entry count
+    /// multiplied by `sparse_ratio`.
     sparse_ratio: usize,
     sparse_safe: usize,
     sparse_as_object: bool,
@@ -29,7 +30,7 @@ pub(super) struct Settings {
     /// Takes precedence over `encode_invalid`.
     encode_invalid_as_null: bool,
     decode_invalid: bool,
-    /// Has no effect.
+    /// This setting is accepted but has no effect.
     keep_buffer: bool,
 }
 

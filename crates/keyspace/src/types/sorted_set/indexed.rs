@@ -1,4 +1,5 @@
-//! A large sorted set: a hash table of the members, and a tree that orders their positions in the table.
+//! The representation of a large sorted set. A hash table stores the members, and a tree keeps
+//! their table positions in sorted order.
 
 use std::ops::Range;
 
@@ -81,7 +82,8 @@ impl Indexed {
 
     pub(super) fn remove(&mut self, rank: usize) {
         let (position, last) = (self.order.remove(rank).position, self.len() - 1);
-        // The table will move its last member into the gap.
+        // `swap_remove` will move the table's last member into the gap, so update that member's
+        // link first.
         if position != last {
             let (name, score) = self.at(last);
             self.order.replace(self.rank(name, score), Link { score, position });

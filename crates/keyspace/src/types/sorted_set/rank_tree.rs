@@ -1,4 +1,5 @@
-//! A sequence with O(log n) insertion, removal and search by rank: a B+ tree that counts the items of each subtree.
+//! A sequence with O(log n) insertion, removal and search by rank. It is a B+ tree that stores the
+//! item count of each subtree.
 //!
 //! The tree never compares items. The caller finds a rank with [`RankTree::partition_point`] and inserts there.
 //! The shape of the tree has no effect on any result, so snapshots do not record it.
@@ -8,7 +9,7 @@ use std::ops::Range;
 
 /// The maximum number of items in a leaf, or of children in a branch.
 const WIDTH_MAX: usize = 63;
-/// A narrower node is merged with a sibling.
+/// A node with fewer items or children than this is merged with a sibling.
 const WIDTH_MIN: usize = WIDTH_MAX / 4;
 
 /// A sequence of small items, addressed by rank (the first has rank 0).
@@ -23,7 +24,7 @@ enum Node<T> {
     Branch(Vec<Child<T>>),
 }
 
-/// A subtree, which is never empty, with its item count and its last item.
+/// A non-empty subtree, along with its item count and its last item.
 #[derive(Clone)]
 struct Child<T> {
     len: usize,
@@ -81,7 +82,8 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    /// Applies `change`, which adds `growth` items, to the leaf that holds `rank`. Then rebalances the tree.
+    /// Applies `change` to the leaf that holds `rank`, and then rebalances the tree. `growth` is
+    /// the resulting change in the number of items.
     fn edit<R>(
         &mut self,
         rank: usize,
@@ -164,7 +166,7 @@ impl<T: Copy> Child<T> {
     }
 }
 
-/// Brings the width of the child at `at` back within its bounds.
+/// Splits or merges the child at index `at` if it has become too large or too small.
 fn rebalance<T: Copy>(children: &mut Vec<Child<T>>, mut at: usize) {
     if children[at].node.width() < WIDTH_MIN {
         at = at.saturating_sub(1);
@@ -177,7 +179,8 @@ fn rebalance<T: Copy>(children: &mut Vec<Child<T>>, mut at: usize) {
     }
 }
 
-/// Finds the child that holds `rank` and makes `rank` relative to it. The end of the sequence is in the last child.
+/// Finds the child that holds `rank` and makes `rank` relative to it. A rank just past the last
+/// item maps to the last child.
 fn descend<T>(children: &[Child<T>], rank: &mut usize) -> usize {
     let mut at = 0;
     while at + 1 < children.len() && *rank >= children[at].len {
@@ -193,12 +196,13 @@ fn total_len<T>(children: &[Child<T>]) -> usize {
 
 fn halves<T>(mut left: Vec<T>) -> [Vec<T>; 2] {
     let right = left.split_off(left.len() / 2);
-    // With ascending scores, such as timestamps, the left half never grows again.
+    // Release the spare capacity, because the left half never grows again if scores arrive in
+    // ascending order, as timestamps do.
     left.shrink_to_fit();
     [left, right]
 }
 
-/// The items in a range of ranks. It descends from the root once per leaf.
+/// An iterator over the items in a range of ranks. It descends from the root once per leaf.
 pub(super) struct Iter<'a, T> {
     tree: &'a RankTree<T>,
     ranks: Range<usize>,

@@ -1,4 +1,4 @@
-//! The entries of a stream, and the counters that outlive them.
+//! The entries of a stream, and the counters that are kept even after entries are deleted.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,19 +14,19 @@ use crate::settings::Limits;
 
 #[derive(Clone, Default)]
 pub(crate) struct Entries {
-    /// In ID order. No node is empty. A running snapshot shares the nodes.
+    /// The nodes in ID order. They are never empty, and are shared with any snapshot in progress.
     nodes: VecDeque<Rc<Node>>,
     len: usize,
     memory: usize,
     /// An upper bound on all stored IDs. The next entry must have a greater ID.
     pub(crate) last_id: StreamId,
-    /// The greatest ID that XDEL removed. Trimming does not count.
+    /// The greatest ID that XDEL removed. Trimming does not update this field.
     pub(crate) max_deleted_id: StreamId,
-    /// How many entries the stream has ever held.
+    /// The total number of entries ever added to the stream.
     pub(crate) added: i64,
 }
 
-/// Which entries trimming keeps.
+/// Determines which entries are kept when a stream is trimmed.
 #[derive(Clone, Copy)]
 pub(crate) enum Threshold {
     MaxLen(usize),
@@ -46,7 +46,7 @@ impl Entries {
         self.memory
     }
 
-    /// 0-0 if the stream is empty.
+    /// Returns the ID of the first entry, or 0-0 if the stream is empty.
     pub(crate) fn first_id(&self) -> StreamId {
         self.nodes.front().map_or(StreamId::MIN, |node| node.first_id())
     }
@@ -55,7 +55,7 @@ impl Entries {
         self.range(StreamId::MIN, StreamId::MAX)
     }
 
-    /// Both ends are inclusive.
+    /// Iterates over the entries in a range of IDs. Both bounds are inclusive.
     pub(crate) fn range(
         &self,
         first: StreamId,
@@ -76,7 +76,8 @@ impl Entries {
         self.range(id, id).next()
     }
 
-    /// `id` must be greater than `last_id`. `items` alternate between field and value.
+    /// Appends an entry. `id` must be greater than `last_id`, and `items` must hold alternating
+    /// field names and values.
     pub(crate) fn append(&mut self, id: StreamId, items: Args, limits: Limits) {
         let node = match self.nodes.back_mut() {
             Some(node) if node.has_room(items, limits) => {
@@ -97,7 +98,7 @@ impl Entries {
         self.added = self.added.saturating_add(1);
     }
 
-    /// Returns whether the entry existed.
+    /// Deletes an entry, and returns whether it existed.
     pub(crate) fn delete(&mut self, id: StreamId) -> bool {
         let at = self.node_for(id);
         let positions = self.nodes.get(at).map_or(0..0, |node| node.positions(id, id));
@@ -109,7 +110,8 @@ impl Entries {
         true
     }
 
-    /// Removes at most `limit` of the oldest entries and returns how many. Approximate trimming removes whole nodes only.
+    /// Removes at most `limit` of the oldest entries and returns the number removed. Approximate
+    /// trimming removes whole nodes only.
     pub(crate) fn trim(
         &mut self,
         threshold: Threshold,
@@ -131,8 +133,8 @@ impl Entries {
         removed
     }
 
-    /// How many entries were ever added up to and including `id`, if that can be derived from the
-    /// counters.
+    /// Returns the number of entries ever added with IDs up to and including `id`, or `None` if the
+    /// counters are not enough to determine it.
     pub(crate) fn added_up_to(&self, id: StreamId) -> Option<i64> {
         if self.added == 0 || id == self.last_id || (self.len == 0 && id < self.last_id) {
             return Some(self.added);

@@ -11,19 +11,19 @@ const GROUP_BYTES: usize = 160;
 const CONSUMER_BYTES: usize = 128;
 const DELIVERY_BYTES: usize = 112;
 
-/// An ID is in the group's `pending` if and only if it is in the `pending` of the consumer to which
-/// it was last delivered.
+/// Invariant: an ID is pending in the group if and only if it is pending for the consumer that last
+/// received it.
 #[derive(Clone, Default)]
 pub(crate) struct Group {
     pub(crate) last_delivered_id: StreamId,
-    /// How many entries the stream has ever held up to `last_delivered_id`, if that is known.
+    /// The number of entries ever added with IDs up to `last_delivered_id`, if known.
     pub(crate) entries_read: Option<i64>,
     pending: BTreeMap<StreamId, Delivery>,
     consumers: BTreeMap<Rc<[u8]>, Consumer>,
     consumers_memory: usize,
 }
 
-/// The latest delivery of an entry that is not acknowledged.
+/// The most recent delivery of an unacknowledged entry.
 #[derive(Clone)]
 pub(crate) struct Delivery {
     pub(crate) consumer: Rc<[u8]>,
@@ -34,7 +34,7 @@ pub(crate) struct Delivery {
 
 #[derive(Clone, Default)]
 pub(crate) struct Consumer {
-    /// When the consumer last tried to read or claim.
+    /// When the consumer last tried to read or claim entries.
     pub(crate) seen_ms: i64,
     /// When the consumer last received a new or a claimed entry.
     pub(crate) active_ms: Option<i64>,
@@ -51,7 +51,7 @@ impl Group {
         &self.pending
     }
 
-    /// One consumer's part of the PEL, starting at the ID `first`.
+    /// Iterates over one consumer's pending entries, starting at the ID `first`.
     pub(crate) fn pending_of<'a>(
         &'a self,
         consumer: &[u8],
@@ -70,7 +70,8 @@ impl Group {
         &self.consumers
     }
 
-    /// How many entries await their first delivery. The number may be unknown after deletions.
+    /// Returns the number of entries that have not been delivered to the group yet. This number may
+    /// be unknown if entries have been deleted.
     pub(crate) fn lag(&self, entries: &Entries) -> Option<i64> {
         if entries.len() == 0 {
             return Some(0);
@@ -87,14 +88,16 @@ impl Group {
         self.last_delivered_id = id;
     }
 
-    /// Creates the consumer if it is new, and sets its times. `None` keeps the time of its last activity.
+    /// Updates a consumer's timestamps, creating the consumer if necessary. If `active_ms` is
+    /// `None`, the last activity time is left unchanged.
     pub(crate) fn record_consumer(&mut self, name: &[u8], seen_ms: i64, active_ms: Option<i64>) {
         let (_, consumer) = self.consumer_or_new(name);
         consumer.seen_ms = seen_ms;
         consumer.active_ms = active_ms.or(consumer.active_ms);
     }
 
-    /// Returns how many pending entries the consumer had, if it existed.
+    /// Removes a consumer. Returns the number of pending entries that it had, or `None` if it did
+    /// not exist.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(name)?;
         self.consumers_memory -= CONSUMER_BYTES + name.len();
@@ -104,7 +107,7 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// Makes an entry pending for `consumer`, and takes it from its previous consumer.
+    /// Marks an entry as pending for `consumer`, and removes it from its previous owner, if any.
     pub(crate) fn deliver(&mut self, id: StreamId, consumer: &[u8], at_ms: i64, count: i64) {
         self.acknowledge(id);
         let (name, consumer) = self.consumer_or_new(consumer);
@@ -112,7 +115,7 @@ impl Group {
         self.pending.insert(id, Delivery { consumer: name, at_ms, count });
     }
 
-    /// Returns whether the entry was pending.
+    /// Acknowledges an entry, and returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, id: StreamId) -> bool {
         let consumer = self
             .pending
@@ -125,7 +128,8 @@ impl Group {
         GROUP_BYTES + self.consumers_memory + self.pending.len() * DELIVERY_BYTES
     }
 
-    /// `entries_read`, unless entries ahead of the group may have been trimmed or deleted.
+    /// Returns `entries_read`, or `None` if entries that the group has not read yet may have been
+    /// trimmed or deleted.
     fn reliable_count(&self, entries: &Entries) -> Option<i64> {
         let position = self.last_delivered_id;
         self.entries_read.filter(|_| position >= entries.first_id().max(entries.max_deleted_id))

@@ -2,7 +2,7 @@
 
 use quorate_contracts::{Malformed, Wire, WireReader, WireWriter};
 
-/// Written as `ms-sequence`. No entry has the ID 0-0.
+/// An entry ID, written as `ms-sequence`. The ID 0-0 is never assigned to an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct StreamId {
     pub(crate) ms: u64,
@@ -13,7 +13,8 @@ impl StreamId {
     pub(crate) const MIN: Self = Self { ms: 0, sequence: 0 };
     pub(crate) const MAX: Self = Self { ms: u64::MAX, sequence: u64::MAX };
 
-    /// Parses `ms-sequence`, or `ms` alone, which gets `default_sequence`.
+    /// Parses `ms-sequence` or just `ms`. If the sequence number is omitted, `default_sequence` is
+    /// used.
     pub(crate) fn parse(text: &[u8], default_sequence: u64) -> Option<Self> {
         let text = str::from_utf8(text).ok()?;
         Some(match text.split_once('-') {

@@ -1,4 +1,5 @@
-//! Consecutive entries of a stream, packed together. Entries with the same fields as the first store only their values.
+//! A node packs consecutive stream entries together. An entry that has the same field names as the
+//! node's first entry stores only its values.
 
 use std::ops::Range;
 
@@ -9,8 +10,8 @@ use crate::Args;
 use crate::settings::Limits;
 use crate::types::packed::Packed;
 
-/// Bounds the cost of a deletion and the offsets in [`Slot`], regardless of
-/// `stream-node-max-bytes`.
+/// A limit on node size that applies regardless of `stream-node-max-bytes`. It keeps deletions
+/// cheap and the offsets in [`Slot`] small.
 const BYTES_MAX: usize = 1 << 20;
 const NODE_OVERHEAD: usize = 144;
 const SLOT_OVERHEAD: usize = 32;
@@ -20,11 +21,12 @@ pub(super) struct Node {
     shared_fields: Packed,
     strings: Packed,
     slots: Vec<Slot>,
-    /// Includes removed entries, as `stream-node-max-entries` does.
+    /// The number of entries ever appended to this node. Removed entries still count towards
+    /// `stream-node-max-entries`.
     appended: usize,
 }
 
-/// An entry's part of `strings`.
+/// The location of an entry within `strings`.
 #[derive(Clone, Copy)]
 struct Slot {
     id: StreamId,
@@ -41,7 +43,7 @@ pub(crate) struct StreamEntry<'a> {
 }
 
 impl<'a> StreamEntry<'a> {
-    /// Fields and values, alternating.
+    /// Iterates over the entry's alternating field names and values.
     pub(crate) fn items(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let Slot { offset, string_count, shares_fields, .. } = *self.slot;
         let (mut fields, mut strings) =
@@ -76,7 +78,7 @@ impl Node {
         self.slots[self.len() - 1].id
     }
 
-    /// The entries from `first` to `last`, inclusive.
+    /// Returns the positions of the entries with IDs from `first` to `last`, inclusive.
     pub(super) fn positions(&self, first: StreamId, last: StreamId) -> Range<usize> {
         self.slots.partition_point(|slot| slot.id < first)
             ..self.slots.partition_point(|slot| slot.id <= last)
