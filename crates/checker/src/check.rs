@@ -15,8 +15,8 @@ use crate::verdict::{Answer, Part, Verdict};
 /// A history of a model's operations.
 pub type HistoryOf<M> = History<<M as Model>::Input, <M as Model>::Output>;
 
-/// Checks whether a history is linearizable with respect to a model (LIN-2). The answer is exact, or unknown if a limit
-/// is reached.
+/// Checks whether a history is linearizable with respect to a model (LIN-2). If the check reaches a
+/// resource limit, the answer is "unknown". Otherwise it is exact.
 pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, limits: &Limits<'_>) -> Verdict {
     let mut parts: Vec<_> = split(model, history)
         .into_iter()
@@ -37,7 +37,8 @@ pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, limits: &Limits<'_>) -
     Verdict { answer, parts, steps }
 }
 
-/// Groups operations by key. If any operation has no key, the whole history is one part.
+/// Groups operations by key. If any operation has no key, the whole history is treated as a single
+/// part.
 pub(crate) fn split<M: Model>(
     model: &M,
     history: &HistoryOf<M>,
@@ -70,9 +71,9 @@ struct Work<'h, M: Model> {
 /// Each part's step budget in the first round. It quadruples with every round.
 const FIRST_ROUND: u64 = 1 << 14;
 
-/// Checks the parts in round-robin order with a growing budget, so that a hard part cannot hide an
-/// obvious violation in another. Stops when all parts are decided, when a limit is reached, or
-/// after a round that found a violation.
+/// Checks the parts in round-robin order, increasing the step budget with each round. This prevents
+/// an expensive part from hiding an obvious violation in another part. The loop ends when all parts
+/// are decided, a limit is reached, or a round has found a violation.
 fn decide<M: Model>(model: &M, parts: &mut [Work<'_, M>], limits: &Limits<'_>) {
     let mut budget = FIRST_ROUND.min(limits.steps_max);
     loop {

@@ -1,9 +1,10 @@
 //! Finds a minimal failing sub-history (QuickXplain, Junker 2004).
 //!
-//! Simply deleting operations would prove nothing, because a read is invalid without its write. Instead, the other
-//! operations are *relaxed*: they may take effect at any time (even before their call) or never, with any result. Any
-//! remaining contradiction is among the kept operations. Relaxing only ever allows more orders, so bisection finds a
-//! minimal set.
+//! Operations cannot simply be deleted, because deleting a write would make every read of its value
+//! invalid. Instead, the operations outside the sub-history are *relaxed*. A relaxed operation may
+//! return any result, and may take effect at any time (even before its call) or not at all. If the
+//! history still fails, the kept operations must contradict each other. Relaxing an operation never
+//! rules out a valid order, so bisection can find a minimal set.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use crate::limits::Limits;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
-/// The step budget for each query, followed by the budget for all queries together.
+/// The step budget for a single query. The next constant is the total budget for all queries.
 const STEPS_EACH: u64 = 1 << 17;
 const STEPS_ALL: u64 = 1 << 19;
 
@@ -43,8 +44,8 @@ pub(crate) fn smallest<'h, M: Model>(
     question.fails(&core).then_some(core)
 }
 
-/// How many nearby operations to try pairing with the stuck one. Most contradictions involve only two or three
-/// operations.
+/// The maximum number of nearby operations to pair with the operation at which the check failed.
+/// Pairs are worth trying because most contradictions involve only two or three operations.
 const NEAR_MAX: usize = 300;
 
 struct Question<'q, 'h, M: Model> {
@@ -66,9 +67,9 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         matches!(found, Some(Found::Stuck(_)))
     }
 
-    /// Looks for a small contradiction. Tries the stuck operation alone, then paired with each
-    /// nearby operation. Finally, adds to each pair a write of the value that the stuck operation
-    /// saw.
+    /// Looks for a contradiction among at most three operations. It first tries `stuck` alone, and
+    /// then pairs it with each nearby operation. Finally, it extends each pair with a write of the
+    /// value that `stuck` observed.
     fn two_or_three(&mut self, stuck: Place, candidates: &[Place]) -> Option<Vec<Place>> {
         let seen = match self.access(stuck, true) {
             Access::Reads(value) | Access::Swaps(value, _) => value,
@@ -88,15 +89,16 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         Some(core)
     }
 
-    /// An operation's access to a variable. The result of a relaxed operation is ignored.
+    /// Returns how an operation accesses its variable. The result of a relaxed operation is
+    /// ignored.
     fn access(&self, place: Place, kept: bool) -> Access<'h> {
         let call = self.prefix.call(place);
         self.model.access(call.input, call.output.filter(|_| kept))
     }
 
-    /// Finds the relaxed operations that can help explain the kept ones. If an order uses as few
-    /// relaxed operations as possible, each of them writes a value that the next operation
-    /// observes. Returns `None` if the variable accesses are not enough to identify them.
+    /// Finds the relaxed operations that may be needed to linearize the kept ones. A relaxed
+    /// operation is needed only if it writes a value that the next operation in the order observes.
+    /// Returns `None` if this cannot be determined from the variable accesses.
     fn helpful(&self, keep: &[bool]) -> Option<Vec<bool>> {
         let mut wanted: BTreeSet<&Value> = BTreeSet::new();
         let mut relaxed = Vec::new();

@@ -1,4 +1,5 @@
-//! Explains a violation: the longest valid prefix, the operations that cannot follow it, and those that conflict.
+//! Explains a violation. The explanation shows the longest linearizable prefix, the operations that
+//! cannot follow that prefix, and the operations that contradict each other.
 
 use crate::check::HistoryOf;
 use crate::engine::{Decider, Found, Place, Problem, Stuck, states_along};
@@ -8,7 +9,8 @@ use crate::model::{Model, Step};
 use crate::verdict::Breach;
 use crate::{core, words};
 
-/// Explains a non-linearizable part. Also returns an order for its longest linearizable prefix.
+/// Explains why a part is not linearizable. Also returns an order for its longest linearizable
+/// prefix.
 pub(crate) fn explain<'h, M: Model>(
     model: &'h M,
     history: &HistoryOf<M>,
@@ -32,7 +34,8 @@ pub(crate) fn explain<'h, M: Model>(
     (order, breach)
 }
 
-/// Bisects the history to find the first return that makes it non-linearizable. All longer prefixes fail too.
+/// Bisects the history to find the first return that makes it non-linearizable. Bisection works
+/// because once a prefix fails, all longer prefixes fail too.
 fn farthest<M: Model>(model: &M, problem: &Problem<'_, M>, limits: &Limits<'_>) -> Stuck {
     let mut returns: Vec<_> =
         problem.places().filter(|place| !problem.call(*place).is_open()).collect();

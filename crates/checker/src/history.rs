@@ -1,4 +1,5 @@
-//! Histories: records of client requests, their responses and their timing (LIN-1).
+//! A history records the requests that clients made, the responses that they received, and the
+//! timing of both (LIN-1).
 //!
 //! The verdict depends only on the *order of events*; timestamps are for display. Events must therefore be recorded in
 //! the order in which they happened.
@@ -8,7 +9,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// One client. Its operations may overlap if it pipelines.
+/// Identifies a client. A client's operations can overlap if it pipelines requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ClientId(pub u64);
 
@@ -22,9 +23,9 @@ impl fmt::Display for ClientId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Nanos(pub u64);
 
-/// A position in the system's own order of changes, such as ZooKeeper's zxid or etcd's revision. A
-/// write has the position of its own change. A read has the position of the latest change that its
-/// server had applied. Position 0 precedes all changes.
+/// A position in the system's own order of changes, such as ZooKeeper's zxid or etcd's revision.
+/// For a write, this is the position assigned to that write. For a read, it is the position of the
+/// latest change that the server had applied. Position 0 precedes all changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Position(pub u64);
 
@@ -55,11 +56,11 @@ pub(crate) struct Moment(pub(crate) u32);
 
 impl Moment {
     pub(crate) const BEGIN: Self = Self(0);
-    /// Later than every event. Used as the return of unanswered operations.
+    /// A moment after every event. It serves as the return time of operations that never returned.
     pub(crate) const NEVER: Self = Self(u32::MAX);
 }
 
-/// What a client knows about its operation.
+/// The outcome of an operation, as far as the client knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<O> {
     /// The operation took effect and returned this result.
@@ -91,7 +92,8 @@ pub struct Operation<I, O> {
     pub outcome: Outcome<O>,
     /// The invocation time.
     pub called: Nanos,
-    /// When the answer came, or when the client gave up waiting; `None` if neither was recorded.
+    /// The time at which the response arrived or the client gave up waiting. It is `None` if
+    /// neither was recorded.
     pub ended: Option<Nanos>,
     /// Which server answered, if that is known.
     pub server: Option<Arc<str>>,
@@ -102,7 +104,8 @@ pub struct Operation<I, O> {
 }
 
 impl<I, O> Operation<I, O> {
-    /// Whether this operation returned before the other was called, and so must be ordered first (LIN-1).
+    /// Whether this operation returned before `other` was called. If so, it must be ordered before
+    /// `other` (LIN-1).
     pub fn precedes(&self, other: &Self) -> bool {
         self.ret < other.call
     }
@@ -177,8 +180,9 @@ impl<I, O> History<I, O> {
         self.end(op, at, Outcome::Returned(output));
     }
 
-    /// Records that the operation did not take effect and never will. A failed comparison reveals something about the
-    /// state, so record it as a result instead.
+    /// Records that the operation did not take effect and never will. Do not use this for a
+    /// compare-and-set whose comparison was false. Record that as a normal result, because it
+    /// reveals something about the state.
     ///
     /// # Panics
     /// If the operation has already completed.
@@ -265,8 +269,8 @@ impl<I, O> History<I, O> {
         })
     }
 
-    /// Builds a history from timestamped operations. Equal timestamps count as concurrent, except that each client's
-    /// own operations keep their order.
+    /// Builds a history from timestamped operations. Events with equal timestamps are treated as
+    /// concurrent, unless they belong to the same client.
     pub fn from_intervals(operations: Vec<Interval<I, O>>) -> Self {
         let mut events = Vec::with_capacity(2 * operations.len());
         for (index, operation) in operations.iter().enumerate() {
@@ -275,7 +279,8 @@ impl<I, O> History<I, O> {
                 events.push((ended.max(operation.called), false, index));
             }
         }
-        // If a client's call coincides with the return of its previous operation, order the call after the returns.
+        // If a client makes a call at the same instant that its previous operation returns, place
+        // the call after the returns at that instant.
         let ends: std::collections::BTreeSet<_> = operations
             .iter()
             .filter(|o| o.ended.is_some_and(|ended| ended > o.called))
@@ -364,7 +369,7 @@ mod tests {
         }
     }
 
-    /// LIN-1: equal timestamps are concurrent across clients, but each client's own operations stay ordered.
+    /// LIN-1: events with equal timestamps are concurrent, unless they belong to the same client.
     #[test]
     fn equal_times_are_concurrent_except_for_one_client() {
         let history = History::from_intervals(vec![

@@ -7,12 +7,13 @@ pub struct Limits<'a> {
     pub steps_max: u64,
     /// The approximate memory limit across all parts, in bytes.
     pub bytes_max: usize,
-    /// Polled periodically; returning `true` stops the check. Use it to implement a timeout.
+    /// A callback that the checker calls periodically. If it returns `true`, the check stops. Use
+    /// it to implement a timeout.
     pub expired: &'a dyn Fn() -> bool,
 }
 
 impl Default for Limits<'_> {
-    /// No time limit, and 2 GiB of memory.
+    /// By default, there is no time limit and memory is limited to 2 GiB.
     fn default() -> Self {
         Self { steps_max: u64::MAX, bytes_max: 2 << 30, expired: &|| false }
     }

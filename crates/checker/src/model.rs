@@ -1,7 +1,7 @@
 //! Sequential specifications, which define how an object behaves when operations run one at a time.
 //!
-//! The checker needs nothing else to check an object. Use one of the built-in [`models`](crate::models) or implement
-//! [`Model`].
+//! The specification is all that the checker needs to know about an object. Use one of the built-in
+//! [`models`](crate::models) or implement [`Model`].
 
 use std::borrow::Cow;
 use std::hash::Hash;
@@ -10,8 +10,9 @@ use crate::value::Value;
 
 /// A sequential specification.
 ///
-/// A model must be deterministic: a state, an input and an output determine the next state. For a nondeterministic
-/// object, use the set of its possible states as the state.
+/// A model must be deterministic: a state, an input and an output determine the next state. To
+/// model a nondeterministic object, let the model's state be the set of all states that the object
+/// could be in.
 ///
 /// ```
 /// use quorate_checker::{ClientId, History, Limits, Model, Nanos, Step, check};
@@ -50,8 +51,8 @@ pub trait Model {
     /// The state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// Returns whether the operation is allowed in this state, and its effect. If `output` is `None`, the response is
-    /// unknown and only the effect matters.
+    /// Returns whether the operation is allowed in this state and, if so, how it changes the state.
+    /// If `output` is `None`, the response is unknown and only the effect matters.
     fn step(
         &self,
         state: &Self::State,
@@ -59,15 +60,18 @@ pub trait Model {
         output: Option<&Self::Output>,
     ) -> Step<Self::State>;
 
-    /// Whether this operation changes nothing *in every state that allows it*, like a read or a failed compare-and-set.
-    /// Writing the current value does not qualify, because it would change other states. This hint makes the search
-    /// much faster; `false` is always safe.
+    /// Whether this operation is read-only *in every state that allows it*. Examples are a read and
+    /// a failed compare-and-set. A write that happens to store the current value does not qualify,
+    /// because it would have an effect in other states. This hint makes the search much faster, but
+    /// it is always safe to return `false`.
     fn observes(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
         false
     }
 
-    /// The key of the independent part that the operation accesses. A history is linearizable if and only if each part
-    /// is (Herlihy & Wing, locality). If *any* operation returns `None`, the history is not partitioned.
+    /// Returns the key that the operation accesses. The checker partitions the history by key,
+    /// because a history is linearizable if and only if each independent part is (Herlihy & Wing's
+    /// locality property). If this returns `None` for *any* operation, the history is not
+    /// partitioned.
     fn key<'a>(&self, _input: &'a Self::Input) -> Option<Cow<'a, str>> {
         None
     }

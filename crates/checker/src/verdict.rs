@@ -29,7 +29,7 @@ impl fmt::Display for Answer {
 /// The result of a check, with details for each part.
 #[derive(Clone, Debug)]
 pub struct Verdict {
-    /// The overall answer. A history is not linearizable if any part is not.
+    /// The overall answer. A history is linearizable only if all of its parts are.
     pub answer: Answer,
     /// The parts, sorted by key. An unpartitioned history has a single part without a key.
     pub parts: Vec<Part>,
@@ -60,7 +60,8 @@ pub struct Part {
     pub engine: Engine,
     /// The part's operations, in call order.
     pub operations: Vec<OpId>,
-    /// A valid order for the part or, failing that, for its longest linearizable prefix.
+    /// A valid order of the part's operations. If the part is not linearizable, the order covers
+    /// only its longest linearizable prefix.
     pub order: Vec<OpId>,
     /// The violation, if any.
     pub breach: Option<Breach>,
@@ -71,11 +72,12 @@ pub struct Part {
 pub struct Breach {
     /// The first operation whose return makes the history non-linearizable.
     pub stuck: OpId,
-    /// A minimal set of operations that contradict each other, regardless of whether and when any others took effect.
-    /// `None` if it could not be found within the limits.
+    /// A minimal set of operations that contradict each other, regardless of whether and when any
+    /// others took effect. It is `None` if no such set was found within the limits.
     pub core: Option<Vec<OpId>>,
     /// A human-readable explanation.
     pub why: String,
-    /// The operations that might have come next after [`Part::order`], and why each could not.
+    /// The candidates for the next operation after [`Part::order`], each with the reason why it was
+    /// rejected.
     pub refused: Vec<(OpId, String)>,
 }

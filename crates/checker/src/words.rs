@@ -65,8 +65,8 @@ impl<'c, M: Model> Case<'c, M> {
         self.history.operation(one).precedes(self.history.operation(other))
     }
 
-    /// Returns the read and its value, if the minimal failing sub-history involves a single
-    /// observed value.
+    /// If the minimal failing sub-history contains only one observed value, returns that value and
+    /// the operation that read it.
     fn seen(&self) -> Option<(OpId, &'c Value)> {
         let mut seen = self.core.iter().filter_map(|id| match self.access(*id) {
             Access::Reads(value) => Some((*id, value)),
@@ -98,7 +98,7 @@ impl<'c, M: Model> Case<'c, M> {
     }
 
     /// Explains a read of a value that had already been overwritten: `W(a)` ended before `W(b)`
-    /// began, which ended before the read began.
+    /// began, and `W(b)` ended before the read began.
     fn stale(&self) -> Option<String> {
         let (read, value) = self.seen()?;
         let writes: Vec<_> = self.core.iter().copied().filter(|id| *id != read).collect();
@@ -134,7 +134,8 @@ impl<'c, M: Model> Case<'c, M> {
         })
     }
 
-    /// Explains a read that misses data which was read or appended before the read began.
+    /// Explains a read whose result lacks data that an earlier operation had already read or
+    /// appended.
     fn lacks(&self) -> Option<String> {
         let [one, other] = self.core else { return None };
         let (first, read) =
@@ -194,7 +195,7 @@ impl<'c, M: Model> Case<'c, M> {
         )
     }
 
-    /// Describes the real-time constraints among the core's operations.
+    /// Describes the real-time constraints among the operations of the minimal failing sub-history.
     fn time_order(&self) -> String {
         let mut facts = Vec::new();
         for (i, one) in self.core.iter().enumerate() {

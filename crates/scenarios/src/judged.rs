@@ -7,8 +7,8 @@ use quorate_checker::{Answer, HistoryOf, Limits, Model, check};
 use crate::Failure;
 
 /// The checker's step budget per run. Limiting steps rather than time keeps a seed's verdict the
-/// same on every machine. Histories that exceed the budget are ignored. Most scenarios write unique
-/// values, which need no search steps.
+/// same on every machine. A history that exceeds the budget does not fail the run. Most scenarios
+/// write unique values, so their histories can be checked without a search.
 const STEPS_MAX: u64 = 5_000_000;
 
 /// LIN-1, LIN-3: checks that the history is linearizable.
@@ -24,7 +24,8 @@ pub(crate) fn linearizable<M: Model>(model: &M, history: &HistoryOf<M>) -> Resul
     Err(Failure::safety("linearizable", why.collect::<Vec<_>>().join("; ")))
 }
 
-/// LIN-5: checks per-client guarantees. These are decidable because the histories use unique values.
+/// LIN-5: checks per-client guarantees. The check is always conclusive, because every written value
+/// is unique.
 pub(crate) fn promised(
     model: &Kv,
     history: &HistoryOf<Kv>,

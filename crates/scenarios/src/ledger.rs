@@ -16,8 +16,8 @@ use quorate_contracts::{
 pub(crate) struct Values {
     values: Vec<u64>,
     digest: u64,
-    /// For a snapshot in progress, the total number of values and the number written so far. Values
-    /// never change, so no copy is needed.
+    /// For a snapshot in progress, the total number of values and the number written so far. The
+    /// snapshot does not need its own copy of the values, because they never change.
     snapshot: Option<(usize, usize)>,
 }
 
@@ -134,8 +134,9 @@ impl StateMachine for Ledger {
     }
 }
 
-/// The ledger's client-facing service. It retries each proposal until the value is applied, which is safe because the
-/// ledger ignores duplicates. Reads wait for a barrier.
+/// The ledger's client-facing service. It retries each proposal until the value is applied, which
+/// is safe because the ledger ignores duplicates. Each read waits for a read barrier before it is
+/// answered.
 #[derive(Debug)]
 pub struct Clerk {
     node: NodeId,
@@ -166,10 +167,10 @@ pub enum Told {
     Written {
         /// The value.
         value: u64,
-        /// The ledger's length at that point, including this value.
+        /// The ledger's length at the time of the reply, including this value.
         length: usize,
     },
-    /// The write was rejected because too many are pending or the leader's disk is full.
+    /// The write was rejected because too many writes are pending or the leader's disk is full.
     WriteRefused {
         /// The value.
         value: u64,
@@ -287,8 +288,9 @@ impl Service for Clerk {
                     out.push(ServiceOutput::Reply(Told::Written { value, length }));
                 }
             }
-            // Report the refusal only for a first attempt, which cannot have left this server. A
-            // retried value may already be in another server's log.
+            // Report the refusal only if this was the first attempt, because then the value cannot
+            // have left this server. After a retry, the value may already be in another server's
+            // log.
             ServiceInput::Refused { id, reason: Refusal::NoRoom } if self.fresh == Some(id) => {
                 if let Some(value) = self.pending.remove(&id) {
                     out.push(ServiceOutput::Reply(Told::WriteRefused { value }));

@@ -1,4 +1,5 @@
-//! Simulation scenarios for every system, each with a workload, faults and a model.
+//! Simulation scenarios for all of Quorate's systems. Each scenario combines a workload, a set of
+//! faults and a model of the correct behaviour.
 //!
 //! | scenario | what it simulates |
 //! | --- | --- |

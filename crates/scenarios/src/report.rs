@@ -1,4 +1,5 @@
-//! Run results: a summary for programs and a readable failure report.
+//! The results of a run: a machine-readable summary if it passed, or a human-readable report if it
+//! failed.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -70,7 +71,7 @@ impl Summary {
 pub enum FailureKind {
     /// Something happened that must never happen.
     Safety,
-    /// Something that must eventually happen did not.
+    /// The system failed to make the required progress.
     Liveness,
     /// An assertion in the code failed.
     Panic,
@@ -98,7 +99,8 @@ impl Failure {
         Self { kind: FailureKind::Liveness, property: property.to_string(), what }
     }
 
-    /// Whether another failure violates the same property. Shrinking preserves this.
+    /// Whether another failure violates the same property. The shrinker accepts a smaller run only
+    /// if this is true.
     pub(crate) fn is_alike(&self, other: &Self) -> bool {
         self.kind == other.kind && self.property == other.property
     }

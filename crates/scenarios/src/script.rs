@@ -1,5 +1,5 @@
-//! A script holds a run's fault settings and schedule, both drawn from the seed in advance. A failing run can therefore
-//! be replayed with parts removed (`shrinking`).
+//! A script holds a run's fault settings and schedule. Both are generated from the seed before the
+//! run starts. A failing run can therefore be replayed with parts removed (`shrinking`).
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ pub(crate) struct Keep {
 }
 
 impl Script {
-    /// Draws a script from a seed and fault settings.
+    /// Generates a script from a seed and fault settings.
     pub(crate) fn draw(name: String, seed: u64, weather: Weather) -> Self {
         let plan = plan::draw(&weather, &Random::new(seed), Time::ZERO + STORM);
         Self { name, seed, weather, plan, mishaps: None }

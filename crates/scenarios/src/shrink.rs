@@ -2,8 +2,8 @@
 
 /// Removes as many items as possible while `fails` stays true. `fails` returns `None` when its budget is exhausted.
 ///
-/// The full list is assumed to fail. Unless the budget runs out, the result is 1-minimal: removing any single item
-/// makes it pass.
+/// The full list is assumed to fail. Unless the budget runs out, the result is 1-minimal: removing
+/// any single item makes the failure disappear.
 pub(crate) fn ddmin<T: Clone>(
     mut items: Vec<T>,
     mut fails: impl FnMut(&[T]) -> Option<bool>,
@@ -24,8 +24,8 @@ pub(crate) fn ddmin<T: Clone>(
     items
 }
 
-/// Removes each chunk of `size` items in turn, and returns the first resulting list that still
-/// fails.
+/// Tries removing each chunk of `size` items in turn, and returns the first resulting list that
+/// still fails.
 fn smaller<T: Clone>(
     items: &[T],
     size: usize,

@@ -1,5 +1,5 @@
-//! Shrinks a failed run for debugging. It removes actions, message faults and fault types as long as the same property
-//! is violated.
+//! Reduces a failed run to a smaller one that is easier to debug. The shrinker keeps removing
+//! actions, message faults and fault types as long as the run still violates the same property.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,8 @@ enum Decision {
     Mishap(MessageFault),
 }
 
-/// Reruns ever smaller versions of a failing script, up to about `runs_max` times. Reports the smallest that fails in
-/// the same way.
+/// Reruns progressively smaller versions of a failing script, up to about `runs_max` times. Reports
+/// the smallest version that fails in the same way.
 pub(crate) fn shrink<R: Scripted>(
     script: Script,
     failure: &Failure,
@@ -28,7 +28,7 @@ pub(crate) fn shrink<R: Scripted>(
     let mut run = make(script.clone(), Keep { mishaps: true, trace: false });
     let _ = guarded(|| run.run());
     let end = run.now();
-    // Actions scheduled after the failure cannot have caused it.
+    // Drop the actions scheduled after the failure, since they cannot have caused it.
     let deeds = script.plan.iter().filter(|planned| planned.at <= end).cloned();
     let mut decisions: Vec<Decision> = deeds.map(Decision::Deed).collect();
     decisions.extend(run.mishaps().into_iter().map(Decision::Mishap));

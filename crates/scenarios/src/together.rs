@@ -1,8 +1,11 @@
-//! Runs the system group, coordination and key/value on the same servers and log, under all faults. Each service has
-//! the same checks as in its own scenario ([`zk`], [`kv`]). These also catch cross-group bugs, such as deleting a
-//! segment that another group needs or acknowledging another group's write.
+//! Tests the system group, the coordination service and the key/value service together under all
+//! fault types. All three share the same servers and the same log. Each service is checked in the
+//! same way as in its own scenario ([`zk`], [`kv`]). Here the checks also catch interference
+//! between groups, such as deleting a segment that another group needs or acknowledging another
+//! group's write.
 //!
-//! Every server uses the real storage, with torn writes, I/O errors, bit rot and lost files.
+//! Every server uses the real storage, and the simulator injects torn writes, I/O errors, bit rot
+//! and file loss.
 
 use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_roster::{List, Member};
@@ -17,14 +20,16 @@ use crate::{Failure, Report, RunOptions, Summary, kv, zk};
 /// The scenario's name.
 pub const NAME: &str = "together";
 
-/// Runs one seed, shrinking any failure if `options` allows it.
+/// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
+/// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let weather = Weather::draw(&mut Random::new(seed).derive("weather"));
     let weather = weather.without_ledger().with_room().on_real_storage();
     script::run(Script::draw(NAME.to_string(), seed, weather), options, Run::new)
 }
 
-/// Two workloads that take turns on one cluster. The coordination workload owns it between turns.
+/// Two workloads that take turns using one cluster. The coordination workload owns the cluster
+/// between turns.
 struct Run {
     script: Script,
     coordination: zk::Run,

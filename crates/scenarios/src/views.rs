@@ -1,10 +1,10 @@
-//! The configuration service on a real Raft group, under all faults (CR-5). Nodes hold leases and act on views that
-//! change constantly.
+//! Tests the configuration service on a real Raft group under all fault types (CR-5). The view
+//! changes constantly while the nodes hold leases and act on it.
 //!
-//! Once a view is settled, no node that has lost its role may act on an older view. At the end, every node must hold a
-//! lease and know the same settled view.
+//! Once a view is settled, a node that has lost its role must no longer act on an older view. At
+//! the end, every node must hold a lease and know the same settled view.
 //!
-//! The work that nodes do within a view is tested in [`chain`](crate::chain).
+//! Replication within a view is tested separately, in [`chain`](crate::chain).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,8 @@ const TICK: Duration = Duration::from_millis(5);
 /// How long recovery may take once faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(150);
 
-/// Runs one seed, shrinking any failure if `options` allows it.
+/// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
+/// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
     script::run(Script::draw(NAME.to_string(), seed, weather), options, Run::new)
@@ -41,7 +42,7 @@ struct Run {
     world: World<Keeper>,
     terms: LeaseTerms,
     random: Random,
-    /// The chance per tick of a view change, in parts per million.
+    /// The probability per tick that the view changes, in parts per million.
     change_ppm: u32,
     /// Each node's process generation and lease holder.
     holders: BTreeMap<NodeId, (u64, Holder)>,
@@ -123,7 +124,7 @@ impl Run {
         self.holders.get(&node).and_then(|(_, holder)| holder.views().get(VIEW))
     }
 
-    /// Whether the node may serve reads under the view it knows.
+    /// Whether the node's current view allows it to serve reads.
     fn acts(&self, node: NodeId) -> bool {
         let serves = |view: &View| view.serving().any(|member| member.node == node);
         let holds = |(life, holder): &(u64, Holder)| {
@@ -181,7 +182,7 @@ impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
         for Planned { at, deed } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
-            // The Raft membership stays fixed, because `roster` tests changes to it.
+            // Skip Raft membership changes, because the `roster` scenario covers them.
             if !matches!(deed, Deed::Members { .. } | Deed::Shrink { .. }) {
                 deed.harm(&mut self.world, &self.script.weather)?;
             }
@@ -216,7 +217,7 @@ impl Scripted for Run {
 mod tests {
     use super::*;
 
-    /// CR-5: runs a few seeds. The command line can run thousands.
+    /// CR-5: runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn nobody_acts_on_a_view_that_is_over() {
         for seed in 1..=30 {

@@ -6,7 +6,8 @@ use quorate_contracts::{Random, Time};
 
 const MILLION: u64 = 1_000_000;
 
-/// A monotonic clock with an offset and a drift. Simulated processes see only this time.
+/// A monotonic clock with an offset and a drift. Simulated processes read this clock and never see
+/// the true simulation time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
     offset_nanos: u64,
@@ -15,13 +16,14 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Creates a clock with a random offset of up to an hour and a drift of up to `drift_ppm_max` in either direction.
+    /// Creates a clock with a random offset and drift. The offset is at most one hour, and the
+    /// clock runs fast or slow by at most `drift_ppm_max`.
     pub fn draw(random: &mut Random, drift_ppm_max: u64) -> Self {
         let drift_ppm = random.below(2 * drift_ppm_max + 1) as i64 - drift_ppm_max as i64;
         Self { offset_nanos: random.below(3_600_000_000_000), drift_ppm }
     }
 
-    /// Moves the clock forward, as after a suspend.
+    /// Moves the clock forward, as if the machine had been suspended.
     pub fn jump(&mut self, by: Duration) {
         self.offset_nanos += by.as_nanos() as u64;
     }
@@ -35,7 +37,7 @@ impl Clock {
         Time::from_nanos(self.offset_nanos + at.as_nanos().wrapping_add_signed(drift))
     }
 
-    /// The first true time at which this clock shows at least `local`.
+    /// Returns the earliest true time at which this clock shows at least `local`.
     pub fn global(&self, local: Time) -> Time {
         let shown = local.as_nanos().saturating_sub(self.offset_nanos);
         let rate = MILLION.wrapping_add_signed(self.drift_ppm);

@@ -1,5 +1,5 @@
-//! The simulator's API for scenarios: inspecting, crashing and pausing servers, cutting links and advancing time. The
-//! event loop is in `drive`.
+//! The simulator's public API. Scenarios use it to inspect, crash and pause servers, to cut links
+//! and to advance time. The event loop is in `drive`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,14 +27,15 @@ use crate::{
 pub struct WorldOptions {
     /// The number of servers. Ids start at 1.
     pub nodes: u64,
-    /// How many servers are founding members; the default is all. The rest know no members until they are added.
+    /// The number of servers that are founding members. By default, all of them are. Any other
+    /// server has an empty member list until it is added to the cluster.
     pub founders: Option<u64>,
     /// Network delays and fault rates.
     pub network: NetworkOptions,
     /// Disk latencies.
     pub store: StoreOptions,
-    /// If set, each server runs the real storage on a simulated disk, with one log for all groups. Otherwise each group
-    /// has its own in-memory store.
+    /// If set, each server runs the production storage engine on a simulated disk, and its groups
+    /// share one log. Otherwise each group has its own in-memory store.
     pub disk: Option<DiskOptions>,
     /// Raft's timers.
     pub timing: Timing,
@@ -77,14 +78,14 @@ pub struct Cluster {
     pub(crate) nodes: Servers<Option<Node<dyn AnyGroup>>>,
     pub(crate) scene: Scene,
     pub(crate) groups: Groups,
-    /// The list of members that the groups follow, if there is one.
+    /// The state of the cluster-wide member list, if the cluster has one.
     pub(crate) listed: Option<Listed>,
     seeds: Random,
     pub(crate) events_at_now: u64,
 }
 
 impl Cluster {
-    /// Creates servers with empty disks that host the given groups.
+    /// Creates a cluster that hosts the given groups. Every server starts with an empty disk.
     pub fn new(seed: u64, options: WorldOptions, mut groups: Groups) -> Self {
         let random = Random::new(seed);
         let mut clocks = random.derive("clocks");
@@ -219,7 +220,7 @@ impl Cluster {
         self.scene.groups.iter().map(|(_, watched)| &watched.safety)
     }
 
-    /// The situations reached so far, across all groups.
+    /// Returns the coverage counters, summed over all groups.
     pub fn situations(&self) -> Situations {
         let mut all = Situations::default();
         self.scene.groups.iter().for_each(|(_, watched)| all.add(&watched.situations));
@@ -231,7 +232,7 @@ impl Cluster {
         &self.scene.traffic
     }
 
-    /// All servers, up or down.
+    /// Returns the ids of all servers, including those that are down.
     pub fn ids(&self) -> Vec<NodeId> {
         self.scene.machines.iter().map(|(id, _)| id).collect()
     }
@@ -241,7 +242,7 @@ impl Cluster {
         self.scene.machines.get(id).map(|machine| &machine.stores[0])
     }
 
-    /// A group's Raft instance on a server, if the server is up.
+    /// Returns the given group's Raft instance on a server, or `None` if the server is down.
     pub fn raft(&self, group: GroupId, id: NodeId) -> Option<&Raft> {
         Some(self.nodes.get(id)?.as_ref()?.group(group)?.raft())
     }
@@ -283,7 +284,8 @@ impl Cluster {
         self.scene.machines.get(id).is_some_and(|machine| machine.is_awake(self.scene.now))
     }
 
-    /// The group's running leader with the highest term.
+    /// Returns the group's leader. If several running servers claim to be the leader, returns the
+    /// one with the highest term.
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let leaders = self.rafts(group).filter(|raft| raft.is_leader());
         leaders.max_by_key(|raft| raft.term()).map(Raft::node)
@@ -299,7 +301,8 @@ impl Cluster {
         self.raft(group, self.leader_of(group)?)
     }
 
-    /// Asks a server to transfer leadership of the first group to `to`, or to the best candidate (RAFT-7).
+    /// Asks a server to transfer leadership of the first group (RAFT-7). If `to` is `None`, the
+    /// server picks the best candidate.
     pub fn transfer(&mut self, node: NodeId, to: Option<NodeId>) -> Checked {
         self.transfer_in(self.first_group(), node, to)
     }
@@ -309,8 +312,9 @@ impl Cluster {
         self.change_members_in(self.first_group(), node, wanted)
     }
 
-    /// Crashes a server, which may lose unsynced writes. If `noticed` is true, peers see its connections close, as
-    /// after a process crash. Otherwise it goes silent, as after a machine failure.
+    /// Crashes a server, which may lose its unsynced writes. If `noticed` is true, the server's
+    /// connections close, as they do when a process crashes. Otherwise the server just stops
+    /// responding, as if its machine had failed.
     pub fn crash(&mut self, id: NodeId, noticed: bool) {
         self.scene.note(|| Happening::Crashed { node: id, noticed });
         let others = self.ids();
@@ -325,7 +329,8 @@ impl Cluster {
             disk.crash();
         }
         let real = machine.disk.is_some();
-        // With the real storage, unconfirmed writes may still turn up in recovery.
+        // Keep the unconfirmed writes when the real storage is in use, because recovery may still
+        // find them on disk.
         let crashed = |store: &mut MemoryStore| {
             if real { CrashFate::default() } else { store.crash() }
         };
@@ -346,7 +351,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a running server crash silently during its next write.
+    /// Makes a running server crash during its next write, without closing its connections.
     pub fn crash_in_write(&mut self, id: NodeId) {
         if let Some(machine) = self.scene.machines.get_mut(id) {
             machine.doomed = machine.is_up;
@@ -368,20 +373,21 @@ impl Cluster {
         }
     }
 
-    /// Deletes the first group's latest durable entries on a server that is down. `noticed` controls whether recovery
-    /// detects the loss. This is for in-memory stores; the real storage has its own fault injection.
+    /// Deletes the newest durable entries from the first group's log on a stopped server. `noticed`
+    /// controls whether recovery detects the loss. This method is meant for in-memory stores,
+    /// because the real storage has its own fault injection.
     pub fn forget(&mut self, id: NodeId, entries: usize, noticed: bool) {
         if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.stores[0].forget(entries, noticed);
         }
     }
 
-    /// Whether a server's build supports groups added after the cluster was created.
+    /// Whether a server has been upgraded to a build that can host newly introduced groups.
     pub fn is_upgraded(&self, id: NodeId) -> bool {
         self.scene.machines.get(id).is_some_and(|machine| machine.is_upgraded)
     }
 
-    /// Upgrades a server that is down, so that it can host groups added after the cluster was created.
+    /// Upgrades a stopped server to a build that can host newly introduced groups.
     pub fn upgrade(&mut self, id: NodeId) {
         self.say(Some(id), || "gets the new build".to_string());
         if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
@@ -389,8 +395,8 @@ impl Cluster {
         }
     }
 
-    /// Replaces a server that is down with an empty server that has the same id and waits to be
-    /// added to the cluster. The old server must [have left](Self::has_left).
+    /// Replaces a stopped server with an empty one that has the same id. The new server waits to be
+    /// added to the cluster. The old server must already [have left](Self::has_left) the cluster.
     pub fn replace(&mut self, id: NodeId) {
         self.say(Some(id), || "gets an empty disk".to_string());
         if let Some(machine) = self.scene.machines.get_mut(id).filter(|machine| !machine.is_up) {
@@ -420,12 +426,12 @@ impl Cluster {
         self.ids().into_iter().for_each(|id| self.make_disk(id, options));
     }
 
-    /// Sets the network's delays and fault rates. Cut links stay cut.
+    /// Sets the network's delays and fault rates. This does not restore links that have been cut.
     pub fn make_network(&mut self, options: NetworkOptions) {
         self.scene.network.options = options;
     }
 
-    /// The network, for recording and filtering message faults.
+    /// Returns the network, so that the caller can record or filter message faults.
     pub fn network(&mut self) -> &mut Network {
         &mut self.scene.network
     }
@@ -463,7 +469,7 @@ impl Cluster {
         self.scene.network.heal();
     }
 
-    /// Ends all network and disk faults. Servers that are down stay down.
+    /// Ends all network and disk faults. This does not restart crashed servers.
     pub fn stop_faults(&mut self) {
         self.pardon();
         self.heal();

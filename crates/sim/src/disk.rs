@@ -1,15 +1,17 @@
-//! An in-memory disk with realistic faults: lost and reordered unsynced sectors, torn writes, failed syncs that are
-//! reported only once, lack of space, lost directory entries and bit rot.
+//! An in-memory disk with realistic faults. It can lose or reorder unsynced sectors, tear writes,
+//! run out of space, lose directory entries and flip bits. A sync can also fail, in which case the
+//! error is reported only once.
 //!
-//! Two lanes model the disk threads of `server`. Each runs its operations in submission order, at times chosen by the
-//! driver.
+//! The disk has two operation queues, called lanes, which model the disk threads of `server`. Each
+//! lane runs its operations in submission order, and the driver decides when they run.
 //!
-//! Reads see the *cache*, and a sync makes a file's sectors durable. After a crash, an unsynced
-//! sector can hold any version that it has had since the last sync, or a torn mix of two versions.
-//! Directory changes become durable with the next rename or preallocated create. Until then, each
-//! can be lost independently.
+//! Reads are served from the *cache*, and a sync makes a file's sectors durable. After a crash, an
+//! unsynced sector can hold any version that it has had since the last sync, or a mix of two
+//! versions. Directory changes become durable the next time a file is renamed or a preallocated
+//! file is created. Until then, a crash can undo any subset of them.
 //!
-//! The driver adds latency. Disks that falsely report a successful sync are not modelled.
+//! The driver is responsible for simulating latency. Disks that falsely report a successful sync
+//! are not modelled.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,11 +32,12 @@ const BATCH_BLOCK_BYTES: u64 = 64;
 /// Disk fault settings. Rates are in parts per million.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DiskFaults {
-    /// The chance that a crash leaves an unsynced sector partly written.
+    /// The probability that a crash leaves an unsynced sector partly written.
     pub torn_ppm: u32,
-    /// The chance that a sync or rename fails. Its data may or may not be durable, and later syncs do not retry it.
+    /// The probability that a sync or rename fails. After a failure, the affected data may or may
+    /// not be durable, and later syncs do not try to write it again.
     pub sync_failure_ppm: u32,
-    /// The chance that a submitted read fails.
+    /// The probability that a submitted read fails.
     pub read_failure_ppm: u32,
     /// The maximum total size of all files.
     pub capacity_bytes: u64,
@@ -149,8 +152,8 @@ impl SimDisk {
         Some(Completion { ticket, result: state.carry_out(&operation) })
     }
 
-    /// Simulates a process crash without power loss. Each lane may have started its next operation. All written data
-    /// stays readable, even if unsynced.
+    /// Simulates a process crash without power loss. The next operation in each lane may be partly
+    /// executed. All written data remains readable, even if it was never synced.
     pub fn kill(&self) {
         self.0.borrow_mut().stop();
     }
@@ -164,8 +167,9 @@ impl SimDisk {
         files.values_mut().for_each(|file| file.crash(random, faults.torn_ppm));
     }
 
-    /// Simulates a power loss during the next log write. `survives` selects the sectors that reach the disk, by index
-    /// within the write. All other unsynced data is lost.
+    /// Simulates a power loss during the next log write. `survives` is called with the index of
+    /// each sector in that write, and returns whether the sector reaches the disk. All other
+    /// unsynced data is lost.
     pub fn crash_within_write(&self, survives: impl Fn(usize) -> bool) {
         let state = &mut *self.0.borrow_mut();
         let next = state.lanes.get_mut(&Lane::Log).and_then(VecDeque::pop_front);
@@ -187,7 +191,8 @@ impl SimDisk {
         state.file(name).is_some_and(|file| file.rot(byte, bit))
     }
 
-    /// The offsets of the log batches in each file, used to choose targets for bit rot.
+    /// Returns the offsets of the log batches in each file, so that the caller can choose a batch
+    /// to corrupt.
     pub fn batches(&self) -> Vec<(String, Vec<u64>)> {
         let state = &mut *self.0.borrow_mut();
         let names = state.names.keys().filter(|name| name.ends_with(".log")).cloned();
@@ -311,7 +316,7 @@ impl State {
         }
     }
 
-    /// Runs an operation that a crash interrupts before it is synced.
+    /// Runs an operation without syncing it, as if a crash had interrupted it.
     fn begin(&mut self, operation: &Operation) {
         // The process has crashed, so the result is discarded.
         let _ = match operation {
@@ -377,7 +382,8 @@ impl State {
         let Some(file) = self.file(name) else { return failed };
         match failed {
             Ok(()) => file.sync(),
-            // The kernel keeps the new content in its cache and marks it clean.
+            // After a failed sync, the kernel keeps the new content in its cache but marks it
+            // clean.
             Err(_) => file.settle(&mut random, torn_ppm),
         }
         failed
@@ -483,7 +489,7 @@ impl File {
         self.durable_bytes = self.bytes;
     }
 
-    /// Resolves each dirty sector to one of its versions, or to a torn mix of two versions.
+    /// Decides what each dirty sector contains on disk: either one of its versions or a mix of two.
     fn settle(&mut self, random: &mut Random, torn_ppm: u32) {
         for (sector, mut contents) in std::mem::take(&mut self.dirty) {
             let old = self.durable.get(&sector).copied().unwrap_or([0; SECTOR_BYTES]);
@@ -515,7 +521,8 @@ impl File {
         self.cache = self.durable.clone();
     }
 
-    /// Keeps the unsynced sectors selected by `survives`, indexed from `first`.
+    /// Keeps the unsynced sectors for which `survives` returns true. The index passed to `survives`
+    /// is relative to `first`.
     fn keep(&mut self, first: u64, survives: impl Fn(usize) -> bool) {
         for (sector, mut contents) in std::mem::take(&mut self.dirty) {
             if survives((sector - first) as usize) {

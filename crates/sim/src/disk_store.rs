@@ -1,8 +1,9 @@
-//! Runs the real storage on a simulated disk, shared by all of a server's groups. Each lane completes its operations
-//! after a simulated delay.
+//! Runs the production storage engine on a simulated disk that all of a server's groups share. Each
+//! disk operation completes after a simulated delay.
 //!
-//! A `MemoryStore` per group serves as an oracle and receives each record that the storage reports as durable. Recovery
-//! must find all those records, and may also find some that were still queued.
+//! Each group also has a `MemoryStore`, which serves as a test oracle. It receives every record
+//! that the storage reports as durable. Recovery must find all of these records, and may also find
+//! some that were still queued.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,7 @@ impl Default for DiskOptions {
     }
 }
 
-/// A server's disk, and its storage while the process is running.
+/// A server's disk, together with the storage engine that is open while the server runs.
 #[derive(Debug)]
 pub(crate) struct DiskStore {
     pub(crate) disk: SimDisk,
@@ -210,7 +211,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a server on the real storage. All durable data must be present or reported as damaged.
+    /// Starts a server on the real storage. Recovery must either find each durable record or report
+    /// it as damaged.
     pub(crate) fn start_from_disk(&mut self, id: NodeId) {
         let Some(machine) = self.scene.machines.get_mut(id) else { return };
         let Some(disk) = &mut machine.disk else { return };

@@ -1,5 +1,6 @@
-//! The cluster's event loop, with a single queue in virtual time. Events go to each server's `quorate_node::Node`,
-//! which enforces the rules of `contracts::Process` as in production.
+//! The cluster's event loop, which processes a single event queue in virtual time. Each event is
+//! delivered to a server's `quorate_node::Node`. The node enforces the rules of
+//! `contracts::Process`, just as it does in production.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::group::AnyGroup;
 use crate::scene::Scene;
 use crate::{Happening, Lane, Situation, Violation};
 
-/// Detects livelock: this many events at one instant mean that a server never clears its deadline.
+/// The threshold for detecting a livelock. If this many events occur at the same instant, a server
+/// is failing to clear its deadline.
 const EVENTS_AT_ONE_INSTANT_MAX: u64 = 100_000;
 
 /// A scheduled event.
@@ -31,7 +33,7 @@ pub(crate) enum Event {
     Die { node: NodeId, life: u64 },
     /// A server receives its once-per-second wall-clock update.
     Clock { node: NodeId, life: u64 },
-    /// A server checks its connections for silence.
+    /// A server checks whether any of its peers have stopped responding.
     Look { node: NodeId, life: u64 },
     /// A disk operation completes or a timer fires in the real storage.
     Disk { node: NodeId, life: u64, lane: Option<Lane> },
@@ -62,8 +64,8 @@ impl Event {
 pub(crate) type Checked = Result<(), Violation>;
 
 impl Cluster {
-    /// Asks a server to transfer a group's leadership to `to`, or to the best candidate (RAFT-7). The result appears in
-    /// the trace.
+    /// Asks a server to transfer a group's leadership (RAFT-7). If `to` is `None`, the server picks
+    /// the best candidate. The result is recorded in the trace.
     pub fn transfer_in(&mut self, group: GroupId, node: NodeId, to: Option<NodeId>) -> Checked {
         if self.is_awake(node) {
             let place = self.scene.place(group);
@@ -131,7 +133,7 @@ impl Cluster {
             return Ok(());
         }
         if let Event::Wake { .. } = event {
-            // An earlier deadline superseded this one and has its own wake-up.
+            // Ignore this wake-up if it was superseded by one for an earlier deadline.
             if target.wake_at != Some(now) {
                 return Ok(());
             }
@@ -186,7 +188,8 @@ impl Cluster {
         })
     }
 
-    /// Delivers the wall-clock time, which starts in 2001 and includes the server's clock error.
+    /// Sends the wall-clock time to a server. The simulated wall clock starts in 2001 and has the
+    /// same error as the server's local clock.
     fn wall_clock(&mut self, id: NodeId) -> Checked {
         const BEGAN_UNIX_MS: i64 = 1_000_000_000_000;
         let now = self.scene.now;
@@ -232,7 +235,7 @@ impl Cluster {
         self.act(id, |node, now, scene| node.tell(now, event, scene))
     }
 
-    /// Processes one input on a running server, using its local clock, and runs the checks.
+    /// Lets a running server process one input at its local time, and then runs the safety checks.
     pub(crate) fn act(
         &mut self,
         id: NodeId,

@@ -1,4 +1,5 @@
-//! Hosts the production `quorate_node::Group` in the simulator, with the scenario acting as its clients.
+//! Hosts the production `quorate_node::Group` in the simulator. The scenario plays the part of the
+//! group's clients.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -48,7 +49,7 @@ pub(crate) struct Clients<S: Service> {
     replies: Replies<S::Reply>,
 }
 
-/// The scenario submits requests directly, so this front end produces none.
+/// This front end never produces requests, because the scenario submits them directly.
 impl<S: Service> Front<S> for Clients<S> {
     fn requests(&mut self, _: &mut Vec<S::Request>) {}
 
@@ -99,9 +100,9 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Adds the system group, which holds the member list for all groups. The cluster consumes this
-    /// group's replies, and [`Cluster::take_changes`](crate::Cluster::take_changes) returns the
-    /// results of changes.
+    /// Adds the system group, which holds the member list for all groups. The cluster handles this
+    /// group's replies itself. [`Cluster::take_changes`](crate::Cluster::take_changes) returns the
+    /// results of membership changes.
     pub fn add_registry(&mut self, founders: List) -> Handle<Registrar> {
         let base = founders.clone();
         let group = self.add(GroupId::SYSTEM, move |node, seed| {
@@ -112,7 +113,8 @@ impl Groups {
         group
     }
 
-    /// Adds a group. `make` builds a server's empty state machine and service from its id and a seed.
+    /// Adds a group. `make` receives a server id and a seed, and returns an empty state machine and
+    /// a service for that server.
     pub fn add<S: Service + 'static>(
         &mut self,
         id: GroupId,

@@ -1,5 +1,5 @@
-//! Injects bit rot and file loss into servers that are down. Only repairable damage is injected, on one server at a
-//! time, so any data loss indicates a bug.
+//! Corrupts or deletes the files of stopped servers. The damage is always repairable and affects
+//! only one server at a time, so any data loss indicates a bug.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::disk_store::DiskStore;
 /// Damage injected while a server was down.
 #[derive(Debug)]
 pub(crate) enum Harm {
-    /// A flipped bit, given as file, byte offset and bit.
+    /// A flipped bit, identified by file name, byte offset and bit index.
     Rot(String, u64, u8),
     /// A deleted file.
     Lost,
@@ -33,9 +33,9 @@ impl DiskStore {
         true
     }
 
-    /// Returns the file and byte range of each batch that a later write proves to be durable.
-    /// Recovery cannot mistake damage to these batches for a torn write. A file's first batch
-    /// includes the file header.
+    /// Returns the file and byte range of each batch that is known to be durable because of a later
+    /// write. Recovery cannot mistake damage to these batches for a torn write. A file's first
+    /// batch includes the file header.
     fn proven_batches(&self) -> Vec<(String, u64, u64)> {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return Vec::new() };
         let begins: BTreeMap<String, Vec<u64>> = self.disk.batches().into_iter().collect();
@@ -90,20 +90,20 @@ impl DiskStore {
 }
 
 impl Cluster {
-    /// Flips a bit in the log of a server that is down, if its peers can repair it. Only one server is damaged at a
-    /// time. Returns whether a bit was flipped.
+    /// Flips a bit in a stopped server's log, provided that its peers can repair the damage. Only
+    /// one server is damaged at a time. Returns whether a bit was flipped.
     pub fn rot_log(&mut self, id: NodeId, pick: u64) -> bool {
         self.harm_disk(id, Situation::LogRotted, |disk| disk.rot(pick))
     }
 
-    /// Deletes the latest snapshot of a server that is down, if its peers can repair the loss. Returns whether one was
-    /// deleted.
+    /// Deletes a stopped server's latest snapshot, provided that its peers can restore the data.
+    /// Returns whether a snapshot was deleted.
     pub fn lose_snapshot(&mut self, id: NodeId) -> bool {
         self.harm_disk(id, Situation::SnapshotLost, DiskStore::lose_snapshot)
     }
 
-    /// Deletes an older segment of a server that is down, if its peers can repair the loss. Returns whether one was
-    /// deleted.
+    /// Deletes one of a stopped server's older log segments, provided that its peers can restore
+    /// the data. Returns whether a segment was deleted.
     pub fn lose_segment(&mut self, id: NodeId, pick: u64) -> bool {
         self.harm_disk(id, Situation::SegmentLost, |disk| disk.lose_segment(pick))
     }
@@ -138,7 +138,8 @@ impl Cluster {
         })
     }
 
-    /// Whether every group can elect a leader without this server, regardless of how a pending membership change ends.
+    /// Whether every group can elect a leader without this server, whatever the outcome of any
+    /// pending membership change.
     pub fn does_without(&self, id: NodeId) -> bool {
         self.leaders_agree(|raft| {
             let members = raft.membership();
@@ -164,8 +165,9 @@ impl Cluster {
         groups.all(|group| self.undisputed_leader(group).is_some_and(&says))
     }
 
-    /// A group's leader, if it has the highest term and has committed an entry in that term. A stale leader may not
-    /// know the latest membership.
+    /// Returns the group's leader, provided that it has the highest term and has committed an entry
+    /// in that term. These conditions exclude stale leaders, which may not know the latest
+    /// membership.
     fn undisputed_leader(&self, group: GroupId) -> Option<&Raft> {
         let (raft, place) = (self.raft(group, self.leader_of(group)?)?, self.scene.place(group));
         let is_newest = self.scene.machines.iter().all(|(id, machine)| {
@@ -175,7 +177,8 @@ impl Cluster {
         (is_newest && raft.term_at(raft.commit()) == Some(raft.term())).then_some(raft)
     }
 
-    /// Repairs the bit rot on servers that refused to start, as an operator would by restoring their files.
+    /// Undoes the corruption on servers that refused to start. This simulates an operator restoring
+    /// the damaged files.
     pub fn restore_refused(&mut self) {
         let machines = self.scene.machines.values_mut();
         for machine in machines.filter(|machine| machine.refusal.is_some()) {

@@ -1,9 +1,10 @@
-//! A deterministic simulator with virtual time, a lossy network, disks that lose unsynced writes, and servers that
-//! crash, pause and have drifting clocks.
+//! A deterministic simulator that runs in virtual time. Its network loses messages, its disks lose
+//! unsynced writes, and its clocks drift. Servers can crash or be paused.
 //!
-//! A single seed determines the whole run. Each component has its own random stream, so adding a fault does not affect
-//! the others. The servers are production `raft::Replica`s, and [`World`] drives them by the same `contracts::Process`
-//! rules as `server`. After each step, [`Safety`] checks Raft's five properties (Figure 3).
+//! A single seed determines the whole run. Each component has its own random stream, so adding a
+//! fault to one component does not affect the others. The servers run the production
+//! `raft::Replica` code. Like `server`, [`World`] follows the rules of `contracts::Process` when it
+//! drives them. After each step, [`Safety`] checks Raft's five properties (Figure 3).
 //!
 //! Workloads, models and fault schedules are in `scenarios`.
 

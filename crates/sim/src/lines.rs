@@ -1,6 +1,7 @@
-//! Failure detection for hibernating groups (RAFT-23). The driver must report a member as lost after an election
-//! timeout of silence, regardless of group traffic (`quorate_raft`, module `hibernate`). The simulator sends no
-//! keep-alives; it computes whether they would arrive.
+//! Failure detection for hibernating groups (RAFT-23). If a member is silent for an election
+//! timeout, the driver must report it as lost, even if the groups are idle (see the `hibernate`
+//! module of `quorate_raft`). Instead of sending keep-alives, the simulator computes whether they
+//! would arrive.
 //!
 //! If hibernation is disabled, this module does nothing and elections rely only on Raft's timers.
 
@@ -13,7 +14,7 @@ use crate::Situation;
 use crate::cluster::Cluster;
 use crate::drive::{Checked, Event};
 
-/// The number of checks per silence timeout.
+/// How many times a connection is checked within one timeout period.
 const LOOKS: u32 = 4;
 
 impl Cluster {
@@ -35,7 +36,8 @@ impl Cluster {
         }
     }
 
-    /// Checks for silent members. Like `server`, it counts checks rather than time, so a long pause counts only once.
+    /// Detects members that have stopped responding. As in `server`, the timeout is measured in
+    /// checks rather than elapsed time, so a long local pause counts as only one missed check.
     pub(crate) fn look(&mut self, id: NodeId) -> Checked {
         let every = self.scene.options.timing.election_min / LOOKS;
         let heard: BTreeMap<NodeId, bool> = self.others_heard_by(id);

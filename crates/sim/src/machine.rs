@@ -1,4 +1,4 @@
-//! The state of a simulated server that outlives its process: disks, clock and incarnation.
+//! The parts of a simulated server that survive a process crash: its disks, clock and incarnation.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,24 @@ use crate::cluster::WorldOptions;
 use crate::disk_store::DiskStore;
 use crate::{Clock, MemoryStore};
 
-/// One server, up or down.
+/// A simulated server, which may be running or stopped.
 pub(crate) struct Machine {
-    /// Each group's store, in group order. With the real storage, these mirror the records confirmed as durable.
+    /// Each group's store, in group order. When the real storage is in use, these stores hold a
+    /// copy of every record that it has reported as durable.
     pub(crate) stores: Vec<MemoryStore>,
     /// The real storage, shared by all groups.
     pub(crate) disk: Option<DiskStore>,
     /// Why the server refused to start.
     pub(crate) refusal: Option<String>,
     pub(crate) clock: Clock,
-    /// Distinguishes successive servers with this id. Founders start as members, and others wait to be added.
+    /// Distinguishes this server from earlier and later servers with the same id. A founding server
+    /// starts as a member, while any other server waits to be added.
     pub(crate) incarnation: Incarnation,
     /// The stores of earlier incarnations. Entries that they acknowledged still count as durable.
     before: BTreeMap<Incarnation, Vec<MemoryStore>>,
     /// The latest member list that the server received.
     pub(crate) roster: Option<Roster>,
-    /// Whether the server's build supports groups added after the cluster was created.
+    /// Whether the server has been upgraded to a build that can host newly introduced groups.
     pub(crate) is_upgraded: bool,
     pub(crate) is_up: bool,
     /// The process generation. Events scheduled for an earlier generation are dropped.
@@ -33,8 +35,8 @@ pub(crate) struct Machine {
     pub(crate) due: Option<Time>,
     /// The time of the scheduled wake-up.
     pub(crate) wake_at: Option<Time>,
-    /// The number of consecutive checks in which each member was silent. Includes only members that
-    /// this server has heard from.
+    /// For each member that this server has heard from, the number of consecutive checks that found
+    /// the member silent.
     pub(crate) lines: BTreeMap<NodeId, u32>,
     /// The end of the current pause (SIGSTOP).
     pub(crate) paused_until: Time,
@@ -78,7 +80,8 @@ impl Machine {
         }
     }
 
-    /// Whether the given incarnation of this server counts towards an entry's durability.
+    /// Whether the given incarnation of this server can be counted as holding a durable copy of the
+    /// entry.
     pub(crate) fn stands_for(
         &self,
         group: usize,

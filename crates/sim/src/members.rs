@@ -1,5 +1,6 @@
-//! Makes simulated servers follow the system group's member list, using `quorate_node::Following` as `server` does.
-//! Connection admission is not modelled, so removed servers can still communicate.
+//! Applies the system group's member list to the simulated servers. Like `server`, this module uses
+//! `quorate_node::Following`. The simulator does not reject connections from non-members, so
+//! removed servers can still communicate.
 
 use quorate_contracts::NodeId;
 use quorate_node::{Following, Taken};
@@ -29,7 +30,8 @@ impl Listed {
 }
 
 impl Cluster {
-    /// Gives a starting server its saved member list, or the configured list if none was saved.
+    /// Loads the member list for a server that is starting. If the server has no saved list, the
+    /// configured list is used.
     pub(crate) fn begin_following(&self, id: NodeId) -> Following {
         let remembered = self.scene.machines.get(id).and_then(|machine| machine.roster.clone());
         let members = || self.listed.as_ref().map(|listed| listed.founders.clone());
@@ -38,7 +40,7 @@ impl Cluster {
         Following::new(id, remembered.unwrap_or_else(configured))
     }
 
-    /// The latest list that a server knows, even if it is down.
+    /// Returns the latest member list known to a server. The server does not have to be running.
     pub fn roster(&self, id: NodeId) -> Roster {
         match self.nodes.get(id).and_then(Option::as_ref) {
             Some(node) => node.following().roster().clone(),
@@ -46,12 +48,13 @@ impl Cluster {
         }
     }
 
-    /// How far a running server's groups have got in adopting the member list.
+    /// Returns the progress of a running server's groups in adopting the member list.
     pub fn standing(&self, id: NodeId) -> Option<Standing> {
         Some(self.nodes.get(id)?.as_ref()?.standing())
     }
 
-    /// Takes the results of membership changes, each with the server that reported it.
+    /// Removes and returns the results of membership changes. Each result is paired with the server
+    /// that reported it.
     pub fn take_changes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
         self.listed.as_mut().map(|listed| std::mem::take(&mut listed.outcomes)).unwrap_or_default()
     }
@@ -88,7 +91,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives a server a newer list, which it keeps across crashes.
+    /// Stores a newer member list on a server. The list survives crashes.
     fn take_roster(&mut self, id: NodeId, roster: Roster) -> Checked {
         self.act(id, |node, now, scene| {
             if node.take_roster(now, roster) != Taken::Known {
@@ -115,7 +118,7 @@ impl Cluster {
         }
     }
 
-    /// Lets a server check its groups' progress if it has membership work due.
+    /// If a server's membership check is due, lets it check the progress of its groups.
     pub(crate) fn follow_list(&mut self, id: NodeId) -> Checked {
         let (node, now) = (self.nodes.get(id).and_then(Option::as_ref), self.clock(id));
         if !node.is_some_and(|node| node.following().is_due(now)) {

@@ -1,8 +1,10 @@
-//! Links between servers: delay, loss, duplication, reordering, and cuts in one direction or both.
+//! The simulated network. A link between two servers can delay, drop, duplicate and reorder
+//! messages, and it can be cut in one or both directions.
 //!
-//! Each directed link has a separate random stream per fault type, and suppressed faults consume the same random
-//! numbers as injected ones. Links and fault types are therefore independent. Shrinking relies on this to suppress a
-//! fault ([`Network::only`]) without changing later draws.
+//! Each directed link has a separate random stream for each fault type, so links and fault types do
+//! not affect each other. A fault consumes the same random numbers whether it is injected or
+//! suppressed. The shrinker can therefore suppress one fault ([`Network::only`]) without changing
+//! any later ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +16,8 @@ use quorate_contracts::{NodeId, Random};
 pub struct Passage {
     /// The minimum delay.
     pub delay_min: Duration,
-    /// The maximum normal delay. Each message gets its own delay, so messages can be reordered.
+    /// The maximum delay of a message that is not late. Each message gets its own delay, so
+    /// messages can be reordered.
     pub delay_max: Duration,
     /// The loss rate, in parts per million.
     pub loss_ppm: u32,
@@ -24,8 +27,8 @@ pub struct Passage {
     pub late_ppm: u32,
     /// The minimum extra delay of a late message.
     pub late_min: Duration,
-    /// The limit on the random extra delay. Short delays are more likely, because the delay is drawn below a random
-    /// bound.
+    /// The limit on the random extra delay. Short delays are more likely, because each delay is
+    /// chosen from a range whose upper bound is itself random.
     pub late_max: Duration,
 }
 
@@ -54,7 +57,7 @@ impl Passage {
     };
 }
 
-/// Network settings. An RPC is a pair of messages, and each direction has its own faults.
+/// Network settings. Faults are configured separately for RPC requests and replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NetworkOptions {
     /// The settings for requests.
@@ -69,10 +72,11 @@ impl NetworkOptions {
         Self { requests: passage, replies: passage }
     }
 
-    /// The labs' network (`labrpc`) when it is reliable: no delay, no loss.
+    /// The reliable network of the MIT labs (`labrpc`), which neither delays nor drops messages.
     pub const LABRPC: Self = Self::both(Passage::INSTANT);
 
-    /// The labs' unreliable network: requests take up to 26 ms, and a tenth of requests and of replies are lost.
+    /// The unreliable network of the MIT labs. It delays requests by up to 26 ms and drops 10% of
+    /// all messages.
     pub const LABRPC_UNRELIABLE: Self = Self {
         requests: Passage {
             delay_max: Duration::from_millis(26),
@@ -82,8 +86,8 @@ impl NetworkOptions {
         replies: Passage { loss_ppm: 100_000, ..Passage::INSTANT },
     };
 
-    /// The labs' unreliable network with long reordering: two out of three replies take 200 to
-    /// 2,200 ms longer.
+    /// The labs' unreliable network in its "long reordering" mode, which delays two thirds of the
+    /// replies by an extra 200 to 2,200 ms.
     pub const LABRPC_LONG_REORDERING: Self = Self {
         replies: Passage {
             late_ppm: 666_667,
@@ -163,7 +167,7 @@ impl Network {
         Self { options, nodes, links: links.collect(), only: None, recorded: None }
     }
 
-    /// Injects only the given faults, and suppresses any others that are drawn.
+    /// Restricts fault injection to the given faults. All other faults are suppressed.
     pub fn only(&mut self, faults: BTreeSet<MessageFault>) {
         self.only = Some(faults);
     }
@@ -216,8 +220,8 @@ impl Network {
         &mut self.links[place]
     }
 
-    /// Draws a delay for each delivery of a message. A message may be lost, delivered once or
-    /// delivered twice.
+    /// Picks a random delay for each delivery of a message. A message may be lost, delivered once
+    /// or delivered twice.
     pub(crate) fn arrivals(
         &mut self,
         from: NodeId,
@@ -245,7 +249,8 @@ impl Network {
         [Some(first + late.unwrap_or_default()), doubled]
     }
 
-    /// Returns whether to inject a drawn fault, and records it if so.
+    /// Returns whether a randomly generated fault should be injected. If so, the fault is also
+    /// recorded.
     fn befalls(&mut self, fault: MessageFault) -> bool {
         let befalls = self.only.as_ref().is_none_or(|only| only.contains(&fault));
         if befalls && let Some(recorded) = &mut self.recorded {
@@ -311,7 +316,7 @@ mod tests {
         }
     }
 
-    /// RAFT-25: enabling one fault type does not change a seed's other faults.
+    /// RAFT-25: enabling one fault type does not change the other faults that a seed produces.
     #[test]
     fn one_kind_of_fault_does_not_reshuffle_another() {
         let lossy = Passage { loss_ppm: 300_000, ..Default::default() };

@@ -1,6 +1,6 @@
-//! A simulator for protocols other than Raft, with one process per server. It models virtual time, clock drift and
-//! jumps, a lossy network, pauses, and disks that are slow, full or lose unsynced writes. For Raft groups, use
-//! [`Cluster`](crate::Cluster).
+//! A simulator for protocols other than Raft, with one process per server. It runs in virtual time
+//! and models clock drift, clock jumps, message loss and process pauses. Disks can be slow, fill up
+//! or lose unsynced writes. For Raft groups, use [`Cluster`](crate::Cluster).
 //!
 //! Reading entries back from the log is not supported.
 
@@ -26,7 +26,7 @@ use crate::{Clock, Happening, Network, NetworkOptions, NodeState, TraceEvent};
 /// Builds a server's process from its disk content.
 type Make<P> = Box<dyn Fn(NodeId, &DiskContent<<P as Process>::Record>) -> P>;
 
-/// An event scheduled on a server. Events from an earlier process generation are dropped.
+/// An event scheduled on a server. It is dropped if the server restarts in the meantime.
 enum Event<P: Process> {
     Deliver { from: NodeId, number: u64, message: P::Message },
     Request { request: P::Request },
@@ -170,7 +170,7 @@ where
         self.world.tracer.as_ref().map_or(&[], |tracer| &tracer.events)
     }
 
-    /// The true simulation time, which server clocks follow by default.
+    /// The true simulation time. By default, every server's clock shows this time.
     pub fn now(&self) -> Time {
         self.world.now
     }
@@ -185,7 +185,7 @@ where
         self.world.sent
     }
 
-    /// The number of completed disk writes for records.
+    /// The number of disk writes that have completed. Only writes of records are counted.
     pub fn syncs(&self) -> u64 {
         self.syncs
     }
@@ -205,7 +205,7 @@ where
         self.peers.get(id).map_or(&[], |peer| &peer.disk.content.records)
     }
 
-    /// Takes the replies sent since the last call, each with its server.
+    /// Returns the replies sent since the last call, each paired with the server that sent it.
     pub fn take_replies(&mut self) -> Vec<(NodeId, P::Reply)> {
         std::mem::take(&mut self.world.replies)
     }
@@ -274,7 +274,8 @@ where
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.disk.slower_by = by);
     }
 
-    /// Sets whether a server's disk is full. While it is, records wait and snapshots are cancelled.
+    /// Sets whether a server's disk is full. While the disk is full, records stay queued and
+    /// snapshots are cancelled.
     pub fn fill_disk(&mut self, id: NodeId, is_full: bool) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.disk.is_full = is_full);
         self.happen(id, Event::Room(if is_full { Room::Reserve } else { Room::Enough }));

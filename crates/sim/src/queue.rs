@@ -1,7 +1,7 @@
 //! The event queue, ordered by virtual time and then by insertion.
 //!
-//! Most events are due immediately and use a FIFO queue instead of the heap. Events are large, so the heap stores only
-//! keys.
+//! Most events are due immediately, so they bypass the heap and go into a FIFO queue. The heap
+//! stores only keys, because the events themselves are large.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -13,7 +13,7 @@ type Turn = (Time, u64);
 
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
-    /// Events that were due immediately, which are already in order.
+    /// Events that were already due when they were scheduled. They need no sorting.
     soon: VecDeque<(Turn, E)>,
     /// The keys of all other events, each with its index in `events`.
     later: BinaryHeap<Reverse<(Turn, usize)>>,
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
     use quorate_contracts::Random;
 
-    /// Compares the queue with a linearly searched list.
+    /// Checks the queue against a simple reference implementation that uses linear search.
     #[test]
     fn events_come_by_time_and_then_as_they_were_scheduled() {
         let mut random = Random::new(1);

@@ -1,5 +1,5 @@
-//! Checks Raft's five properties (Figure 3) and "durable before acknowledged" after every step. The checks are
-//! incremental, which keeps them cheap.
+//! Checks Raft's five safety properties (Figure 3) after every step, and checks that data is
+//! durable before it is acknowledged. The checks are incremental, which keeps them cheap.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +14,7 @@ use crate::servers::Servers;
 pub struct Violation {
     /// The property's name, taken from the paper where possible.
     pub property: &'static str,
-    /// A description with the observed values.
+    /// A description of the violation, including the observed values.
     pub what: String,
 }
 
@@ -31,7 +31,7 @@ pub struct Safety {
     leaders: BTreeMap<Term, NodeId>,
     /// Every entry ever written, with its checksum and predecessor.
     entries: BTreeMap<EntryId, (u32, EntryId)>,
-    /// The committed entry at each index, and the term in which it was first seen to be committed.
+    /// The committed entry at each index, with the term in which the commit was first observed.
     committed: Vec<(EntryId, Term)>,
     /// The state digest at each applied index observed so far.
     digests: Vec<Option<u64>>,
@@ -79,11 +79,12 @@ impl Safety {
         LogIndex(self.committed.len() as u64)
     }
 
-    /// Records a restart and checks **Log Matching** on the recovered log: each entry must follow its original
-    /// predecessor.
+    /// Records a restart and checks **Log Matching** on the recovered log: each entry must have the
+    /// same predecessor as when it was first written.
     pub fn started<S: Service>(&mut self, replica: &Replica<S>) -> Checked {
         let raft = replica.raft();
-        // The term may fall back to the durable one, since no message depended on a higher term.
+        // A restart may reset the term to its last durable value. This is safe because no sent
+        // message depended on a higher term.
         self.views.set(raft.node(), View::of(replica));
         let mut previous = raft.base();
         for index in (previous.index.0 + 1..=raft.last().index.0).map(LogIndex) {
@@ -97,14 +98,15 @@ impl Safety {
         Ok(())
     }
 
-    /// Clears a replaced server's history, because its successor is not bound by its votes.
+    /// Clears the history of a server that was replaced. The new server is not bound by the old
+    /// server's votes.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.views.set(node, View::default());
         self.votes.retain(|(voter, _), _| *voter != node);
     }
 
-    /// **One vote per term** (section 5.2): a server never votes for two candidates in a term, even across crashes.
-    /// Requesting votes counts as voting for itself.
+    /// **One vote per term** (section 5.2): a server never votes for two candidates in a term, even
+    /// across crashes. A server that requests votes is considered to have voted for itself.
     pub(crate) fn leaves(&mut self, from: NodeId, to: NodeId, message: &Message) -> Checked {
         let candidate = match message.body {
             Body::Vote { pre_vote: false, granted: true } => to,
@@ -119,9 +121,10 @@ impl Safety {
         violated("One vote a term", what)
     }
 
-    /// Checks a write. **Log Matching**: an entry has the same data and predecessor in every log, and so by induction
-    /// the same prefix. **Leader Completeness**: no server removes a committed entry. Returns the terms of the first
-    /// and last entries removed, if any.
+    /// Checks a log write against two properties. **Log Matching** requires an entry to have the
+    /// same data and predecessor in every log, which implies that all earlier entries match too.
+    /// **Leader Completeness** requires that no server removes a committed entry. If the write
+    /// removes entries, returns the terms of the first and last of them.
     pub fn writes<S: Service>(
         &mut self,
         replica: &Replica<S>,
@@ -199,8 +202,9 @@ impl Safety {
             return violated("Election Safety", what);
         }
         self.elections += 1;
-        // A server that was paused while its votes arrived can win an old term. It needs only the entries committed
-        // before that term.
+        // If a candidate is paused while its votes arrive, it can become the leader of an outdated
+        // term. Such a leader is only required to have the entries that were committed before that
+        // term.
         let earlier = self.committed.iter().rev().find(|(_, in_term)| *in_term < view.term);
         let Some((newest, _)) = earlier else { return Ok(()) };
         if raft.base().index >= newest.index || raft.term_at(newest.index) == Some(newest.term) {
@@ -221,8 +225,8 @@ impl Safety {
         let raft = replica.raft();
         let node = raft.node();
         let known = self.committed.len() as u64;
-        // Older entries were checked when they were committed, so check only the new ones. By Log Matching, the last
-        // entry covers its prefix.
+        // Older entries were checked when they were committed, so check only the new ones. By Log
+        // Matching, if the last entry matches, so do all entries before it.
         for index in (known + 1..=commit.0).map(LogIndex) {
             let Some(term) = raft.term_at(index) else {
                 let what = format!("{node} commits {index}, which it does not have");

@@ -58,7 +58,8 @@ impl Scene {
         place.expect("messages and records are those of the cluster's groups")
     }
 
-    /// Counts a cluster-wide situation under the first group.
+    /// Increments the coverage counter for a cluster-wide situation. The count is attributed to the
+    /// first group.
     pub(crate) fn reach(&mut self, situation: Situation) {
         self.groups[0].1.situations.reach(situation);
     }

@@ -1,4 +1,5 @@
-//! A map from server id to value. Ids start at 1 and index a vector, because the driver does many lookups per step.
+//! A map from server id to value. It is backed by a vector, because the driver does many lookups
+//! per step. Ids start at 1.
 
 use quorate_contracts::NodeId;
 

@@ -1,5 +1,5 @@
-//! Coverage counters for interesting situations. A passing run proves little about Figure 8 unless it reached that
-//! case.
+//! Coverage counters for interesting situations. They show which cases a run actually tested, such
+//! as the one in Figure 8 of the Raft paper.
 //!
 //! Situations are detected by observing servers, messages and disks, without instrumenting the protocol.
 
@@ -37,11 +37,11 @@ situations! {
     TwoLeaders: "two servers led different terms at once",
     /// CheckQuorum (thesis, 6.2).
     LeaderWithoutMajority: "a leader stepped down for want of a majority",
-    /// The votes arrived while the server was paused.
+    /// A candidate was paused when its votes arrived.
     LateElection: "a server won a term that was over",
     /// Figure 8: an entry from an earlier term is stored on a majority but is not committed.
     Figure8: "figure 8: an older entry on a majority, not committed",
-    /// The commit rule that makes Figure 8 safe.
+    /// A leader applied the commit rule that prevents the data loss shown in Figure 8.
     InheritedCommitted: "entries of an earlier term were committed with a leader's own",
     /// Section 5.3.
     EntryReplaced: "uncommitted entries were replaced",
@@ -101,23 +101,23 @@ situations! {
     Woke: "a sleeping group woke up",
     /// RAFT-23.
     FellSilent: "a member fell silent and was taken for lost",
-    /// RAFT-15, under the real storage.
+    /// RAFT-15. Requires the real storage.
     DiskFailed: "a disk failed, and its server stopped",
-    /// Under the real storage.
+    /// Requires the real storage.
     DiskFull: "a disk had no room for the log",
-    /// RAFT-16, under the real storage.
+    /// RAFT-16. Requires the real storage.
     LogRotted: "a bit of a log rotted",
-    /// RAFT-16, under the real storage.
+    /// RAFT-16. Requires the real storage.
     SnapshotLost: "a snapshot was lost",
-    /// RAFT-16, under the real storage.
+    /// RAFT-16. Requires the real storage.
     SegmentLost: "a segment of a log was lost",
-    /// RAFT-16, RAFT-22, under the real storage.
+    /// RAFT-16, RAFT-22. Requires the real storage.
     HarmedDuringChange: "a disk was harmed during a change of members",
-    /// RAFT-16, under the real storage.
+    /// RAFT-16. Requires the real storage.
     StartedDamaged: "a server started with damaged entries",
-    /// RAFT-16, under the real storage.
+    /// RAFT-16. Requires the real storage.
     StartedWithLoss: "a server started that may have lost what it acknowledged",
-    /// RAFT-16, under the real storage.
+    /// RAFT-16. Requires the real storage.
     RefusedToStart: "a server refused to start from damage that others cannot mend",
     /// RAFT-16.
     Mended: "a server got back from the others what it lacked",
@@ -129,7 +129,7 @@ pub struct Situations {
     counts: Vec<u64>,
     /// The number of candidates in each recent term without a leader.
     candidates: BTreeMap<Term, u32>,
-    /// The server to which the last outgoing leader tried to transfer leadership.
+    /// The target of the most recent leadership transfer during which the leader stepped down.
     heir: Option<NodeId>,
 }
 
@@ -140,7 +140,8 @@ impl Default for Situations {
     }
 }
 
-/// The server state needed to detect situations, captured after a step.
+/// The parts of a server's state that the coverage counters need. They are captured after each
+/// step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
     role: Option<RoleName>,
@@ -207,7 +208,7 @@ impl Situations {
         }
     }
 
-    /// Observes a message arriving at a running server.
+    /// Updates the counters when a message arrives at a running server.
     pub(crate) fn arrives<S: Service>(&mut self, at: &Raft, message: &ReplicaMessage<S::Message>) {
         let ReplicaMessage::Raft(message) = message else { return };
         match &message.body {
@@ -226,7 +227,7 @@ impl Situations {
         }
     }
 
-    /// Observes a server's step.
+    /// Updates the counters after a server has taken a step.
     pub(crate) fn stepped(&mut self, before: &Seen, now: &Seen, raft: &Raft) {
         if now.role != before.role || now.term != before.term {
             self.role_changed(before, now, raft);
@@ -308,7 +309,8 @@ impl Situations {
         }
     }
 
-    /// Observes a truncation, given the terms of the first and last entries removed.
+    /// Updates the counters after a log truncation. `first` and `last` are the terms of the first
+    /// and last removed entries.
     pub(crate) fn removed(&mut self, first: Term, last: Term) {
         self.reach(Situation::EntryReplaced);
         if first != last {
@@ -316,7 +318,7 @@ impl Situations {
         }
     }
 
-    /// Observes a leader stepping down during a transfer. This alone does not prove that the
+    /// Records that a leader stepped down during a transfer. This alone does not prove that the
     /// transfer succeeded, because the leader may have lost its majority.
     pub(crate) fn stepped_down_for(&mut self, heir: NodeId, leads: bool) {
         if leads {
@@ -325,7 +327,8 @@ impl Situations {
         self.heir = Some(heir).filter(|_| !leads);
     }
 
-    /// Observes an election, given the terms of the other current leaders.
+    /// Updates the counters after an election. `others` holds the terms of any other servers that
+    /// still act as leader.
     pub(crate) fn elected(&mut self, node: NodeId, term: Term, others: impl Iterator<Item = Term>) {
         if self.heir.take() == Some(node) {
             self.reach(Situation::TransferDone);

@@ -1,8 +1,9 @@
 //! An abstract disk on which records become durable in order. A crash keeps an arbitrary prefix of the in-flight
 //! records.
 //!
-//! It replaces the storage crate in protocol tests, which then run at a million events per second. Torn sectors,
-//! reordering and corruption are modelled by `disk`, under the real storage.
+//! Protocol tests use this store instead of the storage crate, which lets them run at a million
+//! events per second. Torn sectors, reordering and corruption are modelled by `disk`, which is used
+//! with the real storage.
 //!
 //! Invariant: a record is durable only after all records before it.
 
@@ -44,7 +45,7 @@ struct SnapshotFile {
     content: Vec<u8>,
 }
 
-/// The fate of the records that were pending at a crash.
+/// Counts how many pending records survived a crash and how many were lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct CrashFate {
     /// The number of records that survived without being acknowledged.
@@ -65,13 +66,14 @@ pub struct MemoryStore {
     /// Has the same meaning as `Recovered::lost`.
     lost: Option<LogIndex>,
     /// Entries that were durable, but that the server now knows to be damaged or lost. They still
-    /// count as durable, because the server will not help elect a leader that lacks them. Their
-    /// acknowledgements may still be in flight.
+    /// count as durable, because the server will not help elect a leader that lacks them.
+    /// Acknowledgements that the server sent for these entries may still be in flight.
     lacking: BTreeMap<LogIndex, EntryId>,
-    /// Entries up to this index were in a lost snapshot and are treated like `lacking`.
+    /// Entries up to this index were in a lost snapshot and are treated like the entries in
+    /// `lacking`.
     lacking_through: LogIndex,
     snapshot: Option<SnapshotFile>,
-    /// The snapshot being written, which a crash discards.
+    /// The snapshot that is being written. It is discarded if the server crashes.
     unfinished: Option<SnapshotFile>,
     queued: VecDeque<(WriteMark, Record)>,
     /// The records in the current write. They become durable when it completes.
@@ -145,8 +147,9 @@ impl MemoryStore {
         self.snapshot = Some(SnapshotFile { meta, content: Vec::new() });
     }
 
-    /// Checks the real storage's recovery. Apart from reported damage, the recovered state must
-    /// contain all durable records, possibly some queued ones, and nothing else.
+    /// Checks the state that the real storage recovered. It must contain every durable record that
+    /// was not reported as damaged. The only other records allowed are those that were still
+    /// queued.
     pub(crate) fn found(&mut self, found: &Recovered) {
         assert!(found.mark >= self.mark, "{} was vouched for, not found", self.mark);
         self.vouched(found.mark);
@@ -209,15 +212,16 @@ impl MemoryStore {
             || self.entries.get(&id.index).is_some_and(|entry| entry.id == id)
     }
 
-    /// Whether this entry is durable, or was durable and is known to be lost. In both cases, the server will not help
-    /// elect a leader that lacks it.
+    /// Whether this entry is durable, or the server knows that it has lost a durable copy. In both
+    /// cases, the server will not help elect a leader that lacks it.
     pub(crate) fn stands_for(&self, id: EntryId) -> bool {
         self.holds(id)
             || id.index <= self.lacking_through
             || self.lacking.get(&id.index) == Some(&id)
     }
 
-    /// Whether this entry will be durable by the time an output marked `when` is sent.
+    /// Whether this entry will be durable by the time the condition `when` allows an output to be
+    /// sent.
     pub(crate) fn holds_by(&self, id: EntryId, when: When) -> bool {
         if self.holds(id) {
             return true;
@@ -237,7 +241,8 @@ impl MemoryStore {
         HARD_STATE + self.entries.values().map(|entry| ENTRY + entry.data.len()).sum::<usize>()
     }
 
-    /// Reads entries from `from` to `to` within the size limit, returning at least one if it exists.
+    /// Reads the entries from `from` to `to`, up to a total of `bytes_max` bytes. The first entry
+    /// is returned even if it exceeds that limit.
     pub fn read_log(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let wanted = self.entries.range(from..=to.max(from)).map(|(_, entry)| entry);
@@ -249,7 +254,8 @@ impl MemoryStore {
         fitting.cloned().collect()
     }
 
-    /// Runs a snapshot file operation. The driver delivers any response after a write latency.
+    /// Runs a snapshot file operation. If there is a response, the driver delays it by the duration
+    /// of one write.
     pub fn snapshot(&mut self, work: SnapshotOutput) -> Option<SnapshotInput> {
         match work {
             SnapshotOutput::Begin { meta } => {
@@ -304,7 +310,8 @@ impl MemoryStore {
         CrashFate { kept, lost }
     }
 
-    /// Returns the state for a restart. The log is discarded if it does not connect to a newer snapshot.
+    /// Returns the state from which the server restarts. If there is a newer snapshot and the log
+    /// does not continue from it, the log is discarded.
     pub fn recover(&mut self) -> Recovered {
         if let Some(last) = self.snapshot.as_ref().map(|file| file.meta.last)
             && !self.log_holds(last)

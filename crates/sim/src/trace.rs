@@ -1,4 +1,5 @@
-//! Run traces. A running hash allows runs to be compared, and an optional event list can be read or played in a viewer
+//! Traces of simulation runs. Every run computes a hash of its events, so that two runs can be
+//! compared. A run can also record the events themselves, which you can read or replay in a viewer
 //! (`docs/trace.md`).
 
 use std::fmt;
@@ -93,7 +94,7 @@ pub enum Happening {
     Crashed {
         /// The server.
         node: NodeId,
-        /// Whether peers see its connections close.
+        /// Whether the other servers see this server's connections close.
         noticed: bool,
     },
     /// A server restarted from its disk.
@@ -179,8 +180,8 @@ pub struct NodeState {
 }
 
 impl Happening {
-    /// Whether the event is a state change or fault, and so belongs in a short report. Messages and disk events appear
-    /// only in the trace file.
+    /// Whether the event belongs in a short report, which lists state changes and faults. Messages
+    /// and disk events appear only in the trace file.
     pub fn is_headline(&self) -> bool {
         !matches!(
             self,
@@ -274,7 +275,7 @@ impl NodeState {
         }
         line.entry("base", self.base).entry("last", self.last).number("commit", self.commit.0);
         line.number("applied", self.applied.0).number("durable", self.durable.0);
-        // JavaScript would lose precision on a 64-bit number.
+        // Write the digest as a string, because JavaScript numbers cannot hold 64 bits exactly.
         line.text("digest", &format!("{:016x}", self.digest));
     }
 }

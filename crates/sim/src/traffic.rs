@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_contracts::{NodeId, Wire};
 use quorate_raft::ReplicaMessage;
 
-/// Message and byte counts for a run. As in the labs, requests are counted on arrival, request bytes when sent, and
-/// reply bytes on arrival.
+/// Message and byte counts for a run. As in the MIT labs, a request is counted when it arrives, but
+/// its bytes are counted when it is sent. The bytes of a reply are counted when it arrives.
 #[derive(Clone, Debug, Default)]
 pub struct Traffic {
     requests_received: BTreeMap<NodeId, u64>,

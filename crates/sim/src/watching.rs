@@ -1,5 +1,5 @@
-//! Observes each group after every step. It checks Raft's properties, checks "durable before acknowledged" against the
-//! actual disk state, and counts situations.
+//! Checks each group after every step. This module verifies Raft's safety properties and confirms
+//! that acknowledged data is really on disk. It also updates the coverage counters.
 
 use quorate_contracts::{EntryId, HardState, LogIndex, NodeId, Record, Service, StateMachine};
 use quorate_contracts::{Time, When, WriteMark};
@@ -49,8 +49,9 @@ impl Watched {
         }
     }
 
-    /// Checks **one vote per term**, and that a message's term and vote are **durable** when it is sent (RAFT-4,
-    /// RAFT-15). Pre-vote requests and grants are exempt, because they refer to a future term.
+    /// Checks an outgoing message (RAFT-4, RAFT-15). A server may cast only **one vote per term**,
+    /// and its term and vote must be **durable** before the message is sent. Pre-vote requests and
+    /// grants are exempt, because they refer to a future term.
     pub(crate) fn sends(
         &mut self,
         from: NodeId,

@@ -1,4 +1,4 @@
-//! A single-group cluster, which is all that most scenarios need.
+//! A cluster with a single Raft group. Most scenarios need only one group.
 
 use std::ops::{Deref, DerefMut};
 
@@ -10,10 +10,11 @@ use crate::cluster::{Cluster, WorldOptions};
 use crate::drive::Checked;
 use crate::group::{Groups, Handle, of_service, of_service_mut};
 
-/// The group that every server of a [`World`] has.
+/// The id of the single group in a [`World`].
 const GROUP: GroupId = GroupId(1);
 
-/// A cluster with one typed group. Operations that do not involve the service are on [`Cluster`].
+/// A cluster with one group, which runs the service `S`. See [`Cluster`] for the operations that do
+/// not depend on the service.
 pub struct World<S: Service> {
     cluster: Cluster,
     group: Handle<S>,
@@ -34,8 +35,8 @@ impl<S: Service> DerefMut for World<S> {
 }
 
 impl<S: Service + 'static> World<S> {
-    /// Creates servers with empty disks. `make` builds a server's empty state machine and service from its id and a
-    /// seed.
+    /// Creates servers with empty disks. `make` receives a server id and a seed, and returns an
+    /// empty state machine and a service for that server.
     pub fn new(
         seed: u64,
         options: WorldOptions,
@@ -103,7 +104,8 @@ impl Cluster {
         of_service::<S>(hosted).map(|group| group.replica())
     }
 
-    /// Submits a client request to a service. Returns false if the server is down, paused or does not host the service.
+    /// Submits a client request to a service. Returns false if the server is down or paused, or if
+    /// it does not host the service.
     pub fn request<S: Service + 'static>(
         &mut self,
         group: &Handle<S>,

@@ -1,18 +1,22 @@
-//! A polynomial-time algorithm for variables with unique written values (based on Gibbons & Korach 1997).
+//! A polynomial-time linearizability check for histories in which no value is written twice (based
+//! on Gibbons & Korach 1997).
 //!
-//! If every value is written once, each read identifies the write it saw. The operations then form *chains*: a write,
-//! the reads of its value, the compare-and-set or append that builds on it, the reads of that result, and so on. A
-//! chain is contiguous and its internal order is known, so only whole chains need to be ordered:
+//! If every value is written only once, each read can be matched to the write that it saw. The
+//! operations then form *chains*. A chain starts with a write and the reads of its value. It
+//! continues with the compare-and-set or append that modifies that value, the reads of the new
+//! value, and so on. Chains cannot interleave and the order within each is known, so only whole
+//! chains need to be ordered:
 //!
 //! ```text
 //!   chain B must come before chain C    if some operation of B ended before one of C began,
 //!                                       that is, if first_return(B) < last_call(C)
 //! ```
 //!
-//! If an order exists, [`in_order`] builds it from front to back. The chain of the initial value comes first. An
-//! unobserved append could end any chain without affecting a read, so it is treated as a separate chain.
+//! If an order exists, [`in_order`] builds it from front to back. The chain of the initial value
+//! comes first. An append that no read observed is treated as a separate chain, because it could be
+//! placed after any chain without affecting a read.
 //!
-//! Histories with deletions, failed compare-and-sets or repeated values are left to `search`.
+//! Histories with deletions, failed compare-and-sets or repeated values are handled by `search`.
 
 use rustc_hash::FxHashMap;
 
@@ -53,8 +57,8 @@ struct Written {
 
 const INITIAL: u32 = 0;
 
-/// `None` means that the history is contradictory. In an enclosing `Option`, `None` means that the algorithm does not
-/// apply.
+/// A result that is `None` if the history is contradictory. If this type is wrapped in another
+/// `Option`, an outer `None` means that the algorithm does not apply.
 type Contradiction<T> = Option<T>;
 
 impl Values {
@@ -70,7 +74,7 @@ impl Values {
         };
         for (place, access) in problem.places().zip(accesses) {
             let (value, before) = match access {
-                // An unanswered read adds no constraint.
+                // Skip reads that never returned, because they do not constrain the order.
                 Access::Reads(_) | Access::Nothing if problem.call(place).is_open() => continue,
                 Access::Reads(value) => {
                     let value = number(value, &mut values);
@@ -88,7 +92,8 @@ impl Values {
         Some(Some(values))
     }
 
-    /// Value *i + 1* is the result of the *i*-th write or append.
+    /// Collects the values of a history that contains appends. Value *i + 1* is the result of the
+    /// *i*-th write or append.
     fn from_appends<M: Model>(
         problem: &Problem<'_, M>,
         accesses: &[Access<'_>],
@@ -189,13 +194,14 @@ impl Values {
                 Some(chain)
             })
             .collect();
-        // Any remaining values form a cycle.
+        // If any value is not part of a chain by now, the history contains a cycle.
         let all = happened.iter().filter(|happened| **happened).count();
         chains.filter(|_| count == all)
     }
 
-    /// Finds the values that the variable definitely held: the initial value, acknowledged writes, and values that were
-    /// read or built on. Returns `None` if one of them was never written.
+    /// Finds the values that the variable must have held at some point. These are the initial
+    /// value, the values of acknowledged writes, and any value that another operation read or
+    /// modified. Returns `None` if such a value was never written.
     fn happened<M: Model>(&self, problem: &Problem<'_, M>) -> Contradiction<Vec<bool>> {
         let mut happened = vec![false; self.values.len()];
         for (i, written) in self.values.iter().enumerate() {
@@ -227,7 +233,8 @@ impl Chain {
         Self { order: Vec::new(), first_return: Moment::NEVER, last_call: Moment::BEGIN }
     }
 
-    /// Appends the next value's write and reads. Returns `None` if this violates real-time order.
+    /// Extends the chain with the write of the next value and the reads of that value. Returns
+    /// `None` if this violates real-time order.
     fn add<M: Model>(&mut self, problem: &Problem<'_, M>, written: &Written) -> Contradiction<()> {
         if let Some(writer) = written.writer {
             self.add_one(problem, writer, self.last_call)?;
@@ -292,7 +299,7 @@ fn in_order(chains: Vec<Chain>) -> Contradiction<Vec<Place>> {
     Some(order.into_iter().flat_map(|chain| chains[chain].order.iter().copied()).collect())
 }
 
-/// A sorted list of chains that skips those already placed.
+/// A sorted list of chains. Lookups skip the chains that have already been added to the order.
 struct Left {
     places: Vec<usize>,
     next: usize,

@@ -22,7 +22,7 @@ use crate::limits::Limits;
 use crate::model::Model;
 use search::Search;
 
-/// How a part was decided.
+/// The algorithm that checked a part of the history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Engine {
     /// The order was derived from the unique written values.
@@ -34,7 +34,7 @@ pub enum Engine {
 /// An engine's result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Found {
-    /// An order of the operations that explains the history.
+    /// A valid linearization of the operations.
     Order(Vec<Place>),
     /// No valid order exists. Includes the point of failure, if the engine knows it.
     Stuck(Option<Stuck>),
@@ -51,7 +51,8 @@ pub(crate) struct Stuck {
     pub(crate) at: Place,
 }
 
-/// A resumable check of one part. Checks run in slices so that no part starves another.
+/// A resumable check of one part. Each check runs for a limited number of steps at a time, so that
+/// one part cannot starve the others.
 pub(crate) enum Decider<'h, M: Model> {
     Chained(Option<Found>),
     Searching(Box<Search<'h, M>>),
@@ -72,7 +73,7 @@ impl<'h, M: Model> Decider<'h, M> {
         }
     }
 
-    /// Runs for up to `steps` steps. Returns `None` if still undecided.
+    /// Runs for up to `steps` steps. Returns `None` if there is no result yet.
     pub(crate) fn run(&mut self, steps: u64, limits: &Limits<'_>) -> Option<Found> {
         match self {
             Self::Chained(found) => found.take(),

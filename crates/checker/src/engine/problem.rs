@@ -13,7 +13,8 @@ impl Place {
     }
 }
 
-/// An operation and the interval in which it must take effect. If it never returned, it need not take effect at all.
+/// An operation and the interval in which it must take effect. An operation that never returned
+/// does not have to take effect at all.
 #[derive(Debug)]
 pub(crate) struct Call<'h, M: Model> {
     pub(crate) id: OpId,
@@ -70,8 +71,8 @@ impl<'h, M: Model> Problem<'h, M> {
     }
 
     /// Returns the prefix that contains the operations called before `end`. An operation that is
-    /// still pending at `end` need not have taken effect. If it has, it must produce the result
-    /// that it later returned.
+    /// still pending at `end` may be left out of the order. If it is included, it must produce the
+    /// result that it eventually returned.
     pub(crate) fn before(&self, end: Moment) -> Self {
         let called = self.calls.iter().take_while(|call| call.call < end);
         let calls = called
@@ -79,10 +80,12 @@ impl<'h, M: Model> Problem<'h, M> {
         Self { calls: calls.collect() }
     }
 
-    /// Relaxes all operations that are not kept, so that they may take effect at any time (even before their call) or
-    /// never. Any remaining contradiction is among the kept operations.
+    /// Relaxes every operation that is not marked in `keep`. A relaxed operation may take effect at
+    /// any time (even before its call) or not at all. If the result is still not linearizable, the
+    /// kept operations must contradict each other.
     ///
-    /// If `help` is given, operations that cannot help explain the kept ones are dropped.
+    /// If `help` is given, it marks the relaxed operations that may be needed to linearize the kept
+    /// ones. All other relaxed operations are dropped.
     pub(crate) fn relaxed(&self, keep: &[bool], help: Option<&[bool]>) -> Self {
         let useful = |i: usize| help.is_none_or(|help| help[i]);
         let calls = self.calls.iter().zip(keep).enumerate();

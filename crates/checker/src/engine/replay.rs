@@ -1,5 +1,5 @@
-//! Verifies an order by running it through the model. The code is deliberately simple, because it
-//! double-checks the engines.
+//! Verifies an order by running it through the model. The code is deliberately simple, because its
+//! purpose is to catch bugs in the engines.
 
 use super::{Place, Problem};
 use crate::history::Moment;
@@ -27,7 +27,7 @@ fn respects_time<M: Model>(problem: &Problem<'_, M>, order: &[Place]) -> bool {
     })
 }
 
-/// The state after each operation of an order; `None` if the model does not allow it.
+/// Returns the state after each operation in `order`, or `None` if the model rejects the order.
 pub(crate) fn states_along<M: Model>(
     model: &M,
     problem: &Problem<'_, M>,
@@ -40,7 +40,7 @@ pub(crate) fn states_along<M: Model>(
     Some(states)
 }
 
-/// The state after each operation, in the problem's own order.
+/// Returns the state after each operation when they run in the order in which `problem` lists them.
 pub(crate) fn states_after_each<M: Model>(model: &M, problem: &Problem<'_, M>) -> Vec<M::State> {
     let mut states = States { last: model.initial(), count: 0 };
     let each = problem.places().map_while(|place| {

@@ -65,7 +65,8 @@ impl<'h, M: Model> States<'h, M> {
         self.observers[class.0 as usize]
     }
 
-    /// The state after an operation of this class; `None` if it cannot come next.
+    /// Returns the state after an operation of this class, or `None` if the operation is not
+    /// allowed in `state`.
     pub(crate) fn after(&mut self, state: StateId, class: ClassId) -> Option<StateId> {
         if let Some(known) = self.transitions.get(&(state, class)) {
             return *known;

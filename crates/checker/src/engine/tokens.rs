@@ -1,5 +1,6 @@
-//! Splits read results into appended values. If the values are unique and prefix-free, the split is unambiguous and
-//! reveals the order of the appends.
+//! Splits the result of a read into the individual values that were appended. If the values are
+//! unique and none is a prefix of another, there is only one possible split, and it reveals the
+//! order of the appends.
 
 use rustc_hash::FxHashMap;
 

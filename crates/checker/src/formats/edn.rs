@@ -81,7 +81,8 @@ impl<'a> Reader<'a> {
         Ok(Some(form))
     }
 
-    /// Enters a vector so that its forms can be read one by one. Returns false if no vector starts here.
+    /// Consumes a vector's opening bracket, so that its elements can be read one by one. Returns
+    /// false if no vector starts here.
     pub(super) fn enter_vector(&mut self) -> bool {
         self.skip();
         let vector = self.rest.starts_with('[');

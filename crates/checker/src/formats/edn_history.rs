@@ -1,9 +1,10 @@
 //! Parses EDN histories, both in Jepsen's format and in the key-value variant that has a `:key`
 //! field.
 //!
-//! Events are ordered as they appear in the file; `:time` (nanoseconds) is only for display. `:fail` means that the
-//! operation had no effect. A failed `:cas` without an `:error` also shows that the value was different. Maps with a
-//! non-numeric process (`:nemesis`) become notes.
+//! Events are ordered as they appear in the file; `:time` (nanoseconds) is only for display.
+//! `:fail` means that the operation had no effect. A failed `:cas` without an `:error` also shows
+//! that the stored value differed from the expected one. Maps with a non-numeric process
+//! (`:nemesis`) become notes.
 
 use super::ReadError;
 use super::edn::{Form, Reader};
@@ -76,8 +77,8 @@ fn add(events: &mut Events, line: u32, form: &Form) -> Result<(), ReadError> {
     )
 }
 
-/// A compare-and-set that failed without an error observed a different value. Any other failed operation did not
-/// happen.
+/// Converts a `:fail` entry to an event. If a compare-and-set failed without an error, it ran but
+/// its comparison was false. Any other failed operation is treated as never executed.
 pub(super) fn failed(f: &str, with_error: bool) -> Event {
     if f == "cas" && !with_error { Event::Ok(Value::Bool(false)) } else { Event::Fail }
 }
@@ -89,15 +90,16 @@ fn note(f: &str, value: Option<Value>) -> String {
     }
 }
 
-/// Whether values are `[key value]`, as Jepsen's `independent` writes them.
+/// Records whether values are `[key value]` pairs, which is the format of Jepsen's `independent`
+/// workloads.
 struct Keys {
     independent: bool,
 }
 
 impl Keys {
-    /// Keys are independent if every argument is a pair and every read has the argument
-    /// `[key nil]`. Writes alone are ambiguous, because a history without keys can also write
-    /// pairs.
+    /// Detects whether the history uses independent keys. It does if every argument is a pair and
+    /// every read has the argument `[key nil]`. Looking only at writes is not enough, because a
+    /// history without keys can also write pairs.
     fn of(history: &History<Said, Value>) -> Self {
         let mut reads = 0;
         let is_pair = |said: &Said| said.value.as_list().is_some_and(|list| list.len() == 2);

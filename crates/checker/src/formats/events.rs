@@ -19,7 +19,8 @@ pub(super) enum Event {
     Info,
 }
 
-/// Links a completion to its invocation: the client, plus an id if the client has concurrent operations.
+/// The key that matches a completion to its invocation. It consists of the client and, if that
+/// client has concurrent operations, an operation id.
 pub(super) type Thread = (ClientId, Option<u64>);
 
 /// The server name and position reported in a completion.

@@ -9,7 +9,7 @@ use crate::value::Value;
 pub enum Guess {
     /// One variable.
     Register,
-    /// A map, with the value returned for missing keys.
+    /// A key-value map. The field is the value that a read of a missing key returns.
     Kv(Value),
     /// A queue.
     Queue,
@@ -41,8 +41,8 @@ pub fn guess_model(history: &History<Said, Value>) -> Guess {
     }
 }
 
-/// Infers the value of a missing key. This is the empty string if a read returned one although no
-/// client wrote it.
+/// Infers the value that represents a missing key. It is the empty string if a read returned an
+/// empty string that no client wrote, and no read returned nil. Otherwise it is nil.
 fn missing(history: &History<Said, Value>) -> Value {
     let empty = Value::from("");
     let operations = history.operations();

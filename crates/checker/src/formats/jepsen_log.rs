@@ -1,7 +1,8 @@
 //! Jepsen's log lines: `INFO  jepsen.util - 3 :invoke :cas [1 2]`.
 //!
-//! Only lines with a process number followed by `:invoke`, `:ok`, `:fail` or `:info` are parsed. Events are ordered as
-//! they appear in the log. With `:timed-out`, a write may have taken effect and a read provides no information.
+//! Only lines with a process number followed by `:invoke`, `:ok`, `:fail` or `:info` are parsed.
+//! Events are ordered as they appear in the log. A write marked `:timed-out` may still have taken
+//! effect. A read that timed out provides no information.
 
 use super::ReadError;
 use super::edn::Reader;

@@ -181,13 +181,14 @@ impl LineReader {
     }
 }
 
-/// Returns line numbers in call order. Simultaneous calls may be swapped, which is acceptable for error messages.
+/// Returns line numbers in call order. Simultaneous calls may be swapped, which is acceptable
+/// because the numbers are only used in error messages.
 fn lines_by_call(mut numbered: Vec<(Nanos, u32)>) -> Vec<u32> {
     numbered.sort_by_key(|(called, _)| *called);
     numbered.into_iter().map(|(_, line)| line).collect()
 }
 
-/// Serializes a history in event order, with two events per operation.
+/// Serializes a history in chronological order. Each operation is written as two events.
 pub fn write<M: Spoken>(model: &M, history: &HistoryOf<M>) -> String {
     let mut events = Vec::new();
     for (id, operation) in (0_u64..).zip(history.operations()) {

@@ -27,7 +27,7 @@ pub use guess::{Guess, guess_model};
 /// A history file format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
-    /// A Jepsen log. Lines that describe no operation are skipped.
+    /// A Jepsen log. Lines that do not describe an operation are skipped.
     JepsenLog,
     /// Jepsen's `history.edn`, or any other EDN file whose maps have the same keys.
     Edn,

@@ -1,7 +1,9 @@
-//! A model of a lock with fencing tokens and of the resource it protects.
+//! A model of a lock that issues fencing tokens. The model includes the resource that the lock
+//! protects.
 //!
-//! Each holder gets a token greater than all earlier ones. The resource accepts a token unless it has seen a greater
-//! one, so a paused holder that has lost the lock can do no harm.
+//! Each holder gets a token greater than all earlier ones. The resource rejects a token if it has
+//! already seen a greater one. This protects it from a client that lost the lock while it was
+//! paused.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,8 +17,9 @@ use crate::value::Value;
 /// A set of named locks, initially free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lock {
-    /// Whether a holder can lose the lock without releasing it, as when a session or lease expires. Tokens must still
-    /// increase, and an older token must be rejected once a newer one has been used.
+    /// Whether a holder can lose the lock without releasing it, for example when a session or lease
+    /// expires. Tokens must still increase, and an older token must be rejected once a newer one
+    /// has been used.
     pub may_expire: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Shared code for models whose state is a map of parts. Parts in their initial state are omitted, so that equal states
-//! are equal maps.
+//! Shared code for models whose state is a map of parts. Parts in their initial state are omitted,
+//! so that each state has exactly one representation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -110,7 +110,8 @@ pub(super) fn access<'a>(input: &'a Input, output: Option<&'a Output>) -> Access
     }
 }
 
-/// Labels an operation, using the given verbs for `read` and `write`. `name` is empty or a variable name such as ` x`.
+/// Builds a label for an operation, using the given verbs for `read` and `write`. `name` is empty
+/// or a variable name such as ` x`.
 pub(super) fn describe(
     (read, write, name): (&str, &str, &str),
     input: &Input,

@@ -11,7 +11,8 @@ use crate::value::Value;
 /// An initially empty set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Set {
-    /// Whether to check each member separately, which scales much better. Requires that no operation reads all members.
+    /// Whether to check each member separately, which scales much better. This is only possible if
+    /// no operation reads the whole set.
     pub by_member: bool,
 }
 
@@ -33,7 +34,8 @@ pub enum Input {
 pub enum Output {
     /// The operation succeeded.
     Done,
-    /// For add and remove, whether the set changed. For contains, whether the value is a member.
+    /// A boolean result. For `Add` and `Remove`, it says whether the set changed. For `Contains`,
+    /// it says whether the value is a member.
     Told(bool),
     /// The set's members.
     Members(BTreeSet<Value>),

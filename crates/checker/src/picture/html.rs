@@ -8,7 +8,7 @@ const SCRIPT: &str = include_str!("page.js");
 
 pub(super) fn page(picture: &Picture) -> String {
     let data = serde_json::to_string(picture).expect("a picture is plain data");
-    // An unescaped `<` could close the script element.
+    // Escape `<`, so that the data cannot close the script element.
     let data = data.replace('<', "\\u003c");
     let title = picture.title.replace('&', "&amp;").replace('<', "&lt;");
     PAGE.replace("{{title}}", &title)

@@ -1,5 +1,6 @@
-//! History visualization (LIN-4), with a row per client and a bar per operation. It shows linearization points,
-//! intermediate states, and the location and cause of any violation.
+//! Draws a history as a timeline with one row per client and one bar per operation (LIN-4). The
+//! timeline shows linearization points and intermediate states. If there is a violation, it also
+//! shows where and why the violation occurred.
 //!
 //! [`Picture`] is plain data. [`Picture::to_html`] renders a self-contained page, and [`text::timeline`] renders text
 //! for a terminal. This module does no checking itself.
@@ -20,7 +21,8 @@ use crate::model::Model;
 use crate::verdict::{Part, Verdict};
 use crate::words::{label, short};
 
-/// The maximum number of bars. More would be unreadable and would slow down the browser.
+/// The maximum number of bars. A larger timeline would be unreadable and would slow down the
+/// browser.
 const BARS_MAX: usize = 20_000;
 /// The maximum text length. Longer text is shortened by removing its middle.
 const TEXT_MAX: usize = 160;
@@ -120,7 +122,8 @@ impl Picture {
     }
 }
 
-/// Selects the operations to draw. If there are too many, keeps those leading up to the violation.
+/// Selects the operations to draw. If there are too many, only those leading up to the violation
+/// are drawn.
 fn chosen<M: Model>(history: &HistoryOf<M>, verdict: &Verdict) -> BTreeMap<OpId, ()> {
     let ids: Vec<_> = history.ids().collect();
     let end = verdict

@@ -23,7 +23,8 @@ pub(super) fn spread(history: &impl AnyHistory, order: &[OpId]) -> Vec<f64> {
     points
 }
 
-/// Each point must lie after the calls of its predecessors and before the returns of its successors.
+/// Computes the earliest and latest time for each linearization point. A point must come after all
+/// earlier operations were called and before any later operation returns.
 fn bounds(history: &impl AnyHistory, order: &[OpId], end: f64) -> (Vec<f64>, Vec<f64>) {
     let mut earliest = Vec::with_capacity(order.len());
     let mut bound = 0.0_f64;

@@ -42,7 +42,8 @@ pub fn timeline<M: Model>(model: &M, history: &HistoryOf<M>, ids: &[OpId]) -> Ve
     named.collect()
 }
 
-/// Assigns columns to calls and returns in event order, leaving room for the labels.
+/// Chooses the text columns at which each operation starts and ends. The columns follow the order
+/// of events and leave room for the labels.
 fn columns<I, O>(
     history: &crate::History<I, O>,
     labels: &BTreeMap<OpId, String>,

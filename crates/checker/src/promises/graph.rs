@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use crate::history::Moment;
 
-/// A directed graph whose edges are labelled with reasons. Nodes are numbered from 0.
+/// A directed graph whose edges record why one node must precede another. Nodes are numbered from
+/// 0.
 #[derive(Clone, Debug)]
 pub(super) struct Graph<R> {
     edges: Vec<Vec<(u32, R)>>,
@@ -26,8 +27,9 @@ impl<R: Copy> Graph<R> {
         self.edges[one as usize].push((other, why));
     }
 
-    /// Adds real-time order without an edge for every pair. Each return gets an auxiliary node, these nodes form a
-    /// chain, and each call follows the latest return before it.
+    /// Adds the real-time ordering constraints. To avoid an edge for every pair of operations, it
+    /// builds a chain of auxiliary nodes, one for each return event. Each operation then needs only
+    /// one incoming edge, from the last return before its call.
     pub(super) fn real_time(&mut self, spans: &[(u32, Moment, Moment)], why: R) {
         let mut events: Vec<(Moment, bool, u32)> = Vec::new();
         for (node, call, ret) in spans {
@@ -109,7 +111,8 @@ impl<R: Copy> Graph<R> {
         }
     }
 
-    /// Every unsorted node has an unsorted predecessor, so following predecessors must reach a cycle.
+    /// Finds a node on a cycle by following edges backwards. This always succeeds, because every
+    /// unsorted node has an unsorted predecessor.
     fn backwards(&self, waiting_for: &[u32], counts: &impl Fn(R) -> bool) -> u32 {
         let waits = |node: usize| waiting_for[node] > 0;
         let mut before = vec![None; self.edges.len()];

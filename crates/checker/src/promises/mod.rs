@@ -1,4 +1,5 @@
-//! Checks guarantees weaker than linearizability (LIN-5), and serializability, by finding cycles in a precedence graph.
+//! Checks serializability and several guarantees that are weaker than linearizability (LIN-5). The
+//! checks look for cycles in a precedence graph.
 //!
 //! | promise | meaning |
 //! | --- | --- |
@@ -9,9 +10,10 @@
 //! | [`Promise::SessionOrder`] | read-your-writes and monotonic reads across servers, and across keys (`positions`) |
 //! | [`Promise::Serializable`], [`Promise::StrictSerializable`] | databases (`transactions`) |
 //!
-//! Each promise imposes ordering constraints, and a cycle among them proves and explains a violation. Written values
-//! must be unique so that each read identifies its write; otherwise the answer is unknown. Reading a value that was
-//! never written violates `LinearizableWrites`.
+//! Each guarantee, or promise, imposes ordering constraints on the operations. If the constraints
+//! form a cycle, the promise is violated, and the cycle shows why. Written values must be unique,
+//! so that each read can be matched to a write. Otherwise the answer is unknown. Reading a value
+//! that was never written violates `LinearizableWrites`.
 
 mod graph;
 mod positions;
@@ -31,15 +33,15 @@ pub enum Promise {
     /// Writes take effect in an order that respects real time, and no value is read before it is written. Reads may be
     /// stale.
     LinearizableWrites,
-    /// A client's read sees its own last acknowledged write, or a newer one.
+    /// A client always reads its own last acknowledged write or a newer one.
     ReadYourWrites,
     /// A client never reads an older value than it has read before.
     MonotonicReads,
     /// A client's operations on a key take effect in request order, even when pipelined.
     Fifo,
-    /// A client's reads stay monotonic and see its own writes after it switches servers. If responses carry a
-    /// [`Position`](crate::Position), this holds across keys: positions never decrease, and each read reflects the
-    /// state at its position.
+    /// Monotonic reads and read-your-writes still hold after a client switches servers. If
+    /// responses carry a [`Position`](crate::Position), the guarantee also applies across keys:
+    /// positions never decrease, and each read reflects the state at its position.
     SessionOrder,
     /// The transactions are equivalent to some serial execution.
     Serializable,

@@ -1,8 +1,10 @@
-//! Checks the order that a system reports (zxids, revisions) against client observations, across all keys and servers.
+//! Checks that the positions reported by a system, such as zxids or revisions, are consistent with
+//! the values that clients observed. The check spans all keys and servers.
 //!
-//! Responses that carry a [`Position`] must satisfy three rules. A client's positions never decrease. No two changes to
-//! a key share a position. A read returns the last change to its key at or before its position. These rules catch
-//! inconsistencies across keys and servers that per-key checks miss.
+//! Responses that carry a [`Position`] must satisfy three rules. First, the positions that a client
+//! sees never decrease. Second, no two changes to a key have the same position. Third, a read
+//! returns the value that the key had at the reported position. These rules catch inconsistencies
+//! across keys and servers that per-key checks miss.
 //!
 //! Responses without a position are ignored.
 
@@ -16,7 +18,8 @@ use crate::model::{Access, Model};
 use crate::value::Value;
 use crate::words::tell;
 
-/// Finds contradictions between the reported order and client observations, at most one per key and per client.
+/// Finds contradictions between the reported order and client observations. It reports at most one
+/// for each key and one for each client.
 pub(super) fn broken<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Broken> {
     let told = Told { model, history };
     let positioned = |id: &OpId| told.position(*id).is_some();
@@ -41,7 +44,7 @@ struct Told<'h, M: Model> {
 }
 
 impl<'h, M: Model> Told<'h, M> {
-    /// Finds two responses to one client whose positions go backwards.
+    /// Finds a response that has a lower position than an earlier response to the same client.
     fn goes_back(&self, ids: &[OpId]) -> Option<Broken> {
         let mut underway: BinaryHeap<Reverse<(_, OpId)>> = BinaryHeap::new();
         let mut newest: Option<(Position, OpId)> = None;
@@ -70,11 +73,12 @@ impl<'h, M: Model> Told<'h, M> {
         None
     }
 
-    /// Finds a read that does not match the key's state at its position, or two changes with the same position.
+    /// Looks for a read that did not return the key's value at the reported position. Also looks
+    /// for two changes that have the same position.
     fn shows_another_state(&self, ids: &[OpId]) -> Option<Broken> {
         let initial = self.model.initial_value()?;
         let mut changes: BTreeMap<Position, (OpId, &Value)> = BTreeMap::new();
-        // Unanswered writes have no known position.
+        // Track unanswered writes separately, because their positions are unknown.
         let mut unplaced = BTreeSet::new();
         for id in ids {
             let (Access::Writes(value) | Access::Swaps(_, value)) = self.access(*id) else {

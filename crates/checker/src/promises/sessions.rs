@@ -1,8 +1,9 @@
 //! Checks a coordination service's session guarantees (LIN-5), one key at a time.
 //!
-//! The graph has a node for each value written to the key. Edges come from real time and from the order in which a
-//! client observed the writes. For example, under monotonic reads, seeing *a* and then *b* implies that *a* was written
-//! first. If *b* completed before *a* began, the graph has a cycle.
+//! The graph has a node for each value written to the key. Edges are derived from the real-time
+//! order and from the order in which a client observed the writes. For example, under monotonic
+//! reads, seeing *a* and then *b* implies that *a* was written first. If the write of *b* completed
+//! before the write of *a* began, the graph has a cycle.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ enum Why {
     RealTime,
     /// The second write is a compare-and-set that observed the first.
     Swap,
-    /// One client wrote or read the values in this order, in the given operations.
+    /// A single client wrote or read the two values in this order. The fields identify its two
+    /// operations.
     Client(OpId, OpId),
 }
 
@@ -103,7 +105,7 @@ impl<'h, M: Model> Key<'h, M> {
                 }
                 Access::Swaps(_, to) => (None, number(to)),
                 Access::Nothing => continue,
-                // A failed comparison is irrelevant to these promises.
+                // Skip failed comparisons, because they do not affect these guarantees.
                 Access::Other if key.observes(*id) => continue,
                 Access::Other | Access::Appends(_) => {
                     return Err(format!(
@@ -147,7 +149,8 @@ impl<'h, M: Model> Key<'h, M> {
                 .or_else(|| self.seen_before_written())
                 .or_else(|| self.circle(&graph, promise));
         }
-        // If the writes themselves cannot be ordered, staleness is undefined.
+        // Skip this check if the writes have no valid order, because no read can then be called
+        // stale.
         if graph.order(&|_| true).is_err() {
             return None;
         }
@@ -192,7 +195,8 @@ impl<'h, M: Model> Key<'h, M> {
         })
     }
 
-    /// The edges that the promise adds. Each has two values and the two client operations that order them.
+    /// Returns the edges that the promise adds to the graph. Each edge consists of two values and
+    /// the two client operations that establish their order.
     fn client_order(&self, promise: Promise) -> Vec<(u32, u32, OpId, OpId)> {
         let mut clients: BTreeMap<ClientId, Vec<Event>> = BTreeMap::new();
         for event in &self.events {
@@ -273,8 +277,8 @@ struct Known {
 }
 
 impl Known {
-    /// Returns the previously seen values that constrain this event. The value that it reads or
-    /// writes must be at least as new as each of them.
+    /// Returns the previously seen values that constrain this event. The event must not read or
+    /// write a value that is older than any of them.
     fn matter_for<M: Model>(
         &self,
         key: &Key<'_, M>,

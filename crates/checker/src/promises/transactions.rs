@@ -10,10 +10,11 @@
 //! | `rw` | B wrote the version after the one that A read |
 //! | real time | A returned before B was called |
 //!
-//! A cycle is an anomaly, classified by its edges: `G0` (only `ww`), `G1c` (`ww` and `wr`), `G-single` (one `rw`) or
-//! `G2` (several). If there is no cycle, the transactions are replayed in topological order, and matching reads prove
-//! serializability. The replay can fail because the graph does not order unread writes; the complete search then
-//! decides.
+//! A cycle is an anomaly, classified by its edges: `G0` (only `ww`), `G1c` (`ww` and `wr`),
+//! `G-single` (one `rw`) or `G2` (several). If there is no cycle, the transactions are replayed in
+//! topological order. If every read returns its recorded result, the history is serializable. The
+//! replay can fail even for a valid history, because the graph does not order writes that were
+//! never read. In that case, the checker falls back to a complete search.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,7 +50,8 @@ pub fn serializable(history: &HistoryOf<Txn>, promise: Promise, limits: &Limits<
     }
 }
 
-/// Decides by search. For non-strict serializability, all transactions are treated as concurrent.
+/// Checks the history with a complete search. For non-strict serializability, all transactions are
+/// treated as concurrent.
 fn by_search(history: &HistoryOf<Txn>, strict: bool, limits: &Limits<'_>, why: String) -> Kept {
     let untimed;
     let history = if strict {
@@ -155,7 +157,8 @@ impl<'h> Dependencies<'h> {
         Ok(found)
     }
 
-    /// Checks that written values are unique per key and that no key mixes appends with writes.
+    /// Checks that no value is written twice to the same key, and that no key receives both appends
+    /// and plain writes.
     fn unambiguous(&self) -> Result<(), Trouble> {
         let mut versions = std::collections::BTreeSet::new();
         let mut appended: BTreeMap<&str, bool> = BTreeMap::new();
@@ -175,8 +178,8 @@ impl<'h> Dependencies<'h> {
         Ok(())
     }
 
-    /// Collects the committed transactions: those that returned, and those with an unknown outcome whose writes were
-    /// observed.
+    /// Collects the committed transactions. A transaction counts as committed if it returned, or if
+    /// its outcome is unknown but one of its writes was observed.
     fn gather_writers(&mut self) -> Result<(), Trouble> {
         let seen = self.seen_values();
         for id in self.history.ids() {
@@ -226,7 +229,8 @@ impl<'h> Dependencies<'h> {
         seen
     }
 
-    /// Computes each transaction's footprint per key. Fails if a transaction does not see its own writes.
+    /// Collects each transaction's reads and writes, grouped by key. Fails if a transaction does
+    /// not see its own writes.
     fn footprints(&self) -> Result<Vec<BTreeMap<Arc<str>, Footprint>>, Trouble> {
         self.nodes.iter().map(|id| self.footprint(*id)).collect()
     }
@@ -308,7 +312,7 @@ impl<'h> Dependencies<'h> {
         all: &[BTreeMap<Arc<str>, Footprint>],
     ) -> Result<(), Trouble> {
         let version = |value: &Value| (key.clone(), value.clone());
-        // An unobserved append comes after all observed ones.
+        // An append that no read observed must come after all the appends that were observed.
         let list = self.lists.get(key).cloned().unwrap_or_default();
         let unseen = footprint.appends && !footprint.written.iter().any(|v| list.contains(v));
         if let Some(last) = list.last().filter(|_| unseen)
@@ -320,8 +324,8 @@ impl<'h> Dependencies<'h> {
         match read {
             Value::List(seen) => self.link_list(node, key, seen, &list, all),
             Value::Nil => {
-                // An empty read precedes the first append. If that append is unknown, the read
-                // precedes every write to the key.
+                // A read that returned an empty list must precede the first append. If that append
+                // is unknown, the read must precede every write to the key.
                 let first =
                     list.first().and_then(|first| self.writers.get(&version(first)).copied());
                 let writers: Vec<_> = match first {
@@ -360,7 +364,8 @@ impl<'h> Dependencies<'h> {
             let writer = self.writer(node, key, next)?;
             self.before(node, writer, Why::Rw);
         } else {
-            // A read of the longest observed list precedes all unobserved appends.
+            // A read that returned the longest list must precede every append that was never
+            // observed.
             let unseen = (0..).zip(all).filter(|(_, footprint)| {
                 footprint
                     .get(key)
@@ -372,7 +377,8 @@ impl<'h> Dependencies<'h> {
         Ok(())
     }
 
-    /// Adds the edges for a key with plain writes. Only read-modify-write transactions reveal its version order.
+    /// Adds the edges for a key with plain writes. The order of such a key's versions can only be
+    /// inferred from read-modify-write transactions.
     fn link_value(
         &mut self,
         node: u32,

@@ -1,4 +1,5 @@
-//! Clients that call a random node and, on timeout, retry elsewhere with the same sequence number.
+//! Simulated clients that send each request to a random node. After a timeout, they retry on
+//! another node with the same sequence number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const KEYS: u64 = 5;
 
 /// The timeout before a request is retried on another node.
 const AGAIN: Duration = Duration::from_millis(700);
-/// The timeout before a request is abandoned with an unknown outcome.
+/// How long a client waits before it gives up on a request and records the outcome as unknown.
 const PATIENCE: Duration = Duration::from_secs(6);
 
 /// A client's pending call.
@@ -50,7 +51,8 @@ pub(super) struct Clients {
     next: u64,
     tickets: BTreeMap<Ticket, usize>,
     history: HistoryOf<Kv>,
-    /// For each key, the time of every write acknowledgement and the latest index at that time.
+    /// The write acknowledgements for each key. Each element holds the time of an acknowledgement
+    /// and the highest log index acknowledged up to then.
     acknowledged: BTreeMap<Key, Vec<(Time, LogIndex)>>,
     /// The maximum pause between a client's calls.
     rest_max: Duration,
@@ -89,7 +91,7 @@ impl Workload for Clients {
         (0..self.clients.len()).filter_map(|client| self.act_one(now, client)).collect()
     }
 
-    /// Handles a reply. Replies to earlier attempts at the same call are equally valid.
+    /// Handles a reply. If the call was retried, a reply to any of its attempts is accepted.
     fn hear(&mut self, now: Time, (ticket, at, answer): Reply) -> Result<(), Failure> {
         let Some(client) = self.tickets.remove(&ticket) else { return Ok(()) };
         let Some(calling) = self.clients[client].calling.filter(|it| it.ticket == ticket) else {
@@ -219,7 +221,8 @@ impl Clients {
         known.push((now, newest.max(at)));
     }
 
-    /// CR-6: a bounded-staleness read sees every write acknowledged before its bound.
+    /// CR-6: checks that a bounded-staleness read sees every write that was acknowledged more than
+    /// `max` before the read began.
     fn check_staleness(
         &self,
         (key, asked): (Key, Time),

@@ -1,5 +1,6 @@
-//! Compares the same register service on Raft and on a chain, measuring messages, syncs, latency and failover time.
-//! Both use three nodes, the same fault-free network and disks, default timers and virtual time.
+//! Compares Raft with chain replication by running the same register service on both. The
+//! comparison measures messages, syncs, latency and failover time. Each protocol runs in virtual
+//! time on three nodes, with default timers and the same fault-free network and disks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +21,7 @@ const TICK: Duration = Duration::from_micros(100);
 const CALLS: u32 = 200;
 /// The number of runs over which the failover time is averaged.
 const DEATHS: u32 = 20;
-/// The number of bursts, each of a thousand writes.
+/// The number of write bursts. Each burst consists of 1,000 writes.
 const BURSTS: u32 = 20;
 /// A timeout that exceeds any outage.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -78,7 +79,8 @@ trait Carrier {
     fn pass(&mut self) -> Vec<Reply>;
     fn messages(&self) -> u64;
     fn syncs(&self) -> u64;
-    /// Kills a node. If `noticed` is true, its connections close, as after a process crash.
+    /// Kills a node. If `noticed` is true, its connections close, as they do when a process
+    /// crashes.
     fn kill(&mut self, node: NodeId, noticed: bool);
 }
 
@@ -225,7 +227,7 @@ impl<C: Carrier> Client<C> {
         while client.carrier.orders().is_none() {
             client.pass();
         }
-        // The first call succeeds once the cluster is ready.
+        // Wait for the cluster to become ready by making a first call.
         let node = client.carrier.orders().expect("it was there");
         client.ticket += 1;
         client.carrier.request(node, (client.ticket, Ask::Open));
@@ -343,7 +345,8 @@ impl<C: Carrier> Client<C> {
         ]
     }
 
-    /// Makes the calls shown in both traces, and returns annotations with their durations.
+    /// Makes the calls that appear in both traces. Returns trace annotations that show how long the
+    /// calls took.
     fn demonstrate(&mut self) -> Vec<TraceEvent> {
         let leader = self.carrier.orders().expect("it is whole");
         let write = self.write(leader);
@@ -353,7 +356,7 @@ impl<C: Carrier> Client<C> {
         let (died, (writes, reads)) = (self.carrier.now(), self.death(Dies::Leader));
         notes.push((reads, died + reads, "reads resumed after"));
         notes.push((writes, died + writes, "writes resumed after"));
-        // Show the repaired cluster for a while.
+        // Keep running for a while, so that the trace shows the recovered cluster.
         while self.carrier.now().since(died) < Duration::from_secs(3) {
             self.pass();
         }
@@ -364,7 +367,8 @@ impl<C: Carrier> Client<C> {
         notes.into_iter().map(event).collect()
     }
 
-    /// Kills a node. Returns how long writes stall, and how long reads of another object stall on the survivors.
+    /// Kills a node and measures the outage on the surviving nodes. Returns the stall time for
+    /// writes and the stall time for reads of an unrelated object.
     fn death(&mut self, dies: Dies) -> (Duration, Duration) {
         let leader = self.carrier.orders().expect("it is whole");
         let victim = if dies == Dies::Another { self.another(leader) } else { leader };
@@ -410,7 +414,8 @@ mod tests {
         }
     }
 
-    /// Checks the claim in `docs/chain.md` that a chain, unlike Raft, serves reads on every node without messages.
+    /// Checks a claim made in `docs/chain.md`: unlike in Raft, every node of a chain can serve
+    /// reads without sending messages.
     #[test]
     fn the_same_service_runs_on_both() {
         let Comparison { rows } = compare(1);

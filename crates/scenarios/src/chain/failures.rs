@@ -1,5 +1,5 @@
-//! Tests the effect and duration of single failures on an otherwise healthy chain, in virtual time. `docs/chain.md`
-//! tabulates the results.
+//! Injects one failure at a time into a healthy chain and measures the resulting outage in virtual
+//! time. The results are listed in `docs/chain.md`.
 
 mod joins;
 
@@ -16,7 +16,7 @@ use super::weather::Weather;
 
 const TICK: Duration = Duration::from_millis(1);
 const LEASE: Duration = Duration::from_millis(1_000);
-/// How much longer than one lease period a recovery may take.
+/// The time allowed for recovery in addition to one lease period.
 const MORE: Duration = Duration::from_millis(500);
 /// A key that is never written.
 const QUIET: Key = 9;
@@ -104,8 +104,9 @@ impl Scene {
         }
     }
 
-    /// Injects a failure under load. Returns how long writes were unavailable, and the highest
-    /// latency for a read of an unwritten object on a surviving node.
+    /// Injects a failure under load and returns two durations. The first is how long writes were
+    /// unavailable. The second is the longest time that a surviving node took to read an object
+    /// that is never written.
     fn outage(&mut self, fail: impl Fn(&mut Run, NodeId), victim: NodeId) -> (Duration, Duration) {
         let others: Vec<NodeId> = self.line().into_iter().filter(|node| *node != victim).collect();
         fail(&mut self.run, victim);
@@ -145,8 +146,9 @@ fn lost_entries_are_sent_again_while_reads_keep_the_link_busy() {
     assert!(scene.is_answered(write));
 }
 
-/// CR-3: after any replica dies, writes resume within a lease plus half a second, and nothing is lost. CR-6: meanwhile,
-/// the survivors serve clean reads immediately.
+/// CR-3: after any replica dies, writes resume within one lease period plus half a second, and
+/// nothing is lost. CR-6: during the outage, the surviving replicas serve reads of clean objects
+/// without delay.
 #[test]
 fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
     for seed in 1..=20 {
@@ -162,8 +164,8 @@ fn writes_resume_after_the_death_of_the_head_the_middle_or_the_tail() {
     }
 }
 
-/// CR-5, rules 1 and 2: an isolated replica serves clean reads only until its lease expires. The
-/// other replicas commit nothing until then.
+/// CR-5, rules 1 and 2: an isolated replica serves reads of clean objects only until its lease
+/// expires. The other replicas commit nothing until then.
 #[test]
 fn a_replica_that_is_cut_off_stops_before_the_others_go_on() {
     for place in 0..3 {
@@ -182,7 +184,8 @@ fn a_replica_that_is_cut_off_stops_before_the_others_go_on() {
     }
 }
 
-/// If two neighbours lose their link but both reach the configuration service, the downstream one leaves.
+/// If two neighbours lose contact but can both still reach the configuration service, the
+/// downstream replica leaves the chain.
 #[test]
 fn writes_resume_when_two_neighbours_lose_each_other() {
     for place in 0..2 {
@@ -195,8 +198,8 @@ fn writes_resume_when_two_neighbours_lose_each_other() {
     }
 }
 
-/// Rule 9: without the configuration service, the chain serves reads and writes until its leases expire. It resumes
-/// when the service returns.
+/// Rule 9: if the configuration service is unavailable, the chain serves reads and writes until its
+/// leases expire. It resumes when the service returns.
 #[test]
 fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     let mut scene = Scene::new(4);
@@ -214,8 +217,8 @@ fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     assert_eq!(scene.line(), line, "nobody was removed");
 }
 
-/// Rule 10: one slow disk would slow the whole chain, so its replica leaves, provided that enough
-/// other replicas are serving.
+/// Rule 10: a replica with a slow disk leaves the chain, because it would slow down all the others.
+/// It does so only if enough other replicas are serving.
 #[test]
 fn a_replica_with_a_slow_disk_leaves() {
     for place in 0..3 {
@@ -241,8 +244,8 @@ fn a_replica_with_a_slow_disk_does_not_leave_the_chain_to_the_dead() {
     assert_eq!(scene.line(), line[..1]);
 }
 
-/// Rule 8, CR-5: n replicas survive the loss of n - 1. After all have crashed, any member of the last view can restore
-/// the chain, but a previously removed replica cannot.
+/// Rule 8, CR-5: a chain of n replicas survives the loss of n - 1 of them. If all replicas crash,
+/// any member of the last view can restore the chain, but a previously removed replica cannot.
 #[test]
 fn any_replica_of_the_last_view_brings_the_chain_back() {
     for place in 0..2 {
@@ -280,7 +283,8 @@ fn a_newcomer_joins_without_stopping_writes() {
     assert!(longest < Duration::from_millis(100), "a write took {longest:?}");
 }
 
-/// Rule 14: a thousand writes are pipelined instead of taking a thousand round trips.
+/// Rule 14: writes are pipelined, so a thousand writes do not need a thousand sequential round
+/// trips.
 #[test]
 fn a_thousand_writes_are_a_thousand_updates_in_flight() {
     let mut scene = Scene::new(9);
@@ -304,7 +308,8 @@ fn the_head_decides_what_depends_on_time() {
     assert!(seen[0][0] > 0 && seen.iter().all(|values| *values == seen[0]), "{seen:?}");
 }
 
-/// Rule 2: the chain does not wait for the lease of a replica that acknowledges its removal.
+/// Rule 2: if a replica acknowledges its removal, the chain does not wait for that replica's lease
+/// to expire.
 #[test]
 fn an_orderly_removal_stops_writes_for_milliseconds() {
     for place in 0..3 {

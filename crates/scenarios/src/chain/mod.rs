@@ -1,9 +1,10 @@
-//! Chain replication under all faults (CR-1 to CR-6, CR-9). Clients use every node during crashes, pauses, partitions,
-//! clock drift and jumps, slow or full disks, and overlapping view changes.
+//! Tests chain replication under all fault types (CR-1 to CR-6, CR-9). Clients send requests to
+//! every node while the simulator injects crashes, pauses, partitions and overlapping view changes.
+//! In addition, clocks drift and jump, and disks slow down or fill up.
 //!
-//! Registers and lists must be linearizable (`checker`), which rules out lost writes, duplicates and stale reads.
-//! Bounded-staleness reads must respect their bound. Each replica's log must be a prefix of its predecessor's. Once
-//! faults stop, every node must serve again.
+//! Registers and lists must be linearizable (`checker`), which rules out lost writes, duplicates
+//! and stale reads. Bounded-staleness reads must respect their bound. Each replica's log must be a
+//! prefix of its predecessor's. Once faults stop, every node must resume serving requests.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -43,7 +44,7 @@ use workload::Workload;
 /// The scenario's name.
 pub const NAME: &str = "chain";
 
-/// Runs one seed. Failures are not shrunk.
+/// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_workload::<clients::Clients>(seed, 1, options)
 }
@@ -104,11 +105,12 @@ fn report<W: Workload>(seed: u64, run: &Run<W>, options: &RunOptions, failure: F
 mod tests {
     use super::*;
 
-    /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6, CR-9: runs a sample of seeds. The command line can run thousands.
+    /// CR-1, CR-2, CR-3, CR-4, CR-5, CR-6, CR-9: runs a sample of seeds. Use `quorate sim` to run
+    /// thousands.
     #[test]
     fn the_chain_keeps_its_promises_through_storms() {
-        // With seed 14,677, a transfer restarts while a slow disk is still writing the previous
-        // one.
+        // Seed 14,677 is included because it restarts a state transfer while a slow disk is still
+        // writing the data from the previous transfer.
         for seed in (1..=200).chain([14_677]) {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");

@@ -1,5 +1,5 @@
-//! The service that the chain replicates in this scenario: keyed registers and lists. It is independent of the
-//! replication protocol.
+//! The service that this scenario replicates. It stores registers and lists by key, and does not
+//! depend on the replication protocol.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ pub(super) enum Op {
     Write(u64),
     Append(u64),
     Cas(u64, u64),
-    /// Writes a timestamp in microseconds. The head replaces the argument with its own clock's time.
+    /// Writes a timestamp in microseconds. The head replaces the argument with its local time.
     Stamp(u64),
 }
 
@@ -168,7 +168,7 @@ fn decode(command: &[u8]) -> Result<(Key, Op), Malformed> {
 /// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ask {
-    /// Registers a client id for calls that carry sequence numbers.
+    /// Registers a client id, which the client needs in order to make calls with sequence numbers.
     Open,
     Do {
         client: ClientId,
@@ -194,7 +194,7 @@ pub(super) enum Answer {
 /// Identifies a client request.
 pub(super) type Ticket = u64;
 
-/// A reply with the applied index that it reflects.
+/// A reply, together with the applied index at which it was produced.
 pub(super) type Reply = (Ticket, LogIndex, Answer);
 
 /// The retry interval for unanswered proposals. A call is abandoned after ten intervals.

@@ -151,9 +151,9 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
-    /// Checks that a node's epoch never decreases, even across restarts. A restarted replica relies
-    /// on this: it assumes that it has never acted in an epoch later than the first one that it
-    /// sees.
+    /// Checks that a node's epoch never decreases, even across restarts. This matters because a
+    /// restarted replica assumes that the first epoch it sees is at least as new as any epoch it
+    /// took part in before.
     fn record_epoch(&mut self, id: NodeId, epoch: Epoch) -> Result<(), Failure> {
         if epoch == Epoch(0) {
             return Ok(());
@@ -199,7 +199,8 @@ impl<W: Workload> Run<W> {
         self.tell(Happening::Said { node: Some(node), text });
     }
 
-    /// Adds a view to the trace. In `e7 of n2, n3 and n4?`, n4 is joining.
+    /// Adds a view to the trace. A question mark indicates a joining node, as in
+    /// `e7 of n2, n3 and n4?`.
     fn tell_view(&mut self, node: NodeId) {
         let Some(view) = self.view(node) else { return };
         let member = |member: &Member| {
@@ -284,8 +285,8 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// Tells the clients that a node has started, and sets the node's wall-clock time. That time
-    /// then drifts and jumps along with the node's clock.
+    /// Tells the clients that a node has started, and sets the node's wall-clock time. From then
+    /// on, the wall clock follows the drift and jumps of the node's local clock.
     fn announce_start(&mut self, node: NodeId) {
         const START_MS: i64 = 1_700_000_000_000;
         let elapsed_ms = (self.peers.now().as_nanos() / 1_000_000).cast_signed();
@@ -304,8 +305,9 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// Wipes a crashed node's disk if another replica is serving, since a chain of n survives n - 1 losses. Earlier
-    /// view proposals must have arrived first, or this node could end up as the last member.
+    /// Occasionally wipes a crashed node's disk. The chain can survive this as long as one other
+    /// replica is serving. The node must also have been down long enough for earlier view proposals
+    /// to arrive, because one of them could make it the only member.
     fn lose_disk(&mut self, node: NodeId) {
         const ARRIVED: Duration = Duration::from_millis(1_200);
         let down = self.down_since.get(&node).map(|since| self.peers.now().since(*since));
@@ -327,7 +329,7 @@ impl<W: Workload> Run<W> {
         view.serving().any(serves)
     }
 
-    /// Occasionally partitions the servers into two sides.
+    /// Occasionally partitions the servers into two groups.
     fn cut_off(&mut self, server: NodeId) {
         if !self.random.chance_ppm(self.weather.partition_ppm) {
             return;
@@ -345,7 +347,8 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// Stops the faults and waits until the whole chain serves and every client has a reply.
+    /// Stops the faults and waits until every node is serving and every client has received its
+    /// reply.
     fn calm(&mut self) -> Result<(), Failure> {
         self.tell(Happening::Healed);
         self.peers.network().heal();
@@ -375,7 +378,7 @@ impl<W: Workload> Run<W> {
         self.are_equal()
     }
 
-    /// Whether every node serves in the same view.
+    /// Whether all nodes are serving and have the same view.
     pub(super) fn is_whole(&self) -> bool {
         let mut statuses = self.setting.members().map(|id| self.status(id));
         statuses.all(|status| status.is_some_and(|it| it.serving && it.epoch == self.epochs))

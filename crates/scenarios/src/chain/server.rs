@@ -4,7 +4,7 @@
 //! The keeper uses a single-server log in place of a Raft group. The chain relies on three
 //! guarantees of that group: commits are permanent, only a leader completes read barriers, and a
 //! new leader is notified before it does anything else. After a restart, the keeper acts as a new
-//! leader that knows none of the earlier leases.
+//! leader that is unaware of any leases granted earlier.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,5 +1,5 @@
-//! A run's fault types and rates. Each type is randomly enabled, because many runs with a few fault
-//! types each give better coverage than runs with all of them.
+//! The fault types and rates for one run. Each run enables a random subset of the fault types,
+//! which gives better coverage than enabling all of them every time.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,8 +19,8 @@ pub(super) struct Weather {
     loss_ppm: u32,
     duplicate_ppm: u32,
     late_ppm: u32,
-    /// The maximum clock drift. Clock jumps affect only chain nodes, because a jump on the keeper would end leases
-    /// early.
+    /// The maximum clock drift. Clock jumps affect only chain nodes, because a jump on the keeper
+    /// would make leases expire early.
     pub(super) drift_ppm: u32,
     pub(super) jump_ppm: u32,
     pub(super) crash_ppm: u32,
@@ -33,9 +33,9 @@ pub(super) struct Weather {
     pub(super) heal_ppm: u32,
     pub(super) slow_disk_ppm: u32,
     pub(super) full_disk_ppm: u32,
-    /// The chance that a node loses its disk.
+    /// The probability that a node loses its disk.
     pub(super) disk_loss_ppm: u32,
-    /// The chance that an operator removes a node from the chain.
+    /// The probability that an operator removes a node from the chain.
     pub(super) remove_ppm: u32,
     /// The minimum number of serving replicas needed to accept a write.
     pub(super) writes_min: usize,
@@ -141,7 +141,7 @@ impl Weather {
     }
 }
 
-/// Draws a fault rate, which is zero in half of the runs.
+/// Picks a random fault rate. In half of the runs, the rate is zero.
 fn some_of(random: &mut Random, ppm_max: u64) -> u32 {
     if random.below(2) == 0 { 0 } else { random.below(ppm_max) as u32 }
 }

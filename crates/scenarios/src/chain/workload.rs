@@ -22,7 +22,7 @@ pub(super) trait Workload: 'static {
 
     fn new(random: Random, weather: &Weather) -> Self;
 
-    /// Builds a node's service. `life` differs at every start.
+    /// Builds a node's service. `life` has a different value each time the node starts.
     fn service(config: &Config, life: u64) -> Self::Service;
 
     /// Returns the requests to send and their destinations.

@@ -1,5 +1,5 @@
-//! Compares the disks with the committed chunk table, without relying on the masters' records of
-//! replicas.
+//! Checks the contents of the disks against the committed chunk table. The checks do not rely on
+//! the masters' records of where replicas are stored.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub(super) fn holders(site: &Deployment, range: Extent) -> Vec<NodeId> {
     holding.map(|(node, _)| *node).collect()
 }
 
-/// Returns the chunks that a node stores at full length but that fail verification.
+/// Returns the chunks on a node that have the full length but fail verification.
 fn damaged(site: &mut Deployment, node: NodeId) -> Vec<Extent> {
     let (mut ranges, host) = (committed(site), site.host(node));
     ranges.retain(|range| host.has_durably(range.chunk, range.length));
@@ -54,8 +54,8 @@ pub(super) fn check_crashed(site: &mut Deployment, faults: &Faults) -> Result<()
     Ok(())
 }
 
-/// GFS-7: checks that every chunk has exactly the required number of replicas, counting only
-/// servers that are reachable and not draining. The replicas must span at least two racks if
+/// GFS-7: checks that every chunk has exactly the required number of replicas. Replicas on
+/// unreachable or draining servers do not count. The replicas must span at least two racks if
 /// possible.
 pub(super) fn replication(site: &Deployment, observer: NodeId) -> Result<(), String> {
     let health = site.namespace().and(site.health(observer)).ok_or("no master is up to date")?;
@@ -75,7 +75,8 @@ pub(super) fn replication(site: &Deployment, observer: NodeId) -> Result<(), Str
     Ok(())
 }
 
-/// GFS-6: no open, sparse, damaged or unreferenced chunk is left, and drained servers are empty.
+/// GFS-6: checks that no open, sparse, damaged or unreferenced chunks remain, and that drained
+/// servers are empty.
 pub(super) fn tidiness(site: &mut Deployment, observer: NodeId) -> Result<(), String> {
     replication(site, observer)?;
     let (names, health) = site.namespace().zip(site.health(observer)).ok_or("no master")?;

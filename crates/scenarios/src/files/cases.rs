@@ -123,11 +123,11 @@ impl Case {
     }
 }
 
-/// GFS-2, GFS-6, GFS-9, GFS-11: runs a sample of seeds. The command line can run thousands.
+/// GFS-2, GFS-6, GFS-9, GFS-11: runs a sample of seeds. Use `quorate sim` to run thousands.
 #[test]
 fn files_stay_consistent_and_durable_through_storms() {
-    // With seed 27, a master places a chunk during its restart. With seeds 58 and 1183, a failing
-    // disk leaves a copy behind.
+    // Seed 27 makes a master place a chunk while it is restarting. Seeds 58 and 1183 leave a stray
+    // copy of a chunk on a failing disk.
     for seed in [1, 2, 3, 27, 58, 1183] {
         super::run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }
@@ -145,8 +145,8 @@ fn a_file_is_split_into_chunks_with_three_replicas_or_one_per_server() {
     }
 }
 
-/// GFS-3: bits are flipped in the chunk's identity, the padding and both slots. The test also
-/// covers used and unused checksums, and full and partial blocks.
+/// GFS-3: flips a bit in each part of a chunk file in turn. This covers the identity, the padding,
+/// both slots, used and unused checksums, and full and partial blocks.
 #[test]
 fn a_flipped_bit_anywhere_is_found_and_repaired() {
     let mut case = Case::new(3);
@@ -276,7 +276,8 @@ fn repair_starts_with_last_replicas_and_keeps_to_its_rate() {
         let seconds = case.site.world.now().since(began).as_secs() + 1;
         assert!(seconds < 20 && case.total(|it| it.copied_bytes) - before <= seconds * 3 * 200_000);
     }
-    // A server that already holds all the urgent chunks copies less urgent ones instead.
+    // Some less urgent chunks may be copied early, by a server that already holds all the urgent
+    // ones.
     let (others_done, others) = (case.chunks_with(3) - complete, 40 - urgent - complete);
     assert!(others_done < others / 2, "{others_done} of {others} came before {urgent} urgent ones");
     assert!(case.health().repair_estimate.is_some());
@@ -285,7 +286,8 @@ fn repair_starts_with_last_replicas_and_keeps_to_its_rate() {
     assert!(case.has("/a", 8_000_000));
 }
 
-/// GFS-7: the test uses 300 chunks, so that a sweep also needs more than one slice.
+/// GFS-7: the test uses 300 chunks, so that a sweep over the chunks cannot finish in a single
+/// slice.
 #[test]
 fn a_restart_starts_no_copies() {
     let mut case = Case::with(&[0, 1, 1, 1, 1], &Config { chunk_bytes: 1_000, ..quick_config() });

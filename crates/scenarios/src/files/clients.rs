@@ -1,4 +1,5 @@
-//! The workload: clients at random nodes replace files, append to shared logs, abandon uploads, and read.
+//! The file system workload. Clients connect to random nodes, where they read and replace files,
+//! append to shared logs and abandon uploads.
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::Error;
@@ -39,7 +40,7 @@ pub(super) struct Clients {
     running: Vec<Running>,
     backlog: Vec<Task>,
     last_id: u64,
-    /// The chance per tick of a new operation.
+    /// The probability of starting a new operation in each tick.
     pub(super) start_ppm: u32,
     /// The nodes that clients use.
     pub(super) gateways: Vec<NodeId>,
@@ -89,7 +90,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Files with high numbers rarely change, so they pin their chunks until compaction moves them.
+    /// Randomly picks the next task, if any. High-numbered files are rarely picked, so their chunks
+    /// stay in use until compaction moves the data.
     fn draw(&mut self, now: Time) -> Option<Task> {
         let Self { random, model, .. } = self;
         let whole = File::Whole(random.below(FILES).min(random.below(FILES)));

@@ -1,5 +1,5 @@
-//! Runs the masters on simulated Raft, each on the same machine as a data node. Crashes, pauses and
-//! partitions affect both.
+//! Runs the masters as a simulated Raft group. Each master shares a machine with a data node, so a
+//! crash, pause or partition affects both of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,8 +35,8 @@ enum Event {
 pub(super) struct Deployment {
     pub(super) world: World<Master>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
-    /// The probability of each fault that can affect a data message: loss, duplication, a long
-    /// delay or a flipped bit.
+    /// The probability that a data message is lost. The same probability applies to duplication,
+    /// long delays and bit flips.
     pub(super) mishap_ppm: u32,
     /// Pending notifications for clients, each with its ticket or transfer id.
     pub(super) news: Vec<(u64, News)>,
@@ -50,7 +50,8 @@ pub(super) struct Deployment {
     arrivals: BTreeMap<(NodeId, NodeId), Time>,
 }
 
-/// Returns small sizes and short timers, so that even a short run involves many chunks and repairs.
+/// Returns a configuration with small sizes and short timers, so that even a short run involves
+/// many chunks and repairs.
 pub(super) fn quick_config() -> Config {
     let ms = Duration::from_millis;
     Config {
@@ -140,8 +141,8 @@ impl Deployment {
         }
     }
 
-    /// Collects the masters' replies. When a master has crashed or started, does the same to its
-    /// data node.
+    /// Collects the masters' replies. If a master has crashed or started, this also crashes or
+    /// starts the data node on the same machine.
     pub(super) fn follow_masters(&mut self) {
         for (node, reply) in self.world.take_replies() {
             match reply {

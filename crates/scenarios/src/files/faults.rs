@@ -1,5 +1,5 @@
-//! Faults in the data path, injected in addition to the Raft faults. They always destroy fewer
-//! replicas of a chunk than a write requires.
+//! Injects faults into the data path, in addition to the Raft faults. The number of destroyed
+//! replicas of a chunk always stays below the number that a write requires.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(super) struct Faults {
     chances: Vec<(Fault, u32)>,
     /// The only node that may be drained.
     leaver: Option<NodeId>,
-    /// The fewest replicas that an acknowledged write can have.
+    /// The minimum number of replicas that an acknowledged write has.
     pub(super) replicas_min: usize,
     /// How many servers have lost their disks.
     pub(super) wipes: usize,

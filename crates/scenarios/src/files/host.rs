@@ -15,8 +15,8 @@ pub(super) struct Host {
     /// The generation of the process that `data` belongs to.
     pub(super) life: u64,
     pub(super) volumes: Vec<SimVolume>,
-    /// The submitted disk jobs. A job takes effect when it completes, but a crash may apply part of
-    /// it.
+    /// The submitted disk jobs. A job takes effect when it completes, but it may be partly applied
+    /// if the machine crashes first.
     pub(super) jobs: BTreeMap<u64, DiskJob>,
     pub(super) wake_at: Option<Time>,
     pub(super) paused_until: Time,
@@ -71,7 +71,8 @@ impl Host {
     }
 }
 
-/// Steps a node without a network, and returns whether it delivered data.
+/// Passes one input to a node in isolation from the network. Returns whether the node delivered
+/// data.
 fn step_alone(node: &mut DataNode, volume: &mut SimVolume, input: Input) -> bool {
     let mut out = Vec::new();
     node.step(Time::ZERO, input, &mut out);

@@ -1,5 +1,6 @@
-//! Tests the file system under all faults. In addition to the Raft faults, chunk disks suffer torn
-//! writes and bit rot, fill up, fail or are wiped.
+//! Tests the file system under all fault types. In addition to the Raft faults, the simulator
+//! injects torn writes and bit rot into the chunk disks. These disks can also fill up, fail or be
+//! wiped.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -31,7 +32,7 @@ use crate::{Report, RunOptions, Summary};
 /// The scenario's name.
 pub const NAME: &str = "files";
 
-/// Runs one seed. Shrinking removes only Raft's faults.
+/// Runs the scenario with one seed. When a failure is shrunk, only Raft faults are removed.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
     script::run(Script::draw(NAME.to_string(), seed, weather), options, run::Run::new)

@@ -1,5 +1,5 @@
-//! Checks the guarantees in the GFS consistency table (GFS-9). Every write has a unique body, so a
-//! read shows which writes it contains.
+//! Checks the guarantees in the GFS consistency table (GFS-9). Every write has a unique body, so
+//! the data returned by a read can be traced back to specific writes.
 //!
 //! | after | GFS promises | checked here |
 //! | --- | --- | --- |

@@ -1,4 +1,5 @@
-//! The phases of a run: faults, recovery, the loss of one chunkserver under load, and the final checks.
+//! Runs the scenario. After the fault phase and the recovery phase, one chunkserver fails under
+//! load. The final checks follow.
 
 use std::time::Duration;
 
@@ -31,8 +32,8 @@ pub(super) struct Run {
     ticks: u32,
 }
 
-/// Draws a random configuration. Leases are short, so that a fault can make one expire at any stage
-/// of a write.
+/// Generates a random configuration. Leases are short, so that a fault can make one expire at any
+/// stage of a write.
 fn draw_config(random: &mut Random) -> Config {
     Config {
         chunk_bytes: [30_000, 131_072, 200_000][random.below(3) as usize],
@@ -53,8 +54,8 @@ impl Run {
             Host::new(config, if index < chunkservers { 1 + random.below(2) } else { 0 })
         });
         let mut options = script.weather.world(keep.trace);
-        // The ledger scenario's snapshot pieces are so small that sending a namespace would take
-        // too long.
+        // Use larger snapshot pieces than the ledger scenario does. Otherwise, sending a namespace
+        // would take too long.
         options.limits.snapshot_piece_bytes *= 16;
         let mut site = Deployment::new(script.seed, options, hosts.collect());
         site.mishap_ppm = (random.below(2) * random.below(30_000)) as u32;
@@ -146,9 +147,9 @@ impl Run {
         is_well.then_some(()).ok_or(format!("{node} has not recovered"))
     }
 
-    /// GFS-4: a chunkserver stops responding under load, and clients of the other nodes must see no
-    /// errors. The victim is never the leader, because a leader that receives no heartbeats expires
-    /// all leases.
+    /// GFS-4: makes a chunkserver stop responding under load, and checks that clients of the other
+    /// nodes see no errors. The failed node is never the leader, because a leader that receives no
+    /// heartbeats would expire all leases.
     fn lose_a_chunkserver(&mut self) -> Result<(), Failure> {
         let victim = if self.site.world.leader() == Some(VICTIM) { NodeId(2) } else { VICTIM };
         self.clients.gateways.retain(|node| *node != victim);

@@ -61,7 +61,7 @@ pub(super) struct Hosts {
     pub(super) slow: Option<u64>,
     /// A node on which all tasks fail.
     pub(super) broken: Option<u64>,
-    /// A node that cannot fetch map output from other nodes.
+    /// The node, if any, that cannot fetch map output from other nodes.
     pub(super) walled: Option<u64>,
     pub(super) fetch_failure_ppm: u32,
     /// The peak number of concurrent processes of each kind.
@@ -131,7 +131,7 @@ impl Hosts {
             }
             Action::Release(job) => host.outputs.retain(|map| map.job != job),
             Action::Stop(id) => match host.processes.get_mut(&id) {
-                // The process finishes before the signal arrives.
+                // Do nothing if the process will finish before the signal arrives.
                 Some(process) if process.ends <= soon => {}
                 Some(process) => (process.ends, process.is_stopped) = (soon, true),
                 None => {
@@ -157,7 +157,8 @@ impl Hosts {
         self.peaks.entry(id.kind).and_modify(|peak| *peak = running.max(*peak)).or_insert(running);
     }
 
-    /// All attempts of a task take the same time, unless one hangs or its node is slow.
+    /// Returns how long an attempt will run. All attempts of a task take the same time, unless the
+    /// attempt hangs or its node is slow.
     fn duration(&mut self, node: u64, work: &Assignment) -> Duration {
         let (program, id) = (self.program(work), work.id);
         if !id.kind.takes_slot() || self.broken == Some(node) {

@@ -1,6 +1,6 @@
-//! The tests of MIT 6.824 lab 1 with their original names, and the experiments of the MapReduce
-//! paper (section 5) in virtual time. `rig` checks the output and the counters of every job. A
-//! trace shows the measurements.
+//! Runs the tests of MIT 6.824 lab 1 and the experiments from section 5 of the MapReduce paper in
+//! virtual time. The tests keep their original names. `rig` checks the output and the counters of
+//! every job, and the measurements are recorded in the trace.
 
 use std::time::Duration;
 
@@ -132,7 +132,8 @@ impl Rig {
     }
 }
 
-/// The lab's jobs have eight input files and ten reduces, and report no progress.
+/// Returns a job like those in the lab. It has eight input files and ten reduce tasks, and its
+/// tasks do not report progress.
 fn lab(task_ms: (u64, u64)) -> Program {
     Program { is_silent: true, ..Program::new(8, 10, task_ms) }
 }
@@ -223,8 +224,8 @@ fn killed_leader(rig: &mut Rig) -> Outcome {
         rig.run_for(moment)?;
         rig.world.crash(NodeId(1), true);
         rig.wait("every job ends", |rig| rig.world.up().all(|it| it.machine().unfinished() == 0))?;
-        // Use simulation time. The job's reported duration is unreliable, because the leaders'
-        // clocks differ.
+        // Measure the delay in simulation time. The job's reported duration is unreliable, because
+        // the leaders' clocks differ.
         let lost = (rig.world.now().since(began).as_millis() as u64).saturating_sub(base_ms);
         rig.world.restart(NodeId(1));
         let job = rig.finish()?;
@@ -292,7 +293,8 @@ fn fair_share(rig: &mut Rig) -> Outcome {
     rig.expect("a small job does not wait for a large one", ms < 2_000, format!("it took {ms} ms"))
 }
 
-/// Compares the job with an ideal run in which workers never wait for the coordinator.
+/// Compares the job's duration with that of an ideal run in which workers never wait for the
+/// coordinator.
 fn ten_thousand_maps(rig: &mut Rig) -> Outcome {
     let job = rig.job(Program { is_silent: true, ..Program::new(10_000, 4, (800, 1_200)) })?;
     let ideal_ms = 10_000 * 1_000 / 96 + 1_000;
@@ -303,7 +305,7 @@ fn ten_thousand_maps(rig: &mut Rig) -> Outcome {
 mod tests {
     use super::*;
 
-    /// MR-6, MR-11. The last test is too large for a debug build.
+    /// MR-6, MR-11. The last test is skipped, because it is too large for a debug build.
     #[test]
     fn the_lab_and_the_experiments_pass() {
         for lab in &CATALOGUE[..CATALOGUE.len() - 1] {

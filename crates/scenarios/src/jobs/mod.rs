@@ -1,5 +1,5 @@
-//! The job coordinator and its workers on a real Raft group. Task processes and the file system are
-//! simulated.
+//! Runs the job coordinator and its workers on a real Raft group. Task processes and the file
+//! system are simulated.
 //!
 //! | file | what it does |
 //! | --- | --- |

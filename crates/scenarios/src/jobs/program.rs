@@ -1,5 +1,5 @@
-//! Defines the computation of a simulated job and the faults of its tasks. An input split consists
-//! of a few words, and each word is a record.
+//! Defines what a simulated job computes and how its tasks can fail. An input split consists of a
+//! few words, and each word is a record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,12 +23,12 @@ pub(super) struct Program {
     pub(super) task_ms: (u64, u64),
     /// If true, tasks do not report their progress.
     pub(super) is_silent: bool,
-    /// The probability that an attempt crashes. The next two fields give the probabilities that it
-    /// hangs for up to ten seconds and that it writes damaged map output.
+    /// The probability that an attempt crashes. The next two fields are the probabilities of
+    /// hanging (for up to ten seconds) and of writing damaged map output.
     pub(super) crash_ppm: u32,
     pub(super) hang_ppm: u32,
     pub(super) damage_ppm: u32,
-    /// The chance that a commit fails, before or after its rename.
+    /// The probability that a commit fails, before or after its rename.
     pub(super) commit_failure_ppm: u32,
     /// The records that always crash the mapper, as pairs of map task and record number.
     pub(super) bad_records: BTreeSet<(u32, u64)>,
@@ -87,7 +87,7 @@ impl Program {
         sums.into_iter().collect()
     }
 
-    /// The sorted output of a sequential run without the bad records.
+    /// Returns the sorted output that a sequential run would produce if it skipped the bad records.
     pub(super) fn sequential(&self) -> Pairs {
         let map = |map| self.map(map, &self.bad_records_of(map).collect::<Vec<_>>());
         let mut pairs: Pairs = (0..self.maps).flat_map(map).collect();

@@ -1,5 +1,6 @@
-//! Drives the cluster, the hosts and one client per job. When a client learns that its job has ended, the result is
-//! checked. Each assertion starts with the name of its property.
+//! Drives the cluster, the hosts and one client per job. When a client learns that its job has
+//! ended, the result is checked. Each assertion message starts with the name of the property being
+//! checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::program::Program;
 use crate::Failure;
 
 const TICK: Duration = Duration::from_millis(20);
-/// A client asks another node after this long, even if its last call is still pending.
+/// How long a client waits before it tries another node, even if its last call is still pending.
 const PATIENCE: Duration = Duration::from_millis(700);
 /// The time limit for any wait after faults have stopped.
 const CALM_MAX: Duration = Duration::from_secs(600);
@@ -93,7 +94,8 @@ impl Rig {
         self.clients.iter().all(|client| client.result.is_some())
     }
 
-    /// Waits for all jobs, and for the workers to clean up. Returns the status of the last job.
+    /// Waits until all jobs have ended and the workers have cleaned up. Returns the status of the
+    /// last job.
     pub(super) fn finish(&mut self) -> Result<JobStatus, Failure> {
         self.wait("every job ends", |rig| rig.is_done())?;
         self.wait("nothing is left behind", |rig| rig.hosts.nodes.values().all(Host::is_clean))?;

@@ -1,6 +1,6 @@
-//! Runs several jobs at once under faults. Nodes crash, pause and are partitioned, tasks crash and
-//! hang, map output is damaged, and users kill jobs. Every job must end, and must produce either
-//! the same output as a sequential run or no output at all.
+//! Runs several jobs at once under faults. The simulator crashes, pauses and partitions nodes, and
+//! makes tasks crash or hang. It also damages map output and kills jobs as a user would. Every job
+//! must end, and must produce either the same output as a sequential run or no output at all.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ pub const NAME: &str = "jobs";
 
 const JOBS: usize = 6;
 
-/// Runs one seed, shrinking any failure if `options` allows it.
+/// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
+/// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let weather = Weather::draw(&mut Random::new(seed).derive("weather")).without_ledger();
     script::run(Script::draw(NAME.to_string(), seed, weather), options, Storm::new)
@@ -114,7 +115,7 @@ impl Scripted for Storm {
 mod tests {
     use super::*;
 
-    /// MR-3, MR-4, MR-5, MR-7: runs a few seeds. The command line can run thousands.
+    /// MR-3, MR-4, MR-5, MR-7: runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn every_job_ends_with_exact_output_or_none() {
         for seed in 1..=10 {

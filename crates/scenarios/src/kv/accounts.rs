@@ -1,10 +1,11 @@
-//! Records account operations for the checker (LIN-5, KV-4). Transfers and reads of all accounts must be strictly
-//! serializable.
+//! Records account operations for the checker (LIN-5, KV-4). Each operation either transfers money
+//! or reads all accounts, and the history must be strictly serializable.
 //!
 //! Balances can repeat, so each account version is identified by the number of the transfer that
-//! wrote it. A successful transfer has read the versions it compared; a failed one adds no
-//! constraint. A transfer with an unknown outcome counts as committed if a client observed its
-//! number. It may have taken effect at any time after its call.
+//! wrote it. A successful transfer counts as a read of the versions that it compared. A failed
+//! transfer does not constrain the order. A transfer with an unknown outcome counts as committed if
+//! a client observed its number. Such a transfer may have taken effect at any time after it was
+//! submitted.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,8 +24,8 @@ use crate::{Failure, judged};
 pub(crate) struct Transfer {
     /// The transfer's number, starting at 1.
     pub(crate) number: i64,
-    /// The two accounts, each with the number of the last transfer that wrote it, or 0 if there was
-    /// none.
+    /// The two accounts. Each is paired with the number of the last transfer that modified it, or 0
+    /// if it has never been modified.
     pub(crate) between: [(String, i64); 2],
 }
 
@@ -59,7 +60,8 @@ impl fmt::Display for Holding {
 #[derive(Default)]
 pub(crate) struct Accounts {
     over: Vec<Interval<Input, Output>>,
-    /// Transfers with an unknown outcome, tagged with their numbers and recorded as if they had succeeded.
+    /// The transfers with an unknown outcome. Each is tagged with its number and recorded as if it
+    /// had succeeded.
     unknown: Vec<(Value, Interval<Input, Output>)>,
 }
 
@@ -149,7 +151,8 @@ mod tests {
         Transfer { number, between: ["a", "b"].map(|name| (name.to_owned(), found)) }
     }
 
-    /// LIN-5: the check detects a partly visible transfer and a read that misses an acknowledged one.
+    /// LIN-5: the check detects a partly visible transfer and a read that misses an acknowledged
+    /// transfer.
     #[test]
     fn half_a_transfer_and_an_old_look_are_found() {
         let names = ["a", "b"].map(str::to_owned);
@@ -166,8 +169,9 @@ mod tests {
         }
     }
 
-    /// LIN-5: a transfer with an unknown outcome may appear late or never. It must not appear in part, before its call,
-    /// or after its comparison has become false.
+    /// LIN-5: a transfer with an unknown outcome may take effect late or not at all. If it does
+    /// take effect, it must do so atomically, after it was submitted, and while its comparison
+    /// still holds.
     #[test]
     fn a_transfer_of_unknown_outcome_may_be_seen() {
         let names = ["a", "b"].map(str::to_owned);

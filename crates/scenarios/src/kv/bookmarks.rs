@@ -1,8 +1,9 @@
 //! Low-traffic watchers that each watch a few keys and periodically request progress notifications
 //! (KV-1).
 //!
-//! A progress response is a bookmark: all events up to its revision have been delivered. No earlier event may arrive
-//! after it, and a watcher that resumes from it on any server must miss nothing.
+//! A progress response acts as a bookmark: it promises that all events up to its revision have been
+//! delivered. No earlier event may arrive afterwards. A watcher that resumes from the bookmark must
+//! not miss any events, even on another server.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,9 +18,9 @@ use quorate_sim::{Violation, World};
 use super::watchers::Deeds;
 use crate::Failure;
 
-/// Other workloads use lower stream ids.
+/// The first stream id of this workload. Other workloads use lower ids.
 const FIRST_STREAM: u64 = 1 << 32;
-/// The watched keys, each with a flag for prefix watches.
+/// The watched keys, each with a flag that says whether it is watched as a prefix.
 const WATCHED: [(&str, bool); 4] =
     [("register/1", false), ("log/0", false), ("account/", true), ("leased/", true)];
 
@@ -43,7 +44,7 @@ pub(super) struct Readers {
     random: Random,
     next_stream: u64,
     nodes: u64,
-    /// The chance per tick that a watcher disconnects, in parts per million.
+    /// The probability per tick that a watcher disconnects, in parts per million.
     pub(super) leaves_ppm: u32,
 }
 
@@ -62,7 +63,8 @@ impl Readers {
         Self { all, random, next_stream: FIRST_STREAM, nodes, leaves_ppm: 4_000 }
     }
 
-    /// Creates missing watches, reads events, requests bookmarks and occasionally disconnects.
+    /// Runs one tick. Each watcher creates its watch if necessary, reads events, requests progress
+    /// notifications and occasionally disconnects.
     pub(super) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
         for reader in &mut self.all {
             if self.random.chance_ppm(self.leaves_ppm)
@@ -109,7 +111,7 @@ impl Readers {
         }
     }
 
-    /// Describes a watcher that has not reached this revision, if any.
+    /// If any watcher has not reached this revision yet, returns a description of it.
     pub(super) fn behind(&self, revision: i64) -> Option<String> {
         let behind = self.all.iter().find(|reader| reader.next <= revision)?;
         Some(format!("who watches {} has heard up to {}", behind.name(), behind.next - 1))

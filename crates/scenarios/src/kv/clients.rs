@@ -1,5 +1,5 @@
-//! The Clerks and their simulated network. Calls and replies can be delayed, lost or duplicated, and connections break
-//! when a server crashes.
+//! The key/value clients (Clerks) and their simulated network. Calls and replies can be delayed,
+//! lost or duplicated, and connections break when a server crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,15 +35,16 @@ pub(crate) struct Clients {
     pub(crate) loss_ppm: u32,
     /// The duplication rate of calls and replies, in parts per million.
     pub(crate) doubled_ppm: u32,
-    /// A separate random stream for duplicates, so that they do not affect other draws.
+    /// A separate random stream for message duplication, so that enabling it does not change other
+    /// random choices.
     doubles: Random,
     /// The maximum delay in microseconds.
     pub(crate) delay_us: u64,
     /// The pairs of Clerk and server that cannot reach each other.
     pub(crate) cut: BTreeSet<(Who, NodeId)>,
-    /// A planted bug: writes are retried without their sequence numbers.
+    /// Enables a deliberate bug that retries writes without their sequence numbers.
     pub(crate) untagged: bool,
-    /// A planted bug: reads that may be stale are sent to arbitrary servers.
+    /// Enables a deliberate bug that sends potentially stale reads to arbitrary servers.
     pub(crate) scattered: bool,
     told: Vec<(Who, Told)>,
 }
@@ -106,7 +107,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Handles a server's reply. Returns `false` if it does not answer a call.
+    /// Handles a server's reply. Returns `false` if the reply is not a response to a call.
     pub(crate) fn replied(&mut self, now: Time, from: NodeId, reply: &ClientReply) -> bool {
         let ClientReply::Answer { call, result } = reply else { return false };
         if let Some((to, attempt, _)) = self.calls.remove(call) {
@@ -115,7 +116,8 @@ impl Clients {
         true
     }
 
-    /// Handles a server crash. Its connections break if `noticed` is true, and otherwise go silent.
+    /// Handles a server crash. If `noticed` is true, the server's connections close. Otherwise they
+    /// stay open but deliver nothing.
     pub(crate) fn crashed(&mut self, now: Time, node: NodeId, noticed: bool) {
         let gone: Vec<CallId> =
             self.calls.iter().filter(|(_, (.., to))| *to == node).map(|(call, _)| *call).collect();
@@ -148,7 +150,8 @@ impl Clients {
         let is_lost = self.random.chance_ppm(self.loss_ppm) && is_carried;
         let at = now + Duration::from_micros(self.random.below(self.delay_us));
         if self.doubles.chance_ppm(self.doubled_ppm) && is_carried {
-            // The duplicate may arrive first, much later, or without the original.
+            // The duplicate may arrive before the original or long after it, even if the original
+            // is lost.
             let again = now + Duration::from_micros(self.doubles.below(20 * self.delay_us));
             self.put(again, mail.clone());
         }

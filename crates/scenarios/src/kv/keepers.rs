@@ -1,7 +1,8 @@
-//! Lease owners that renew through random servers, and eventually revoke or abandon their leases (KV-1, KV-5).
+//! Simulated lease owners (KV-1, KV-5). Each owner sends renewals to random servers, and eventually
+//! revokes or abandons its lease.
 //!
-//! A renewed lease must last for its full TTL from the time of the request. This holds across leader changes, on every
-//! member that has applied the grant.
+//! A renewed lease must last for its full TTL after the renewal was requested. This must hold on
+//! every member that has applied the grant, even if the leader changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,13 +19,13 @@ use quorate_sim::{Violation, World};
 use super::clients::Clients;
 use crate::Failure;
 
-/// Other workloads use lower request and stream ids.
+/// The first request id and stream id of this workload. Other workloads use lower ids.
 const FIRST: u64 = 2 << 32;
 /// A timeout longer than any fault phase.
 const PATIENCE: Duration = Duration::from_secs(10_000);
 const TTL: i64 = 3;
-/// The shortest that the TTL can last in true time. It assumes that the leader's clock runs 5%
-/// fast, the maximum that `Weather` allows.
+/// The minimum lifetime of a lease in true time. This value assumes that the leader's clock runs 5%
+/// fast, which is the most that `Weather` allows.
 const SURE: Duration = Duration::from_millis(2_850);
 
 /// An owner's current activity.
@@ -32,7 +33,7 @@ const SURE: Duration = Duration::from_millis(2_850);
 enum Doing {
     Nothing,
     Grant,
-    /// A key is attached to the lease.
+    /// The owner is attaching a key to the lease.
     Put(LeaseId),
     Keep(Kept),
     Revoke,
@@ -55,7 +56,7 @@ pub(super) struct Keepers {
     random: Random,
     nodes: u64,
     next: u64,
-    /// The chance per tick that a lease is renewed, in parts per million.
+    /// The probability per tick that a lease is renewed, in parts per million.
     pub(super) renews_ppm: u32,
 }
 
@@ -138,7 +139,8 @@ impl Keepers {
 
     /// Handles a server's reply.
     pub(super) fn replied(&mut self, now: Time, reply: &ClientReply) -> Result<(), Failure> {
-        // A closed stream does not count as a successful renewal.
+        // Ignore other replies. In particular, a closed stream does not count as a successful
+        // renewal.
         let ClientReply::KeepAlive { stream, response } = reply else { return Ok(()) };
         let Some((at, asked)) = self.asked.remove(stream) else { return Ok(()) };
         let Doing::Keep(kept) = &mut self.all[at] else { return Ok(()) };

@@ -1,8 +1,9 @@
 //! The public tests of MIT 6.824 lab 3 (3A, 3B), with their original names, parameters and limits (KV-10).
 //!
-//! An *append* puts a new key under the target key, and a read concatenates those keys' values in creation order. This
-//! is etcd's queue idiom, in which a duplicate append shows up as a second version. Our store retains old versions, so
-//! the snapshot size test compacts explicitly.
+//! An *append* is implemented by creating a new key that has the target key as its prefix. A read
+//! concatenates the values of those keys in creation order. This is the usual way to build a queue
+//! in etcd, and a duplicate append shows up as a second version of its key. Our store retains old
+//! versions, so the snapshot size test has to request a compaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,7 +70,8 @@ const fn special(
     Row { name, clients, servers, faults: Faults::of(faults), log_bytes, test }
 }
 
-/// All tests, in the labs' order. The fault flags are unreliable, crash, partitions and random keys.
+/// All tests, in the labs' order. The four flags enable an unreliable network, crashes, partitions
+/// and random keys, in that order.
 pub const CATALOGUE: &[Row] = &[
     generic("TestBasic3A", 1, 5, "", None),
     special("TestSpeed3A", 1, 3, "", None, Lab::speed),
@@ -168,7 +170,8 @@ impl Row {
     }
 }
 
-/// The same timing as in the Raft labs: elections within five seconds, and at most tens of heartbeats per second.
+/// The same timer settings as in the Raft labs. They elect a leader within five seconds and send no
+/// more than a few dozen heartbeats per second.
 const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
     election_min: Duration::from_millis(400),
@@ -197,7 +200,7 @@ struct Lab {
     partition_at: Time,
 }
 
-/// The state that a client in the generic test expects its own key to have.
+/// The expected state of a client's own key in the generic test.
 #[derive(Clone, Default)]
 struct Own {
     waits_for: Option<AskId>,
@@ -359,7 +362,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Runs the workload for five seconds, or six with partitions.
+    /// Runs the workload for five seconds, or for six seconds if the test uses partitions.
     fn round(&mut self, own: &mut [Own], round: u32) -> Checked {
         if !self.row.faults.random_keys {
             for (who, own) in own.iter_mut().enumerate() {
@@ -418,7 +421,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Consumes a reply. If the client is its key's only writer, this also checks the value read.
+    /// Consumes a reply. If no other client writes to the key, this also checks the returned value.
     fn took(&mut self, who: Who, own: &mut Own) -> Checked {
         let Some(id) = own.waits_for else { return Ok(()) };
         let Some(response) = self.answers.remove(&id) else {
@@ -437,7 +440,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Randomly splits the servers into two sides about once a second.
+    /// Randomly partitions the servers into two groups about once a second.
     fn partition_now_and_then(&mut self) {
         if !self.row.faults.partitions || self.world.now() < self.partition_at {
             return;
@@ -470,8 +473,9 @@ impl Lab {
         Ok(())
     }
 
-    /// KV-6: the log stays within eight times `maxraftstate`, as in the labs, or a few times the snapshot size. The
-    /// second bound avoids rewriting a large state for every thousand bytes of log.
+    /// KV-6: checks the size of the log. The limit is eight times `maxraftstate`, as in the labs,
+    /// or three times the snapshot size if that is larger. Without the second limit, a server would
+    /// have to rewrite a large snapshot after every thousand bytes of log.
     fn check_log(&self) -> Checked {
         let Some(bytes) = self.row.log_bytes else { return Ok(()) };
         for replica in self.world.up() {
@@ -489,7 +493,8 @@ impl Lab {
         judged::linearizable(&Kv { missing: Value::Text("".into()) }, &self.history)
     }
 
-    /// A thousand sequential appends must complete at a rate of at least three per heartbeat.
+    /// A thousand sequential appends must complete at a rate of at least three per heartbeat
+    /// interval.
     fn speed(&mut self) -> Checked {
         self.must_read(0, "x", "")?;
         let start = self.world.now();
@@ -534,7 +539,8 @@ impl Lab {
         Ok(())
     }
 
-    /// KV-5: the minority answers no requests, and its pending requests complete after the partition heals.
+    /// KV-5: servers in a minority partition do not answer requests. The pending requests complete
+    /// after the partition heals.
     fn one_partition(&mut self) -> Checked {
         self.put_and_wait(0, "1", "13")?;
         let leader = self.leader()?;
@@ -635,7 +641,7 @@ fn put(key: &str, value: &str) -> Request {
     Request::Put(pb::PutRequest { key, value, ..Default::default() })
 }
 
-/// Builds a request for a key and its appended pieces.
+/// Builds a request that reads a key and all the values appended to it.
 fn get(key: &str) -> Request {
     let range_end = format!("{key}0").into();
     Request::Range(pb::RangeRequest {
@@ -645,7 +651,7 @@ fn get(key: &str) -> Request {
     })
 }
 
-/// Assembles a key's value from its last put and the later appends.
+/// Reconstructs a key's value by concatenating its last put with the appends that followed.
 fn spell(key: &str, response: &Response) -> Result<String, Failure> {
     let Response::Range(read) = response else { return Ok(String::new()) };
     let base = read.kvs.iter().find(|kv| kv.key == key.as_bytes());

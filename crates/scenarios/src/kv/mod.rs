@@ -1,11 +1,13 @@
-//! The key/value service under all faults (KV-3 to KV-7, KV-10). Clerks append, read, compare-and-swap, transfer money
-//! and take leases, while watchers move between servers.
+//! Tests the key/value service under all fault types (KV-3 to KV-7, KV-10). The clients (Clerks)
+//! perform appends, reads, compare-and-swaps, money transfers and lease operations. Meanwhile,
+//! watchers move from server to server.
 //!
 //! Registers must be linearizable (`checker`), and transfers must be atomic and strictly
-//! serializable. Each client's appends must apply once and in order, and a successful call must
-//! never be reported as failed. All watchers must see the same complete revisions, once and in
-//! order, and bookmarks must be accurate. Renewed leases must survive, and the keys of expired or
-//! revoked leases must be deleted. All replicas must end in the same state.
+//! serializable. Each client's appends must be applied exactly once and in order, and a successful
+//! call must never be reported as failed. All watchers must see the same events, and each revision
+//! must arrive in full, in order and only once. Progress notifications must be accurate. Renewed
+//! leases must not expire early, and the keys of expired or revoked leases must be deleted. All
+//! replicas must end in the same state.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -39,7 +41,8 @@ use run::Run;
 /// The scenario's name.
 pub const NAME: &str = "kv";
 
-/// Runs one seed, shrinking any failure if `options` allows it.
+/// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
+/// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_planted(seed, options, Planted::Nothing)
 }
@@ -68,8 +71,9 @@ fn run_planted(seed: u64, options: &RunOptions, planted: Planted) -> Result<Summ
 mod tests {
     use super::*;
 
-    /// KV-10, RPC-4, RPC-5: calls are linearizable and exactly-once, and watches have no gaps. This holds under all
-    /// faults, including lost, late and duplicated Clerk messages. Use the command line to run thousands of seeds.
+    /// KV-10, RPC-4, RPC-5: calls are linearizable and take effect exactly once, and watches miss
+    /// no events. This holds under all faults, including lost, late and duplicated Clerk messages.
+    /// Use the command line to run thousands of seeds.
     #[test]
     fn thirty_seeds_keep_every_promise() {
         for seed in 1..=30 {
@@ -79,11 +83,12 @@ mod tests {
         }
     }
 
-    /// KV-10: planted bugs are detected and attributed to the right property.
+    /// KV-10: each deliberately injected bug is reported as a violation of the expected property.
     #[test]
     fn planted_bugs_are_found() {
         let planted: [(Planted, &[&str]); 2] = [
-            // A transfer succeeds but its retry fails, so the client wrongly concludes that it had no effect.
+            // With this bug, a transfer can succeed while its retry fails. The client then wrongly
+            // concludes that the transfer had no effect.
             (Planted::Unnumbered, &["exactly once", "strict-serializable"]),
             (Planted::Stale, &["linearizable"]),
         ];
@@ -112,9 +117,10 @@ mod tests {
         assert!(!small.trace.is_empty(), "what is left can be played");
     }
 
-    /// Regression seeds. With seed 1034, one leader's snapshot was continued with pieces from
-    /// another leader's snapshot, which stored the versions in a different order. With seeds 34, 88
-    /// and 120, an observed transfer with an unknown outcome was treated as never written.
+    /// Runs seeds that exposed bugs in the past. With seed 1034, a server combined snapshot pieces
+    /// from two leaders that stored the versions in different orders. With seeds 34, 88 and 120, a
+    /// transfer with an unknown outcome was treated as never written, even though a client had
+    /// observed it.
     #[test]
     fn seeds_that_found_something_once() {
         for seed in [1034, 34, 88, 120] {

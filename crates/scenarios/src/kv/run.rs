@@ -1,4 +1,5 @@
-//! Runs the workloads under the planned faults, then the recovery phase and the final checks.
+//! Runs the workloads under the planned faults, waits for the cluster to recover, and performs the
+//! final checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +33,8 @@ pub(crate) const LOOK: Duration = Duration::from_millis(2);
 /// An idle timeout longer than any run, so that no client expires.
 const QUIET_MS_MAX: u64 = 3_600_000;
 
-/// Draws the client idle timeout. Short timeouts exercise retries from expired clients.
+/// Picks a random idle timeout for clients. Short timeouts test what happens when a client retries
+/// after its id has expired.
 fn client_idle_ms(seed: u64) -> u64 {
     let mut idle = Random::new(seed).derive("idle clients");
     if idle.chance_ppm(300_000) { idle.between(500, 4_000) } else { QUIET_MS_MAX }
@@ -77,8 +79,9 @@ impl Run {
         let loss_ppm = if draws.chance_ppm(500_000) { draws.below(100_000) as u32 } else { 0 };
         let ids: Vec<NodeId> = (1..=script.weather.nodes).map(NodeId).collect();
         let mut clients = Clients::new(count, &ids, random.derive("clerks"), loss_ppm);
-        // Duplicate messages only if clients never expire. A duplicate that arrives after expiry is rejected, and a
-        // Clerk that sent the write once would wrongly conclude that it had no effect.
+        // Enable message duplication only if client ids never expire. The store rejects a duplicate
+        // that arrives after the id has expired. A Clerk that sent the write only once would then
+        // wrongly conclude that the write had no effect.
         let mut doubled = random.derive("doubled");
         if client_idle_ms == QUIET_MS_MAX && doubled.chance_ppm(500_000) {
             clients.doubled_ppm = doubled.below(200_000) as u32;
@@ -115,7 +118,7 @@ impl Run {
         }
     }
 
-    /// Detects mid-write crashes and restarts.
+    /// Detects servers that have restarted or have crashed during a write.
     fn see_who_is_up(&mut self) {
         for node in self.world.ids() {
             if self.world.is_up(node) {
@@ -230,8 +233,9 @@ impl Run {
 
     /// Checks that each append was applied exactly once and in order.
     ///
-    /// A key's version is its write count, and its value is the sequence number of the last append.
-    /// Appends from expired clients may be missing, but never duplicated.
+    /// A key's version is the number of times it was written, and its value is the sequence number
+    /// of the last append. Appends from expired clients may be missing, but they must never be
+    /// duplicated.
     fn check_appends(&self, store: &Store) -> Result<(), Failure> {
         for (who, appended) in &self.work.appended {
             let found = read(store, &log_key(*who), None);
@@ -269,7 +273,8 @@ impl Run {
         }
     }
 
-    /// Checks that a complete event history reproduces the store's content.
+    /// Checks that replaying the watch events reproduces the store's content. The check is skipped
+    /// if any revision is missing.
     fn check_chronicle(&self, store: &Store) -> Result<(), Failure> {
         let chronicle = &self.watchers.chronicle;
         let is_whole = chronicle.len() as i64 == store.revision().0 - 1;

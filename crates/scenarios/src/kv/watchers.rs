@@ -1,7 +1,8 @@
-//! Watchers of all keys. When a server crashes, its watchers resume elsewhere from their last revision.
+//! Simulated clients that watch all keys. When a server crashes, its watchers reconnect to another
+//! server and resume from the last revision they received.
 //!
-//! The watchers build a shared record of each revision's events and must agree on it. Revisions
-//! must arrive once, complete and in order. A gap is allowed only after a compaction error.
+//! The watchers build a shared record of each revision's events and must agree on it. Each revision
+//! must arrive in full, in order and only once. A gap is allowed only after a compaction error.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use quorate_sim::{Violation, World};
 
 use crate::Failure;
 
-/// One revision's changes, as keys with their new values (`None` for a deletion).
+/// The changes in one revision. Each is a key and its new value, or `None` if the key was deleted.
 pub(crate) type Deeds = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 struct Watcher {
@@ -23,9 +24,10 @@ struct Watcher {
     stream: Option<(StreamId, NodeId)>,
     /// The first revision not yet received.
     next: i64,
-    /// Whether compaction overtook the watcher, which allows a gap before its next event.
+    /// Whether events were compacted before the watcher received them. If so, a gap before its next
+    /// event is allowed.
     overtaken: bool,
-    /// Simulates a slow consumer that reads nothing until this time.
+    /// The watcher stops reading until this time, to simulate a slow consumer.
     busy_until: Time,
     unread: usize,
 }
@@ -38,7 +40,7 @@ pub(crate) struct Watchers {
     random: Random,
     next_stream: u64,
     nodes: u64,
-    /// The chance per tick that a watcher disconnects, in parts per million.
+    /// The probability per tick that a watcher disconnects, in parts per million.
     pub(crate) leaves_ppm: u32,
 }
 
@@ -55,7 +57,8 @@ impl Watchers {
         Self { all, chronicle: BTreeMap::new(), random, next_stream: 0, nodes, leaves_ppm: 2_000 }
     }
 
-    /// Creates missing watches, reads events and occasionally disconnects.
+    /// Runs one tick. Each watcher creates its watch if necessary, reads events and occasionally
+    /// disconnects.
     pub(crate) fn run(&mut self, world: &mut World<Server>) -> Result<(), Violation> {
         for index in 0..self.all.len() {
             if self.random.chance_ppm(self.leaves_ppm) {
@@ -98,7 +101,7 @@ impl Watchers {
         Ok(())
     }
 
-    /// Consumes pending responses, except during random busy periods.
+    /// Reads pending responses, unless the watcher is currently simulating a slow consumer.
     fn read(
         &mut self,
         index: usize,

@@ -1,4 +1,4 @@
-//! The main workload, with one request at a time per Clerk, and the checks made on each reply.
+//! The main key/value workload. Each Clerk sends one request at a time, and every reply is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,7 +33,8 @@ pub(crate) struct Appended {
 }
 
 impl Appended {
-    /// Whether this write count and last number account for all acknowledged appends, without duplicates.
+    /// Whether a key's state shows that no acknowledged append was lost or duplicated. `writes` is
+    /// the number of writes to the key, and `last` is the number of the last append applied.
     pub(crate) fn fits(&self, writes: u64, last: u64) -> bool {
         let known = self.asked - self.unknown.len() as u64;
         let missing = (last + 1..=self.asked).all(|number| self.unknown.contains(&number));
@@ -72,9 +73,9 @@ pub(crate) struct Work {
     pub(crate) accounts: Accounts,
     /// The highest revision in any reply.
     newest: i64,
-    /// A planted bug: registers are read from a server's local state.
+    /// Enables a deliberate bug that reads registers from a server's local state.
     pub(crate) serializable: bool,
-    /// Whether client ids expire quickly, which makes unknown outcomes legitimate.
+    /// Whether client ids expire quickly. If they do, an unknown outcome is not an error.
     pub(crate) clients_expire: bool,
     /// The number of replies so far.
     pub(crate) answered: u64,
@@ -155,7 +156,8 @@ impl Work {
             4..7 => ("done", register::Input::Write(text(&new)), put(&key, &new, 0)),
             7 => ("done", register::Input::Delete, delete(&key)),
             _ => {
-                // Compare with a recent value, which is likely to match.
+                // Use a recently written value as the expected value, so that the comparison has a
+                // good chance of succeeding.
                 let old = self.next_value.saturating_sub(1 + self.random.below(6)).to_string();
                 let request = swap(&key, &old, &new);
                 ("swapped", register::Input::Cas(text(&old), text(&new)), request)
@@ -178,7 +180,8 @@ impl Work {
         self.answered += 1;
         let response = match (told.answer, &doing) {
             (Answer::Done(response), _) => *response,
-            // The only expected rejection is for compacting an already compacted revision.
+            // A request may be rejected only if it tries to compact a revision that is already
+            // compacted.
             (Answer::Refused(_), Doing::Other) => return Ok(()),
             // The client id expired while the call was in flight.
             (Answer::Unknown, doing) if self.clients_expire => {
@@ -254,7 +257,7 @@ fn account(number: u64) -> String {
     format!("account/{number}")
 }
 
-/// Transfers conserve money, so the balances must always sum to zero.
+/// Checks that the balances sum to zero, since transfers neither create nor destroy money.
 fn check_accounts(accounts: &[KeyValue]) -> Result<(), Failure> {
     let sum: i64 = accounts.iter().map(|account| Holding::of(account).money).sum();
     if sum == 0 {

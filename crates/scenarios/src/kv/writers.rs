@@ -1,7 +1,10 @@
-//! Extra callers that share Clerks, so that one client has several numbered writes in flight (KV-4).
+//! Additional callers that share a Clerk (KV-4). They test the case in which one client has several
+//! writes in flight, each with its own sequence number.
 //!
-//! Each caller increments a private key with a conditional transaction, so the comparison must succeed despite retries.
-//! The reply is too large to cache, so a caller whose reply is lost must learn the result from the summary.
+//! Each caller uses a conditional transaction to increment its own key. No other caller writes to
+//! that key, so the comparison must succeed even if the request is retried. The reply is too large
+//! for the store to cache in full. If it is lost, the caller must get the result from the cached
+//! summary.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,11 +20,11 @@ use quorate_etcd::store::Store;
 use super::clients::{Clients, Who};
 use crate::Failure;
 
-/// Other workloads use lower request ids.
+/// The first request id of this workload. Other workloads use lower ids.
 const FIRST_ASK: u64 = 1 << 32;
 /// A timeout longer than any fault phase.
 const PATIENCE: Duration = Duration::from_secs(10_000);
-/// Larger than any reply that the store caches in full.
+/// A size that exceeds any reply that the store caches in full.
 const LARGE_BYTES: usize = 1_500;
 /// The maximum number of Clerks with extra callers.
 const CLERKS_MAX: usize = 3;
@@ -55,7 +58,7 @@ impl Writers {
         Self { all, random, asked: BTreeMap::new(), next_ask: FIRST_ASK }
     }
 
-    /// Randomly starts writes on idle callers.
+    /// Lets each idle caller start a write with some probability.
     pub(super) fn begin(&mut self, now: Time, clients: &mut Clients) {
         for (at, writer) in self.all.iter_mut().enumerate() {
             if writer.is_waiting || !self.random.chance_ppm(100_000) {

@@ -10,7 +10,8 @@ pub(super) fn initial_election(lab: &mut Lab) -> Checked {
     let first = lab.term()?;
     check(first >= Term(1), || format!("term is {first}, but should be at least 1"))?;
     lab.sleep(2 * ELECTION)?;
-    // The labs only warn if the term changes without a failure. Here it is an error.
+    // The original test only prints a warning if the term changes although nothing has failed. We
+    // treat that as an error.
     let second = lab.term()?;
     check(first == second, || format!("term went from {first} to {second} without a failure"))?;
     lab.leader()?;

@@ -1,4 +1,4 @@
-//! Lab 2B: agreement, with limits on calls and bytes.
+//! Lab 2B: log agreement, including limits on the number and size of RPCs.
 
 use std::time::Duration;
 
@@ -199,7 +199,8 @@ fn agree_on_many(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// RAFT-14: limits the RPC counts for an election, ten agreements and an idle second.
+/// RAFT-14: checks how many RPCs the cluster sends to elect a leader, to commit ten commands, and
+/// during one second of idle time.
 pub(super) fn count(lab: &mut Lab) -> Checked {
     const AGREEMENTS: u64 = 10;
     lab.leader()?;

@@ -106,7 +106,8 @@ pub(super) fn figure8(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Sleeps for up to twelve milliseconds or, one time in ten, up to half an election timeout.
+/// Usually sleeps for up to 12 ms. In 10% of the calls, sleeps for up to half an election timeout
+/// instead.
 fn sleep_a_little(lab: &mut Lab) -> Checked {
     let long = lab.random.chance_ppm(100_000);
     let millis = if long { lab.random.below(500) } else { lab.random.below(13) };
@@ -128,7 +129,8 @@ pub(super) fn unreliable_agree(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Runs agreements concurrently until `enough` is true, removing those that complete.
+/// Runs agreements concurrently until `enough` returns true. Completed agreements are removed from
+/// `all`.
 fn go_on(lab: &mut Lab, all: &mut Vec<One>, enough: impl Fn(&[One]) -> bool) -> Checked {
     while !enough(all) {
         let mut actors: Vec<&mut dyn Actor> =
@@ -140,7 +142,8 @@ fn go_on(lab: &mut Lab, all: &mut Vec<One>, enough: impl Fn(&[One]) -> bool) -> 
     Ok(())
 }
 
-/// Figure 8 with disconnections instead of crashes. From the 200th round, replies are delayed and reordered.
+/// Runs the Figure 8 test with disconnections instead of crashes. From round 200 onwards, replies
+/// are delayed and reordered.
 pub(super) fn figure8_unreliable(lab: &mut Lab) -> Checked {
     let value = lab.random.below(10_000);
     lab.one(value, 1, true)?;
@@ -175,7 +178,8 @@ pub(super) fn figure8_unreliable(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A churn test client, which proposes to all servers and records the values it sees committed.
+/// A client in the churn test. It proposes values to all servers and records which of them were
+/// committed.
 struct Churner {
     me: u64,
     at: Option<Time>,
@@ -229,7 +233,8 @@ impl Actor for Churner {
                     self.remembered.push(value);
                 }
                 self.trying = None;
-                // Without network delay, commits are instant. Wait for one poll interval, as the labs do.
+                // Wait for one poll interval, as the labs do. Otherwise no time would pass, because
+                // commits are instant on a network without delay.
                 self.wait(lab, 10);
             }
         }
@@ -237,7 +242,8 @@ impl Actor for Churner {
     }
 }
 
-/// Servers fail and return while three clients run. Every value seen as committed must survive.
+/// Servers fail and recover while three clients submit values. Once a client has seen that a value
+/// is committed, the value must never be lost.
 pub(super) fn churn(lab: &mut Lab) -> Checked {
     let mut churners: Vec<Churner> = (0..3).map(Churner::new).collect();
     for _ in 0..20 {

@@ -7,7 +7,7 @@ use super::tester::{Checked, Lab, check};
 /// The size limit for a server's term, vote and log (`MAXLOGSIZE`).
 const LOG_BYTES_MAX: usize = 2_000;
 
-/// How each round's victim is made to fall behind.
+/// The fault that makes one server fall behind in each round.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Harm {
     None,

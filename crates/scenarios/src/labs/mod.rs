@@ -1,9 +1,11 @@
-//! The public MIT 6.824 Raft tests (2A to 2D), with their original names, parameters and limits on RPCs, bytes and time
-//! (RAFT-24). Minutes of virtual time take milliseconds, so each test runs with many seeds.
+//! The public MIT 6.824 Raft tests, 2A to 2D (RAFT-24). They keep their original names and
+//! parameters, as well as the limits on RPCs, bytes and time. Simulating several minutes takes only
+//! milliseconds, so each test can run with many seeds.
 //!
-//! The tests use `NetworkOptions::LABRPC` and its unreliable variants. Disk writes are instant, like the labs'
-//! persister. Unlike in the labs, an RPC is two messages, and either can be lost silently. Our logs also contain a
-//! no-op per leader, so a lab index counts only commands.
+//! The tests use `NetworkOptions::LABRPC` and its unreliable variants. Disk writes are instant, as
+//! they are with the labs' persister. Unlike in the labs, an RPC consists of two messages, either
+//! of which can be lost silently. Our leaders also append a no-op entry when they are elected. The
+//! indexes in these tests skip those entries and count only commands.
 
 mod a;
 mod b;
@@ -51,7 +53,7 @@ const fn row(
     Row { name, catalogue: NAME, servers, network, tweak: |_| {}, test }
 }
 
-/// A test of lab 2D: the service asks for a snapshot after every tenth command.
+/// Defines a lab 2D test, in which the service asks for a snapshot after every tenth command.
 const fn snapshots(
     name: &'static str,
     network: NetworkOptions,
@@ -93,8 +95,9 @@ pub const CATALOGUE: &[Row] = &[
     snapshots("TestSnapshotInit2D", RELIABLE, d::snapshot_init),
 ];
 
-/// Timers that fit the labs' limits: a new leader within five seconds, and at most tens of heartbeats per second.
-/// Elections repeat often enough to succeed when two thirds of replies are late.
+/// Timer settings that meet the labs' requirements. A new leader must be elected within five
+/// seconds, and it may send no more than a few dozen heartbeats per second. Elections are retried
+/// often enough to succeed even when two thirds of the replies are late.
 const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
     election_min: Duration::from_millis(400),

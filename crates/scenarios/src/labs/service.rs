@@ -1,5 +1,5 @@
-//! The labs' state machine: a list of commands in log order, including duplicates. Servers only propose, and the tester
-//! handles retries.
+//! The labs' state machine: a list of commands in log order, including duplicates. A server
+//! proposes each command once and leaves retries to the tester.
 
 use std::convert::Infallible;
 use std::io::Read;
@@ -11,8 +11,8 @@ use quorate_contracts::{
 
 use crate::ledger::Values;
 
-/// The applied commands. A lab index is a one-based position in this list, because the labs' logs have no no-op
-/// entries.
+/// The applied commands. The tests identify a command by its one-based position in this list rather
+/// than by its log index, because the labs' logs have no no-op entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Commands(Values);
 
@@ -64,7 +64,8 @@ impl StateMachine for Commands {
     }
 }
 
-/// Implements the labs' `Start`, which proposes without waiting. It also supports reads.
+/// Implements the labs' `Start`, which proposes a command without waiting for it to commit. It also
+/// supports reads.
 #[derive(Debug)]
 pub(crate) struct Starter {
     node: NodeId,

@@ -1,7 +1,8 @@
-//! The equivalent of the labs' `config.go`, with the same limits, in virtual time.
+//! The test harness. It corresponds to the labs' `config.go` and enforces the same limits, but runs
+//! in virtual time.
 //!
-//! The labs' appliers are not needed. The simulator already compares applied commands after every step, and replicas
-//! assert that none is skipped.
+//! This harness does not need the labs' applier routines. The simulator already compares applied
+//! commands after every step, and replicas assert that no command is skipped.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +33,8 @@ pub(crate) fn check(holds: bool, what: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { failed(what()) }
 }
 
-/// An accepted command's expected index and the leader's term.
+/// The index at which an accepted command is expected to commit, and the term of the leader that
+/// accepted it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Started {
     pub(crate) index: u64,
@@ -207,7 +209,8 @@ impl Lab {
         }
     }
 
-    /// The number of servers that have applied this index, and its command (`nCommitted`).
+    /// Returns how many servers have applied this index, and the command stored there
+    /// (`nCommitted`).
     pub(crate) fn committed(&self, index: u64) -> Checked<(usize, Option<u64>)> {
         let found = self.world.up().filter_map(|replica| replica.machine().at(index));
         let found: Vec<u64> = found.collect();
@@ -250,7 +253,7 @@ impl Lab {
         self.one_command(Command { value, padding: 0 }, servers, retry)
     }
 
-    /// Reaches agreement on a random command, with retries.
+    /// Commits a random command, retrying if necessary.
     pub(crate) fn one_any(&mut self, servers: usize) -> Checked<u64> {
         let value = self.any();
         self.one(value, servers, true)
@@ -277,7 +280,8 @@ pub(crate) struct One {
     /// The server to ask next.
     ask: NodeId,
     until: Time,
-    /// The index that a leader assigned, and the deadline for committing it.
+    /// The index that a leader assigned to the command, and the time by which the command must be
+    /// committed.
     started: Option<(u64, Time)>,
     at: Option<Time>,
     agreed: Option<u64>,

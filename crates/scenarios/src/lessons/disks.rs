@@ -1,4 +1,4 @@
-//! Lessons about data loss and snapshots.
+//! Tests based on data loss bugs and snapshot bugs in other Raft implementations.
 
 use quorate_contracts::NodeId;
 use quorate_sim::DiskFaults;
@@ -14,8 +14,8 @@ fn restart_without(lab: &mut Lab, server: NodeId, entries: usize, noticed: bool)
     lab.connect([server]);
 }
 
-/// A follower lost acknowledged entries. Its replies made the leader panic, or its vote elected a leader that lacked
-/// committed entries.
+/// In the original bug, a follower lost entries that it had acknowledged. Its replies then made the
+/// leader panic, or its vote helped elect a leader that lacked committed entries.
 pub(super) fn tail_gone(lab: &mut Lab) -> Checked {
     for noticed in [true, false, true, false] {
         lab.one_any(3)?;
@@ -25,7 +25,8 @@ pub(super) fn tail_gone(lab: &mut Lab) -> Checked {
         lab.one_any(2)?;
         lab.one_any(2)?;
         restart_without(lab, forgetful, 2, noticed);
-        // A server that detects its loss stops voting immediately. Otherwise the leader needs time to discover it.
+        // If the server is unaware that it lost entries, give the leader time to discover the loss.
+        // A server that is aware of the loss stops voting immediately.
         if !noticed {
             lab.sleep(ELECTION / 2)?;
         }
@@ -39,7 +40,8 @@ pub(super) fn tail_gone(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A follower restarted with an older log. The leader panicked or stopped replicating to it.
+/// In the original bug, the leader panicked or stopped replicating to a follower that had restarted
+/// with an older log.
 pub(super) fn log_reverted(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         for _ in 0..12 {
@@ -69,7 +71,8 @@ pub(super) fn only_heartbeats(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A storage error on one follower stopped replication to all. Here that follower exits and the others continue.
+/// In the original bug, a storage error on one follower stopped replication to all followers. In
+/// Quorate, the affected follower exits and the others continue.
 pub(super) fn storage_error(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         lab.one_any(3)?;
@@ -91,7 +94,8 @@ pub(super) fn storage_error(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A snapshot that became due during another snapshot was skipped, so the log grew without bound.
+/// In the original bug, a snapshot was skipped if it became due while another was being written.
+/// The log then grew without bound.
 pub(super) fn snapshot_due_again(lab: &mut Lab) -> Checked {
     // This limit allows about ten entries. Without a second snapshot, the log would have about
     // fifty.
@@ -113,7 +117,8 @@ pub(super) fn snapshot_due_again(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Snapshot pieces from two leaders were combined into a state that never existed.
+/// In the original bug, snapshot pieces from two leaders were combined into a state that never
+/// existed.
 pub(super) fn two_senders(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..8 {
@@ -129,8 +134,9 @@ pub(super) fn two_senders(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A majority lost its data and elected an empty leader, which overwrote the only intact server. Here no leader is
-/// elected, and the damaged servers report that they are stranded.
+/// In the original bug, a majority of the servers lost their data and elected a leader with an
+/// empty log. That leader then overwrote the only intact copy. In Quorate, no leader is elected,
+/// and the damaged servers report that they are stranded.
 pub(super) fn majority_without_data(lab: &mut Lab) -> Checked {
     let mut index = 0;
     for _ in 0..5 {

@@ -1,10 +1,12 @@
-//! Scenarios that reproduce the conditions of bugs reported in other Raft implementations. Each is named after its
-//! issue and runs under the labs' tester with many seeds.
+//! Scenarios that reproduce the conditions of bugs reported in other Raft implementations. Each
+//! scenario, called a lesson, is named after the bug report. It runs in the labs' test harness with
+//! many seeds.
 //!
 //! Lessons about data loss and snapshots are in `disks`.
 //!
-//! eBay/NuRaft 531, in which a second leader of the same term was ignored, is omitted because only another bug could
-//! cause it. Quorate stops the server in that case; see `raft/src/follower.rs`.
+//! There is no lesson for eBay/NuRaft issue 531, in which a server ignored a second leader in the
+//! same term. That situation can only result from another bug, and Quorate responds by stopping the
+//! server (see `raft/src/follower.rs`).
 
 mod disks;
 
@@ -39,7 +41,8 @@ const LATE_AND_TWICE: NetworkOptions = NetworkOptions {
     replies: Passage { duplicate_ppm: 200_000, late_ppm: 300_000, ..LAN },
 };
 
-/// A LAN on which three in ten replies are delayed long enough to span two leader changes.
+/// A LAN that delays 30% of the replies for so long that the leader can change twice before they
+/// arrive.
 const VERY_LATE: NetworkOptions = NetworkOptions {
     requests: LAN,
     replies: Passage {
@@ -107,13 +110,13 @@ fn one_entry_a_message(options: &mut WorldOptions) {
     (replies.delay_min, replies.delay_max) = (Duration::from_millis(5), Duration::from_millis(5));
 }
 
-/// Takes snapshots early and sends them one command at a time.
+/// Makes servers take snapshots early and send them in pieces of one command each.
 fn pieces(options: &mut WorldOptions) {
     options.limits.snapshot_entries = 10;
     options.limits.snapshot_piece_bytes = 8;
 }
 
-/// Makes snapshots take longer to write than the interval between them.
+/// Slows down snapshot writes, so that the next snapshot is due before the current one is finished.
 fn slow_pieces(options: &mut WorldOptions) {
     pieces(options);
     options.limits.snapshot_piece_bytes = 64;
@@ -148,8 +151,9 @@ fn slow_disk(options: &mut WorldOptions) {
     };
 }
 
-/// A leader appended an entry in a term that another thread had just raised for a heartbeat. Here an old leader
-/// receives proposals and a newer leader's heartbeats at the same instant, in any order.
+/// In the original bug, a leader appended an entry with a new term just after another thread had
+/// adopted that term from a heartbeat. In this test, an old leader receives proposals at the same
+/// instant as a newer leader's heartbeats, and may process them in any order.
 fn two_hands_on_the_term(lab: &mut Lab) -> Checked {
     for _ in 0..20 {
         lab.one_any(5)?;
@@ -169,7 +173,8 @@ fn two_hands_on_the_term(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A transfer interrupted by quorum loss was still pending when its leader was re-elected.
+/// In the original bug, a leader lost its quorum during a leadership transfer. The transfer was
+/// still pending when that leader was re-elected.
 fn transfer_cut_short(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         lab.one_any(3)?;
@@ -181,7 +186,7 @@ fn transfer_cut_short(lab: &mut Lab) -> Checked {
         lab.disconnect([other]);
         lab.sleep(2 * ELECTION)?;
         lab.check_no_leader()?;
-        // The old leader's log is up to date, so it can eventually lead again.
+        // The old leader's log is up to date, so it can eventually become the leader again.
         lab.connect([target, other]);
         lab.one_any(3)?;
         lead_again(lab, leader)?;
@@ -208,8 +213,9 @@ fn lead_again(lab: &mut Lab, server: NodeId) -> Checked {
     failed(format!("{server} never leads again"))
 }
 
-/// A former leader returned and requested pre-votes. Its followers rejected them, because they
-/// still considered it the leader. Two of three servers were up, but no leader was elected.
+/// In the original bug, a former leader came back and requested pre-votes. Its followers rejected
+/// the requests, because they still considered it the leader. Two of three servers were up, but no
+/// leader was elected.
 fn former_leader(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(3)?;
@@ -226,7 +232,8 @@ fn former_leader(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A transfer target requested pre-votes, which always failed because of the old leader's heartbeats.
+/// In the original bug, the target of a leadership transfer requested pre-votes. They were always
+/// denied, because the old leader was still sending heartbeats.
 fn transfer_with_heartbeats(lab: &mut Lab) -> Checked {
     for _ in 0..20 {
         lab.one_any(3)?;
@@ -241,8 +248,9 @@ fn transfer_with_heartbeats(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Figure 8, step by step. An entry from term 2 reaches a majority in a later term, with no entry from that term after
-/// it. A server with an entry from an intermediate term then takes over.
+/// Reproduces Figure 8 of the Raft paper step by step. A leader in a later term replicates an entry
+/// from term 2 to a majority, but does not replicate any entry of its own. A server with an entry
+/// from an intermediate term then becomes the leader.
 fn figure_8(lab: &mut Lab) -> Checked {
     lab.one_any(5)?;
     // (a) A leader replicates an entry to one follower only.
@@ -284,8 +292,9 @@ fn figure_8(lab: &mut Lab) -> Checked {
     check(reached > 0, || "the old entry never stood on a majority, uncommitted".to_string())
 }
 
-/// A re-elected leader accepted replies from its earlier term, and counted entries that the follower had since
-/// discarded ("Students' Guide to Raft", on term confusion).
+/// In the original bug, a re-elected leader accepted replies from its earlier term. It therefore
+/// counted entries as replicated even though the follower had since discarded them ("Students'
+/// Guide to Raft", on term confusion).
 fn answers_of_older_terms(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(5)?;
@@ -352,7 +361,8 @@ fn elected(lab: &Lab, three: &[NodeId; 3]) -> Option<NodeId> {
     })
 }
 
-/// An append too large for one message skipped entries in the middle and corrupted the log.
+/// In the original bug, entries were dropped from the middle of an append that did not fit in one
+/// message. This corrupted the log.
 fn large_append(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..5 {
@@ -369,7 +379,7 @@ fn large_append(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Committed entries were lost when a leader became a follower.
+/// In the original bug, committed entries were lost when a leader became a follower.
 fn deposed_leader(lab: &mut Lab) -> Checked {
     for _ in 0..20 {
         let committed = lab.one_any(5)?;
@@ -390,7 +400,7 @@ fn deposed_leader(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A late rejection left a follower waiting for a snapshot forever.
+/// In the original bug, a delayed rejection left a follower waiting for a snapshot forever.
 fn late_rejections(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..8 {
@@ -412,7 +422,8 @@ fn fall_behind(lab: &mut Lab) -> Checked<NodeId> {
     Ok(behind)
 }
 
-/// A follower that crashed while receiving a snapshot was never sent anything again.
+/// In the original bug, the leader permanently stopped replicating to a follower that crashed while
+/// receiving a snapshot.
 fn crash_in_snapshot(lab: &mut Lab) -> Checked {
     lab.one_any(3)?;
     for _ in 0..8 {
@@ -440,8 +451,9 @@ fn read(lab: &mut Lab, server: NodeId) -> Checked<Option<u64>> {
     failed(format!("a read at {server} was never answered"))
 }
 
-/// A sole voter never answered a learner's reads. Its own reads completed immediately, so it never
-/// ran the round needed to answer reads from other servers (also tikv/raft-rs 220).
+/// In the original bug, the only voter in a group never answered a learner's reads (see also
+/// tikv/raft-rs 220). The voter's own reads completed immediately, so it never ran the confirmation
+/// round that reads from other servers were waiting for.
 fn single_voter_reads(lab: &mut Lab) -> Checked {
     lab.one_any(2)?;
     let voter = lab.leader()?;
@@ -463,7 +475,8 @@ fn single_voter_reads(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// The reply to an earlier read attempt was matched to a later one, giving a stale index.
+/// In the original bug, the reply to an earlier read attempt was mistaken for the reply to a later
+/// one, so the read used a stale index.
 fn reads_asked_again(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         let leader = lab.leader()?;
@@ -482,7 +495,8 @@ fn reads_asked_again(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A leader resumed after a pause and served stale reads under an expired lease.
+/// In the original bug, a leader resumed after a pause and served stale reads under an expired
+/// lease.
 fn read_after_a_pause(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(3)?;
@@ -506,8 +520,10 @@ fn read_after_a_pause(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A transfer can complete within one heartbeat, so a round that started before a read cannot confirm leadership for it
-/// (thesis, 6.4). Here the old leader has replies to all its messages but does not learn of its successor.
+/// A leadership transfer can complete within one heartbeat interval. A leader must therefore
+/// confirm each read with a heartbeat round that started after the read arrived (thesis, 6.4). In
+/// this test, the old leader has received replies to all its messages but does not know that it has
+/// been replaced.
 fn read_after_handing_over(lab: &mut Lab) -> Checked {
     for _ in 0..10 {
         lab.one_any(3)?;
@@ -530,8 +546,8 @@ fn read_after_handing_over(lab: &mut Lab) -> Checked {
 }
 
 /// A leader with a lease loses the connection to its last follower. The follower notices
-/// immediately, and another server is already campaigning. As long as the lease is valid on any
-/// clock, no write may commit that the old leader's reads would miss (thesis, 6.4.1).
+/// immediately, and another server is already campaigning. Until the lease has expired on every
+/// clock, the cluster must not commit a write that the old leader cannot see (thesis, 6.4.1).
 fn lease_outlives_the_link(lab: &mut Lab) -> Checked {
     for _ in 0..15 {
         lab.one_any(3)?;
@@ -586,8 +602,9 @@ fn longer_but_older(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// Section 6: a leader partitioned with one follower proposes a membership of just those two, and the entry is later
-/// overwritten. Both must revert to the previous membership, even if one becomes leader.
+/// Section 6: a leader and one follower are cut off from the rest, and the leader proposes to
+/// remove all other members. That entry is later overwritten. Both servers must then revert to the
+/// previous membership, even if one of them becomes the leader.
 fn replaced_members(lab: &mut Lab) -> Checked {
     for _ in 0..3 {
         lab.one_any(5)?;
@@ -612,8 +629,8 @@ fn replaced_members(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A partitioned leader's log is longer than the majority's committed log. The majority's snapshot must replace all of
-/// it, including on disk (RAFT-20).
+/// A partitioned leader's log is longer than the majority's committed log. The majority's snapshot
+/// must replace that entire log, both in memory and on disk (RAFT-20).
 fn snapshot_over_a_longer_log(lab: &mut Lab) -> Checked {
     for _ in 0..5 {
         lab.one_any(3)?;
@@ -660,8 +677,8 @@ fn replaced_while_read(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A vote was sent before it was durable, which allowed two leaders in one term. Here voters crash around the time they
-/// vote.
+/// In the original bug, a vote was sent before it was durable, which allowed two leaders in one
+/// term. In this test, voters crash around the time they vote.
 fn vote_then_crash(lab: &mut Lab) -> Checked {
     for _ in 0..40 {
         let leader = lab.leader()?;
@@ -677,7 +694,7 @@ fn vote_then_crash(lab: &mut Lab) -> Checked {
     Ok(())
 }
 
-/// A rolling restart caused endless elections.
+/// In the original bug, a rolling restart caused endless elections.
 fn restarts(lab: &mut Lab) -> Checked {
     const ROUNDS: u64 = 10;
     lab.one_any(3)?;
@@ -697,7 +714,8 @@ fn restarts(lab: &mut Lab) -> Checked {
     check(terms <= limit, || format!("{terms} terms for {} restarts", 3 * ROUNDS))
 }
 
-/// RAFT-6: a server that kept campaigning while partitioned does not depose a healthy leader when it returns.
+/// RAFT-6: a server keeps campaigning while it is partitioned. When it reconnects, it must not
+/// depose the healthy leader.
 fn lost_server_comes_back(lab: &mut Lab) -> Checked {
     lab.one_any(5)?;
     let leader = lab.leader()?;

@@ -1,7 +1,8 @@
-//! Faults that target the leader and membership changes in progress. Random faults rarely hit the few milliseconds in
-//! which a quorum is at risk.
+//! Faults that target the leader and membership changes in progress. Targeting is necessary because
+//! random faults rarely occur during the few milliseconds in which a quorum is at risk.
 //!
-//! Like everything in `plan`, these faults are drawn before the run. Their targets are resolved when they are injected.
+//! Like everything in `plan`, these faults are generated before the run starts. The affected
+//! servers are not determined until a fault is injected.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use quorate_contracts::{Random, Time};
 use super::plan::{Deed, Planned, TICK};
 use super::weather::Weather;
 
-/// Draws targeted faults from a separate random stream.
+/// Generates targeted faults from a separate random stream.
 pub(super) struct Aim<'a> {
     random: Random,
     weather: &'a Weather,
@@ -38,7 +39,8 @@ impl<'a> Aim<'a> {
         }
     }
 
-    /// Temporarily partitions off the leader and some followers. Returns the number of followers.
+    /// Temporarily isolates the leader and some followers from the other servers. Returns the
+    /// number of isolated followers.
     fn cut_off(&mut self, at: Time, plan: &mut Vec<Planned>) -> u64 {
         let with = self.random.below(self.weather.nodes / 2 + 1);
         let noticed = self.random.chance_ppm(300_000);
@@ -48,8 +50,8 @@ impl<'a> Aim<'a> {
         with
     }
 
-    /// Partitions off the leader's side, then has the leader request a series of membership changes
-    /// that would give its side a majority.
+    /// Isolates the leader and some followers. The leader then requests a series of membership
+    /// changes that would turn the isolated servers into a majority.
     fn secede(&mut self, at: Time, plan: &mut Vec<Planned>) {
         let with = self.cut_off(at, plan);
         if !self.weather.members_change() {

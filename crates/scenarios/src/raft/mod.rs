@@ -1,8 +1,9 @@
-//! Raft on its own, under all simulated faults (RAFT-25).
+//! Tests Raft on its own under all simulated fault types (RAFT-25).
 //!
-//! Each seed determines the fault types and rates (`weather`) and a schedule of actions (`plan`). Safety is checked
-//! after every step. Once the faults stop, the cluster must elect one leader, converge in log and state, retain all
-//! acknowledged values and accept new ones in bounded time (`run`). The client history must be linearizable (`seen`).
+//! Each seed determines the fault types and rates (`weather`) and a schedule of actions (`plan`).
+//! Safety is checked after every step. Once the faults stop, the cluster must elect a leader and
+//! accept new values within a time limit (`run`). All servers must end up with the same log and
+//! state, and no acknowledged value may be lost. The client history must be linearizable (`seen`).
 
 mod aimed;
 pub(crate) mod plan;
@@ -25,7 +26,8 @@ pub const NAME: &str = "raft";
 /// How long faults last.
 pub(crate) const STORM: Duration = Duration::from_secs(20);
 
-/// Runs one seed, shrinking any failure if `options` allows it.
+/// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
+/// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_over(None, seed, options)
 }
@@ -54,16 +56,17 @@ mod tests {
         }
     }
 
-    /// RAFT-25: runs a sample of fault mixes; the command line can run thousands. RAFT-2: Leader Completeness is
-    /// checked at every election.
+    /// RAFT-25: tests a sample of fault combinations. Use `quorate sim` to test thousands. RAFT-2:
+    /// Leader Completeness is checked at every election.
     #[test]
     fn a_hundred_seeds_keep_every_promise() {
         must_pass(1..=100);
     }
 
-    /// Regression seeds. With seed 3718, retries through a narrow window built a backlog that
-    /// outlasted the recovery phase. With seed 7978, entries were read from disk just after their
-    /// predecessor was compacted, and were sent without a predecessor.
+    /// Runs seeds that exposed bugs in the past. With seed 3718, retries piled up behind a small
+    /// replication window, and the backlog outlasted the recovery phase. With seed 7978, entries
+    /// were read from disk just after the preceding entry was compacted, so they were sent without
+    /// a predecessor.
     #[test]
     fn seeds_that_found_something_once() {
         must_pass([3718, 7978]);

@@ -1,5 +1,5 @@
-//! The schedule of actions for a run. It is drawn in advance and does not depend on the run, so removing one action
-//! does not change the others.
+//! The schedule of actions for a run. The whole schedule is generated before the run starts, so
+//! removing one action does not change the others.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,7 +20,7 @@ pub(crate) const TICK: Duration = Duration::from_millis(20);
 pub(crate) enum Deed {
     /// A client of this server writes a unique value.
     Write { node: NodeId, value: u64 },
-    /// A client of this server reads. `read` identifies the request.
+    /// A client of this server performs a read. `read` identifies the request.
     Read { node: NodeId, read: u64 },
     /// The leader is asked to transfer leadership to this server, or to the best candidate.
     Transfer { to: Option<NodeId> },
@@ -60,7 +60,8 @@ pub(crate) enum Deed {
     MakeRoom { node: NodeId },
     /// The leader crashes.
     CrashLeader { noticed: bool },
-    /// The leader and the next `with` servers are partitioned off. Their connections are reset or go silent.
+    /// The leader and the next `with` servers are isolated from the rest. `noticed` determines
+    /// whether the connections are reset or just stop delivering messages.
     CutOff { with: u64, noticed: bool },
     /// The leader is asked to keep only itself and the next `with` servers as voters. The others become learners or are
     /// removed.
@@ -68,7 +69,7 @@ pub(crate) enum Deed {
 }
 
 impl Deed {
-    /// Injects a fault. Client reads and writes are left to the scenario.
+    /// Injects a fault. The scenario must perform client reads and writes itself.
     pub(crate) fn harm(&self, world: &mut Cluster, weather: &Weather) -> Result<(), Violation> {
         match self {
             Self::Write { .. } | Self::Read { .. } => {}
@@ -132,8 +133,8 @@ impl Deed {
     }
 }
 
-/// Takes a step towards making every server a voter in every group, adding non-members as learners first. Returns true
-/// when done.
+/// Requests the next membership change that is needed to make every server a voter in every group.
+/// Non-members are first added as learners. Returns true once all servers are voters.
 pub(crate) fn everybody_votes(world: &mut Cluster) -> Result<bool, Violation> {
     let mut all = true;
     for group in world.group_ids() {
@@ -159,8 +160,8 @@ fn everybody_votes_in(group: GroupId, world: &mut Cluster) -> Result<bool, Viola
     Ok(false)
 }
 
-/// Crashes a server and damages its files, provided that the other servers can repair them. During
-/// membership changes, a single server may be indispensable.
+/// Crashes a server, and then damages its files if the other servers can repair them. Repair is not
+/// always possible during a membership change, when the cluster may depend on this one server.
 fn harm_disk(
     world: &mut Cluster,
     weather: &Weather,
@@ -174,8 +175,8 @@ fn harm_disk(
     }
 }
 
-/// The server to ask for a membership change. Returns `None` while any server has unrepaired damage, since an operator
-/// would check that first.
+/// Returns the server that should receive a membership change request. Returns `None` while any
+/// server has unrepaired damage, because an operator would not change the membership in that state.
 fn who_may_change(world: &Cluster) -> Option<NodeId> {
     world.leader().filter(|_| !world.lacks_something())
 }
@@ -188,7 +189,8 @@ fn split(world: &mut Cluster, side: &[NodeId], bridge: Option<NodeId>) {
     }
 }
 
-/// The leader and the next `with` servers, wrapping around. Empty if there is no leader.
+/// Returns the leader and the next `with` servers in id order, wrapping around at the end. The
+/// result is empty if there is no leader.
 fn leading_side(world: &Cluster, with: u64) -> Vec<NodeId> {
     let nodes = world.ids().len() as u64;
     let after = |leader: NodeId, by| NodeId((leader.0 - 1 + by) % nodes + 1);
@@ -220,7 +222,8 @@ pub(crate) struct Planned {
     pub(crate) deed: Deed,
 }
 
-/// Draws the schedule up to `end`. Written values count up from 1.
+/// Generates a random schedule that lasts until `end`. The writes use consecutive values, starting
+/// at 1.
 pub(crate) fn draw(weather: &Weather, random: &Random, end: Time) -> Vec<Planned> {
     let mut nemesis = Nemesis { random: random.derive("nemesis"), weather };
     let mut aim = Aim::new(weather, random);
@@ -261,7 +264,7 @@ pub(crate) fn draw(weather: &Weather, random: &Random, end: Time) -> Vec<Planned
         }
         at += TICK;
     }
-    // Follow-ups to targeted faults were added out of order.
+    // Sort the plan, because the follow-up actions of targeted faults were added out of order.
     plan.sort_by_key(|planned| planned.at);
     plan
 }
@@ -283,7 +286,7 @@ struct Nemesis<'a> {
 }
 
 impl Nemesis<'_> {
-    /// Draws one tick's faults.
+    /// Generates the faults for one tick.
     fn act(&mut self, mut does: impl FnMut(Deed)) {
         let Weather { crash_ppm, stop_ppm, partition_ppm, heal_ppm, restart_ppm, .. } =
             *self.weather;
@@ -329,7 +332,7 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Draws a random set of voters and learners.
+    /// Picks a random set of voters and learners.
     fn members(&mut self) -> Deed {
         let first = self.node();
         let (mut voters, mut learners) = (vec![first], Vec::new());

@@ -1,4 +1,4 @@
-//! Runs the plan, then the recovery phase and the final checks.
+//! Executes the planned actions, waits for the cluster to recover, and performs the final checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,8 +112,8 @@ impl Run {
     }
 
     /// Checks a read for linearizability in O(1) (RAFT-21); `seen` checks the full history later.
-    /// The ledger only grows, so a read must see at least the greatest length that had been
-    /// reported before the read began.
+    /// The ledger only grows, so a read must not return a smaller length than any that was reported
+    /// before it began.
     fn read_found(&mut self, node: NodeId, read: u64, length: usize) -> Result<(), Failure> {
         let floor = self.reads.remove(&read).unwrap_or(0);
         self.told_length = self.told_length.max(length);
@@ -132,7 +132,7 @@ impl Run {
         self.world.stop_faults();
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
-        // A server may have refused to start because of the damage.
+        // Restore the files of any server that refused to start because they were damaged.
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
         let end = self.world.now() + CALM_MAX;

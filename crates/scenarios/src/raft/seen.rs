@@ -1,5 +1,6 @@
-//! Records the client history for the checker (LIN-3), modelling the ledger's last value as a register (RAFT-21).
-//! Values are unique, so the check needs no search and is very cheap.
+//! Records the client history for the checker (LIN-3). The last value in the ledger is modelled as
+//! a register (RAFT-21). Values are unique, so the history can be checked quickly and without a
+//! search.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use quorate_contracts::{NodeId, Time};
 
 use crate::{Failure, judged};
 
-/// The history and its pending operations. Each server's clients count as one pipelining client.
+/// The history and its pending operations. All clients of a server are recorded as a single client
+/// that pipelines its requests.
 #[derive(Default)]
 pub(super) struct Seen {
     history: HistoryOf<Register>,
@@ -80,7 +82,8 @@ mod tests {
 
     use super::*;
 
-    /// RAFT-21, LIN-3: a read that misses an earlier acknowledged write is detected. A concurrent read may miss it.
+    /// RAFT-21, LIN-3: the checker detects a read that misses a previously acknowledged write. A
+    /// read is allowed to miss a concurrent write.
     #[test]
     fn an_old_read_is_found() {
         for (asked_ms, fine) in [(1, true), (30, false)] {

@@ -1,7 +1,7 @@
-//! A run's fault types and rates. Each type is randomly enabled (swarm testing), because many runs
-//! with a few fault types each give better coverage than runs with all of them. The configuration
-//! is also randomized to reach rare paths, with tiny batches, windows and memory limits, early
-//! snapshots and short timers.
+//! The fault types and rates for one run. Each run enables a random subset of the fault types
+//! (swarm testing), which gives better coverage than enabling all of them every time. The
+//! configuration is also randomized in order to reach rare code paths. For example, a run may use
+//! short timers, early snapshots, or tiny limits for batches, windows and memory.
 
 use std::fmt;
 use std::time::Duration;
@@ -20,7 +20,8 @@ pub(crate) struct Weather {
     /// Whether all disks are slow for the whole run.
     slow_disks: bool,
     drift_ppm_max: u64,
-    /// This and the following probabilities are per tick, in parts per million.
+    /// The probability of a crash. Like the probabilities below, it is given per tick in parts per
+    /// million.
     pub(crate) crash_ppm: u32,
     pub(crate) stop_ppm: u32,
     pub(crate) partition_ppm: u32,
@@ -45,7 +46,8 @@ pub(crate) struct Weather {
     promotion_lag: u64,
     memory_bytes: usize,
     tail_entries: usize,
-    /// Whether to use short LAN timers instead of those for a busy machine.
+    /// Whether to use short timeouts that suit a LAN, instead of longer ones that suit a busy
+    /// machine.
     short_timers: bool,
     /// The idle time before a group hibernates.
     hibernate_ms: Option<u64>,
@@ -53,11 +55,11 @@ pub(crate) struct Weather {
     real_storage: bool,
     /// The real storage's sync failure rate, in parts per million.
     sync_failure_ppm: u32,
-    /// The chance per tick of a bit flip in a log.
+    /// The probability per tick that a bit in a log is flipped.
     rot_ppm: u32,
-    /// The chance per tick that a snapshot is lost.
+    /// The probability per tick that a snapshot is lost.
     loss_of_file_ppm: u32,
-    /// The chance per tick that one disk or all disks fill up temporarily.
+    /// The probability per tick that one disk or all disks fill up temporarily.
     full_ppm: u32,
 }
 
@@ -103,7 +105,8 @@ impl Weather {
                 1 << 30
             },
             snapshot_piece_bytes: match random.between(32, 1_000) as usize {
-                // Send whole snapshots in one message, so that a stale one cannot be detected by its offset.
+                // Sometimes send each snapshot in a single message, so that the receiver cannot use
+                // the offset to recognize a stale snapshot.
                 _ if pieces.chance_ppm(300_000) => 1 << 20,
                 bytes => bytes,
             },
@@ -128,7 +131,8 @@ impl Weather {
         Self { nodes: nodes.unwrap_or(self.nodes), ..self }
     }
 
-    /// Returns the variants that shrinking tries, each with one fault disabled.
+    /// Returns simpler versions of these settings for the shrinker to try. Each version disables
+    /// one fault type.
     pub(crate) fn calmer(&self) -> Vec<Self> {
         let variants = [
             Self { slow_disks: false, ..*self },
@@ -173,7 +177,8 @@ impl Weather {
             DiskFaults { sync_failure_ppm: self.sync_failure_ppm, ..DiskFaults::default() };
         let disk = self.real_storage.then(|| DiskOptions { faults, ..DiskOptions::default() });
         let (nodes, drift_ppm_max) = (self.nodes, self.drift_ppm_max);
-        // Two clocks can drift in opposite directions. Add a margin, because the rates multiply.
+        // Double the drift, because two clocks can drift in opposite directions. Add a 10% margin,
+        // because the two rates compound.
         let lease = Lease { drift_ppm: 2 * drift_ppm_max as u32 * 11 / 10 };
         let lease = self.leases.then_some(lease);
         WorldOptions {
@@ -190,17 +195,19 @@ impl Weather {
         }
     }
 
-    /// The chance per tick of a bit flip in a log. Zero unless other servers could repair it.
+    /// The probability per tick that a bit in a log is flipped. It is zero if the other servers
+    /// could not repair the damage.
     pub(crate) fn rot_ppm(&self) -> u32 {
         if self.real_storage && self.nodes > 2 { self.rot_ppm } else { 0 }
     }
 
-    /// The chance per tick of losing a snapshot. Zero unless other servers could repair it.
+    /// The probability per tick that a snapshot is lost. It is zero if the other servers could not
+    /// restore the data.
     pub(crate) fn loss_of_file_ppm(&self) -> u32 {
         if self.real_storage && self.nodes > 2 { self.loss_of_file_ppm } else { 0 }
     }
 
-    /// The chance per tick that a disk fills up temporarily.
+    /// The probability per tick that a disk fills up temporarily.
     pub(crate) fn full_ppm(&self) -> u32 {
         if self.real_storage { self.full_ppm } else { 0 }
     }
@@ -215,7 +222,7 @@ impl Weather {
         Self { write_ppm: 0, read_ppm: 0, ..self }
     }
 
-    /// Disables full disks, for workloads that cannot handle the resulting rejections.
+    /// Disables disk-full faults. Use this for workloads that cannot handle rejected writes.
     pub(crate) fn with_room(self) -> Self {
         Self { full_ppm: 0, ..self }
     }

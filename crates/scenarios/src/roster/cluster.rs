@@ -1,5 +1,5 @@
-//! A cluster with the system group and several ledgers. As in production, the groups share a log, connections and
-//! timers, and follow the member list.
+//! A cluster with the system group and several ledgers. As in production, the groups share a log,
+//! connections and timers. All groups take their membership from the same member list.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,12 +45,14 @@ impl Cluster {
         self.servers.run_for(duration)
     }
 
-    /// Takes the results of membership changes, each with the server that reported it.
+    /// Removes and returns the results of membership changes. Each result is paired with the server
+    /// that reported it.
     pub(super) fn take_outcomes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
         self.servers.take_changes()
     }
 
-    /// Takes the replies to writers, each with its ledger's index.
+    /// Removes and returns the replies to writers. Each reply is paired with the index of its
+    /// ledger.
     pub(super) fn take_told(&mut self) -> Vec<(usize, Told)> {
         let ledgers = self.ledgers.iter().enumerate();
         let told = |(nth, ledger): (usize, &Handle<Clerk>)| {
@@ -59,8 +61,8 @@ impl Cluster {
         ledgers.flat_map(told).collect()
     }
 
-    /// How far a server's groups have got in adopting the member list, or `None` if the server is
-    /// down.
+    /// Returns the progress of a server's groups in adopting the member list, or `None` if the
+    /// server is down.
     pub(super) fn standing(&self, node: NodeId) -> Option<Standing> {
         self.servers.standing(node)
     }
@@ -92,12 +94,14 @@ impl Cluster {
         self.servers.say(Some(node), text);
     }
 
-    /// Injects a fault. Faults aimed at the leader hit the system group's leader.
+    /// Injects a fault. If the fault targets the leader, it is applied to the system group's
+    /// leader.
     pub(super) fn harm(&mut self, deed: &Deed, weather: &Weather) -> Checked {
         deed.harm(&mut self.servers, weather)
     }
 
-    /// Whether a server has left every group, regardless of how pending changes end.
+    /// Whether a server has left every group, whatever the outcome of any pending membership
+    /// change.
     pub(super) fn has_left(&self, node: NodeId) -> bool {
         self.servers.has_left(node)
     }
@@ -125,7 +129,8 @@ impl Cluster {
         self.servers.ids().into_iter().for_each(|id| self.servers.restart(id));
     }
 
-    /// Checks that every group has exactly the listed members and that they agree. The error describes the difference.
+    /// Checks that every group has exactly the listed members and that those members agree with
+    /// each other. If not, the error describes the mismatch.
     pub(super) fn agreement(&self) -> Result<(), String> {
         let roster = self.newest();
         self.agreement_in(&self.registry, GroupId::SYSTEM, &roster)

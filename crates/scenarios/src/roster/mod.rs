@@ -1,15 +1,18 @@
-//! Cluster-wide membership changes under faults (RAFT-22, RAFT-23). Voters and learners are added, removed and replaced
-//! with empty disks during crashes, pauses and partitions.
+//! Tests cluster-wide membership changes under faults (RAFT-22, RAFT-23). The scenario adds and
+//! removes voters and learners, and replaces servers with empty ones. Meanwhile, the simulator
+//! injects crashes, pauses and partitions.
 //!
-//! The system group, which runs the real `roster::Registrar`, shares its servers and log with several ledgers
-//! (`cluster`). In [`run_upgrade`], a rolling upgrade introduces one of the ledgers. Changes follow the rules of
-//! `server`'s registry: only one runs at a time, and one that cannot complete is rolled back.
+//! The system group, which runs the real `roster::Registrar`, shares its servers and log with
+//! several ledgers (`cluster`). In [`run_upgrade`], a rolling upgrade introduces one of the
+//! ledgers. Membership changes follow the rules of `server`'s registry: only one change runs at a
+//! time, and a change that cannot complete is rolled back.
 //!
-//! Raft's properties must hold in every group after each step. List versions must only increase, and each version must
-//! be identical everywhere. Once faults stop, every group must match the latest list and retain all acknowledged
-//! writes.
+//! Raft's properties must hold in every group after each step. The version of the member list must
+//! never decrease, and lists with the same version must be identical on all servers. Once faults
+//! stop, every group must match the latest list and retain all acknowledged writes.
 //!
-//! Connection admission is not modelled, so removed servers can still communicate.
+//! The simulator does not reject connections from non-members, so removed servers can still
+//! communicate.
 
 mod cluster;
 
@@ -45,8 +48,9 @@ const CALM_MAX: Duration = Duration::from_secs(150);
 /// The timeout after which an incomplete change is rolled back.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Runs one seed, shrinking any failure if `options` allows it. Shrinking removes actions and fault types, but keeps
-/// message faults and membership changes.
+/// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
+/// is reduced to a smaller test case. Shrinking removes actions and fault types, but keeps message
+/// faults and membership changes.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     script::run(draw(NAME, seed), options, |script, keep| Run::new(script, keep, false))
 }
@@ -75,7 +79,7 @@ struct Run {
     script: Script,
     cluster: Cluster,
     random: Random,
-    /// The chance per tick of requesting a membership change.
+    /// The probability per tick that a membership change is requested.
     change_ppm: u32,
     asked: Option<Asked>,
     /// The latest list version that has been acknowledged.
@@ -128,7 +132,7 @@ impl Run {
 
     /// Checks that lists with the same version are identical.
     fn compare_lists(&mut self) -> Result<(), Failure> {
-        // Version 0 is each server's own configured list.
+        // Skip version 0, because it comes from each server's own configuration.
         let rosters: Vec<Roster> = self.cluster.rosters().collect();
         let changed = rosters.iter().filter(|roster| roster.version > RosterVersion(0));
         for Roster { version, members } in changed {
@@ -144,7 +148,8 @@ impl Run {
     fn perform(&mut self, deed: &Deed) -> Result<(), Failure> {
         match deed {
             Deed::Write { node, value } => self.write(*node, *value),
-            // This scenario changes membership only through the list and does not damage disks.
+            // Skip these actions. This scenario changes membership only through the member list,
+            // and it does not damage disks.
             Deed::Read { .. }
             | Deed::Members { .. }
             | Deed::Shrink { .. }
@@ -160,7 +165,7 @@ impl Run {
             .try_for_each(|ledger| Ok(self.cluster.ask(ledger, node, Ask::Write(value))?))
     }
 
-    /// Occasionally requests a membership change, and rolls back any that stalls.
+    /// Occasionally requests a membership change, and rolls back a change that has stalled.
     fn change_something(&mut self) -> Result<(), Failure> {
         let now = self.cluster.now();
         let wants = self.random.chance_ppm(self.change_ppm);
@@ -200,7 +205,8 @@ impl Run {
         NodeId(1 + self.random.below(SERVERS))
     }
 
-    /// Draws an edit that adds voters or learners and removes members, or replaces the whole list.
+    /// Generates a random edit of the member list. The edit either adds and removes individual
+    /// members or replaces the whole list.
     fn draw_edit(&mut self, node: NodeId) -> Edit {
         let present = self.cluster.roster(node).members;
         let mut joining = List::new();
@@ -222,7 +228,8 @@ impl Run {
         Edit::Merge { joining, leaving }
     }
 
-    /// Upgrades joining servers to the build that the members have or soon will have, as an operator would.
+    /// Upgrades servers before they join, as an operator would. The existing members either run the
+    /// new build already or will do so soon.
     fn upgrade_those_who_join(&mut self, node: NodeId, edit: &Edit) {
         let (Edit::Merge { joining: list, .. } | Edit::Replace(list)) = edit else { return };
         let present = self.cluster.roster(node).members;
@@ -313,7 +320,7 @@ impl Scripted for Run {
         self.cluster.now()
     }
 
-    /// Message faults are not recorded, because the groups' messages are not distinguished.
+    /// Message faults are not recorded, because the recording does not distinguish between groups.
     fn mishaps(&mut self) -> Vec<MessageFault> {
         Vec::new()
     }
@@ -340,11 +347,13 @@ fn member(id: NodeId, votes: bool) -> Member {
 mod tests {
     use super::*;
 
-    /// Regression seeds. In one, the system group's leader used a stale view of a ledger and removed its only voter
-    /// before a transfer. In the other, a learner that rejoined a hibernating group never found its leader.
+    /// Seeds that exposed bugs in the past. With one seed, the system group's leader acted on stale
+    /// information and removed a ledger's only voter before leadership was transferred. With the
+    /// other, a learner that rejoined a hibernating group never found the leader.
     const FOUND: [u64; 2] = [911, 1442];
 
-    /// RAFT-22, RAFT-23: runs a few seeds plus the regression seeds. The command line can run thousands.
+    /// RAFT-22, RAFT-23: runs a few seeds plus the regression seeds. Use `quorate sim` to run
+    /// thousands.
     #[test]
     fn every_group_follows_the_list_through_storms() {
         for seed in (1..=30).chain(FOUND) {

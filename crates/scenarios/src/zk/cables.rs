@@ -1,4 +1,5 @@
-//! Simulated client connections. Like TCP, they preserve order and close when either side does.
+//! Simulated client connections. As with TCP, data arrives in order, and either side can close the
+//! connection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
@@ -30,7 +31,7 @@ enum Carried {
     ToClient { client: ClientId, connection: Option<ConnectionId>, what: Arrived },
     /// The oldest queued packet reaches the server.
     ToServer { connection: ConnectionId },
-    /// The server learns that the client has read all its output.
+    /// The server learns that the client has read everything that was sent to it.
     Taken { connection: ConnectionId },
 }
 
@@ -39,9 +40,11 @@ struct Cable {
     server: NodeId,
     /// The server's process generation when the connection was opened.
     life: u64,
-    /// The open, packet and close events not yet delivered to the server, in order.
+    /// The events that have not reached the server yet, in order. Each one opens the connection,
+    /// carries a packet or closes the connection.
     up: VecDeque<ClientRequest>,
-    /// The latest scheduled arrival, which later events must not overtake.
+    /// The latest arrival time scheduled so far. To preserve order, new events must not arrive
+    /// before it.
     up_at: Time,
     down_at: Time,
 }
@@ -180,7 +183,8 @@ impl Cables {
         }
     }
 
-    /// Delivers the next event, returning it if it is for a client.
+    /// Delivers the next event. If the event is addressed to a client, it is returned to the
+    /// caller.
     pub(super) fn arrive(
         &mut self,
         world: &mut World<Server>,

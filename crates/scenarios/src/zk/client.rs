@@ -44,7 +44,7 @@ mod error {
 /// A request's type and the data needed to check its reply.
 #[derive(Clone, Debug)]
 enum Asked {
-    /// Creates a znode that the workload needs.
+    /// Creates a znode during the setup of the workload.
     Prepare,
     /// Writes a unique value.
     Set {
@@ -74,7 +74,7 @@ enum Asked {
 struct InFlight {
     xid: i32,
     asked: Asked,
-    /// The highest zxid acknowledged to any client when the request was sent.
+    /// The highest zxid that had been acknowledged to any client by the time this request was sent.
     floor: i64,
     /// The operation in the checker's history, if any.
     seen: Option<Seen>,
@@ -102,7 +102,8 @@ enum Phase {
 #[derive(Clone, Debug, Default)]
 struct Reading {
     generation: Option<String>,
-    /// The number of ready file events received when the read began.
+    /// The number of watch events that the client had received for the ready file when the read
+    /// began.
     events: u64,
     found: Vec<String>,
 }
@@ -144,7 +145,7 @@ pub(super) struct Client {
     prepared: bool,
     /// The version of the counter as last read.
     counter: Option<i32>,
-    /// The session's acknowledged ephemeral znodes.
+    /// The session's ephemeral znodes whose creation has been acknowledged.
     pub(super) ephemerals: BTreeSet<String>,
     /// The ephemeral znodes of sessions that have ended.
     pub(super) gone: BTreeSet<String>,
@@ -304,7 +305,7 @@ impl Client {
         let Some(version) = self.counter else {
             return self.get(COUNTER.to_string(), false, floor, history);
         };
-        // The version serves as the count, so the data stays empty.
+        // Write empty data, because the znode's version number serves as the counter value.
         let op = Op::SetData { path: COUNTER, data: Some(b""), version };
         self.write(Asked::Increment, floor, opcode::SET_DATA, &op);
         self.seen_as(history.seen.increments(self.id, version));
@@ -340,7 +341,8 @@ impl Client {
         }
     }
 
-    /// ZK-12: deletes the ready file, updates the configuration and recreates the file, all pipelined.
+    /// ZK-12: deletes the ready file, updates the configuration and recreates the file. All of
+    /// these requests are pipelined.
     fn configure(&mut self, floor: i64, history: &mut History) {
         if !self.in_flight.is_empty() || self.random.chance_ppm(800_000) {
             return;
@@ -435,7 +437,7 @@ impl Client {
         Ok(())
     }
 
-    /// ZK-13: handles session expiry, which ends the session's watches and ephemeral znodes.
+    /// ZK-13: handles session expiry, which removes the session's watches and ephemeral znodes.
     fn session_over(&mut self, history: &mut History) {
         history.expired += 1;
         (self.session, self.password) = (0, [0; 16]);
@@ -535,8 +537,9 @@ impl Client {
         Failure::safety("ZK-6: answers come in the order of the requests", what)
     }
 
-    /// ZK-7: zxids never decrease, even across servers. Watch events for a transaction must arrive before any reply
-    /// that reflects it.
+    /// ZK-7: checks that the zxids seen by this client never decrease, even when it switches
+    /// servers. Watch events for a transaction must arrive before any reply that reflects that
+    /// transaction.
     fn saw(&mut self, zxid: i64) -> Result<(), Failure> {
         if zxid < self.last_zxid {
             let what = format!("{:?} saw {:#x}, then {zxid:#x}", self.id, self.last_zxid);
@@ -573,7 +576,8 @@ impl Client {
                 }
                 self.hang_up(history);
             }
-            // The log was full and the request had no effect. Another server may have space.
+            // The request had no effect because the log was full. Reconnect, since another server
+            // may still have space.
             (_, error::THROTTLED) => self.hang_up(history),
             (Asked::Increment, error::BAD_VERSION) => self.counter = None,
             // The ready file does not exist.
@@ -667,7 +671,8 @@ impl Client {
         }
     }
 
-    /// Checks that a write follows this client's earlier writes (ZK-6) and all previously acknowledged writes (ZK-5).
+    /// Checks that a write is ordered after this client's earlier writes (ZK-6) and all previously
+    /// acknowledged writes (ZK-5).
     fn wrote(
         &mut self,
         path: &str,

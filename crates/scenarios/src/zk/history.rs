@@ -1,7 +1,8 @@
-//! Records replies and checks them cheaply against ZooKeeper's guarantees.
+//! Records the replies and runs inexpensive checks of ZooKeeper's guarantees on them.
 //!
-//! Values are unique, so each identifies its write. Writes are ordered by the zxids in the replies. The checks use only
-//! information that clients received.
+//! Every write uses a unique value, so a value can be traced back to the write that stored it.
+//! Writes are ordered by the zxids in the replies. The checks use only information that clients
+//! received.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +24,8 @@ struct Read {
     zxid: i64,
 }
 
-/// The zxid at which a watch was set, and the highest zxid that its client saw before the watch
-/// fired.
+/// The lifetime of a watch. It runs from the zxid at which the watch was set to the highest zxid
+/// that the client saw before the watch fired.
 #[derive(Clone, Debug)]
 pub(super) struct Watch {
     pub(super) set_at: i64,
@@ -53,7 +54,7 @@ pub(super) struct History {
     pub(super) answers: u64,
     /// The number of watch events received.
     pub(super) events: u64,
-    /// The number of configurations read completely without a change notification.
+    /// How many times a client read the whole configuration without being notified of a change.
     pub(super) configurations: u64,
     /// The number of session expirations reported to clients.
     pub(super) expired: u64,
@@ -71,7 +72,8 @@ impl History {
         self.acknowledged
     }
 
-    /// ZK-5: a write's zxid exceeds all zxids acknowledged before it began.
+    /// ZK-5: checks that a write's zxid is greater than every zxid that was acknowledged before the
+    /// write began.
     pub(super) fn wrote(
         &mut self,
         client: ClientId,
@@ -105,7 +107,8 @@ impl History {
         broken("ZK-5: one order of writes", what)
     }
 
-    /// Records a read of data written at `mzxid` from a server at `zxid`.
+    /// Records a read. `mzxid` identifies the write that produced the data, and `zxid` is the
+    /// server's zxid at the time of the read.
     pub(super) fn read(
         &mut self,
         client: ClientId,
@@ -135,7 +138,8 @@ impl History {
         Ok(())
     }
 
-    /// ZK-1: znode timestamps never decrease in write order, regardless of the servers' clocks.
+    /// ZK-1: checks that a later write never has an earlier timestamp, even if the servers' clocks
+    /// disagree.
     pub(super) fn dated(&mut self, stat: &Stat) -> Result<(), Failure> {
         for (zxid, time) in [(stat.czxid.0, stat.ctime), (stat.mzxid.0, stat.mtime)] {
             let before = self.times.range(..=zxid).next_back().map(|(z, t)| (*z, *t));
@@ -149,7 +153,8 @@ impl History {
         Ok(())
     }
 
-    /// Records the end of a watch. A watch ends when it fires, or when its session or the run ends.
+    /// Records that a watch is no longer active, either because it fired or because its session or
+    /// the run ended.
     pub(super) fn watch_ended(&mut self, client: ClientId, path: &str, watch: Watch) {
         self.watches.push((client, path.to_string(), watch));
     }

@@ -1,11 +1,13 @@
-//! The coordination service under all faults. Clients use pipelining, watches, ephemeral znodes and the ready-file
-//! protocol during disconnections, crashes, pauses and partitions.
+//! Tests the coordination service under all fault types. Clients use pipelining, watches, ephemeral
+//! znodes and the ready-file protocol, while the simulator injects disconnections, crashes, pauses
+//! and partitions.
 //!
-//! Replies are checked against ZooKeeper's guarantees (`history`, `client`): total write order (ZK-5), FIFO client
-//! order (ZK-6), monotonic reads (ZK-7), sync and linearizable reads (ZK-8), sequence numbers (ZK-2), versions (ZK-3)
-//! and watch ordering (ZK-12). Raft's properties are checked after every step, and the checker verifies the data
-//! histories at the end (`seen`). Once faults stop, all clients must be served, all trees must be equal and no watch
-//! may be lost. Ephemeral znodes must exist exactly as long as their sessions (ZK-11).
+//! Replies are checked against ZooKeeper's guarantees (`history`, `client`): total write order
+//! (ZK-5), FIFO client order (ZK-6), monotonic reads (ZK-7), sync and linearizable reads (ZK-8),
+//! sequence numbers (ZK-2), versions (ZK-3) and watch ordering (ZK-12). Raft's properties are
+//! checked after every step, and the checker verifies the data histories at the end (`seen`). Once
+//! faults stop, all clients must be served, all servers must have the same tree, and no watch may
+//! be lost. Ephemeral znodes must exist exactly as long as their sessions (ZK-11).
 
 mod cables;
 mod client;
@@ -38,13 +40,14 @@ pub const READY_FILE: &str = "ready-file";
 const CALM_MAX: Duration = Duration::from_secs(150);
 const CLIENTS: usize = 6;
 
-/// Runs one seed, shrinking any failure if `options` allows it.
+/// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
+/// is reduced to a smaller test case.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_with(NAME, Diet::All, seed, options)
 }
 
-/// Runs one seed of the ready-file protocol. If a client sees the ready file and its watch does not fire, it must have
-/// read a single consistent configuration (ZK-12).
+/// Runs one seed of the ready-file protocol. If a client sees the ready file and the watch on that
+/// file does not fire, the client must have read a single consistent configuration (ZK-12).
 pub fn run_ready_file(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     run_with(READY_FILE, Diet::ReadyFile, seed, options)
 }
@@ -175,7 +178,7 @@ impl Run {
         self.history.adds_up()
     }
 
-    /// ZK-11: on every server, each ephemeral znode always belongs to an existing session.
+    /// ZK-11: checks that every ephemeral znode on every server belongs to an existing session.
     fn ephemerals_have_owners(&self) -> Result<(), Failure> {
         for replica in self.world.up() {
             let tree = replica.machine();
@@ -191,7 +194,8 @@ impl Run {
         Ok(())
     }
 
-    /// Stops the faults, drains the clients' requests and checks that all state agrees.
+    /// Stops the faults, waits for pending requests to finish, and checks that the final state is
+    /// consistent.
     pub(crate) fn calm(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
@@ -242,8 +246,8 @@ impl Run {
         self.world.up().next().map(|replica| replica.machine())
     }
 
-    /// ZK-11: the acknowledged ephemeral znodes of live sessions exist, and none remain from
-    /// sessions that have ended.
+    /// ZK-11: checks that live sessions still have all their acknowledged ephemeral znodes, and
+    /// that sessions that have ended left none behind.
     fn sessions_and_ephemerals(&self) -> Result<(), Failure> {
         let Some(tree) = self.tree() else { return Ok(()) };
         let broken = |what: String| {
@@ -263,7 +267,8 @@ impl Run {
         Ok(())
     }
 
-    /// ZK-12: every triggered watch has fired once its server is up to date.
+    /// ZK-12: checks that, once the servers have caught up, clients have been notified of every
+    /// triggered watch.
     fn watches_told(&self) -> Result<(), Failure> {
         for client in self.clients.iter().filter(|client| client.session().is_some()) {
             for (path, watch) in client.watches() {
@@ -347,7 +352,8 @@ mod tests {
         assert!(read > 100, "{read} configurations were read whole");
     }
 
-    /// ZK-2, ZK-3, ZK-5 to ZK-8, ZK-11, ZK-12: runs a few seeds. The command line can run thousands.
+    /// ZK-2, ZK-3, ZK-5 to ZK-8, ZK-11, ZK-12: runs a few seeds. Use `quorate sim` to run
+    /// thousands.
     #[test]
     fn twenty_storms_keep_every_promise() {
         for seed in 1..=20 {

@@ -30,7 +30,7 @@ pub(super) struct Op {
     all: Option<OpId>,
 }
 
-/// A reply's server and zxid.
+/// The server that sent a reply, and the zxid in that reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Answerer {
     pub(super) server: NodeId,
@@ -46,14 +46,14 @@ impl Seen {
         self.begin(client, path, register::Input::Write(value.into()), (true, true))
     }
 
-    /// Records the start of a read. A synced read must be up to date.
+    /// Records the start of a read. A read that follows a `sync` must be up to date.
     pub(super) fn reads(&mut self, client: Who, path: &str, synced: bool) -> Op {
         let counts = path == super::client::COUNTER;
         self.begin(client, path, register::Input::Read, (synced, !counts))
     }
 
-    /// Records a compare-and-set on the counter's version. Several clients can attempt the same value, so only the
-    /// search can check it.
+    /// Records a compare-and-set on the counter's version. Several clients may try to write the
+    /// same value, so the checker needs a full search for these operations.
     pub(super) fn increments(&mut self, client: Who, version: i32) -> Op {
         let step = register::Input::Cas(counted(version), counted(version + 1));
         self.begin(client, super::client::COUNTER, step, (true, false))
@@ -126,7 +126,8 @@ impl Seen {
     }
 }
 
-/// The counter's value is its version, which starts at 0.
+/// Converts the counter znode's version to a value for the checker. Version 0 maps to the initial
+/// value.
 pub(super) fn counted(version: i32) -> Value {
     if version == 0 { Value::Nil } else { Value::Int(version.into()) }
 }
@@ -156,7 +157,7 @@ mod tests {
         seen.judge().err().map(|failure| failure.property)
     }
 
-    /// ZK-8, LIN-5: a plain read may be stale, but a synced read may not.
+    /// ZK-8, LIN-5: a plain read may be stale, but a read that follows a `sync` must be up to date.
     #[test]
     fn a_synced_read_is_up_to_date() {
         for (synced, expected) in [(false, None), (true, Some("linearizable".to_owned()))] {
@@ -168,7 +169,8 @@ mod tests {
         }
     }
 
-    /// ZK-7, LIN-5: the check detects reads that go backwards across servers or contradict their zxid.
+    /// ZK-7, LIN-5: the check detects a client that reads older data after switching servers. It
+    /// also detects a read whose data does not match its zxid.
     #[test]
     fn nobody_goes_back_from_server_to_server() {
         let mut seen = Seen::default();

@@ -1,5 +1,5 @@
-//! The disk of one of the [`Peers`](super::Peers). It stores an ordered list of records and the
-//! snapshot files.
+//! The disk of a server in a [`Peers`](super::Peers) simulation. It stores an ordered list of
+//! records as well as snapshot files.
 
 use std::collections::VecDeque;
 use std::io::Cursor;
@@ -34,7 +34,7 @@ pub(super) struct Disk<P: Process> {
     in_flight: usize,
     /// The snapshot file that is being written.
     unfinished: Option<(SnapshotMeta, Vec<u8>)>,
-    /// When the queued file operations will finish. They run in order.
+    /// The time at which all queued file operations will have finished. They run one after another.
     files_busy_until: Time,
     /// Extra latency per write.
     pub(super) slower_by: Duration,

@@ -9,7 +9,7 @@ use crate::model::Model;
 pub(super) struct Candidates {
     /// Indexes into `done`, each with the state that the operation leads to.
     pub(super) done: Vec<(u32, StateId)>,
-    /// Indexes into `done` of operations that the current state does not allow.
+    /// The operations that are not allowed in the current state, as indexes into `done`.
     pub(super) blocked: Vec<u32>,
     /// Indexes into `open`, each with the resulting state and the number of operations already used
     /// from that class.
@@ -18,7 +18,8 @@ pub(super) struct Candidates {
 }
 
 impl<M: Model> Search<'_, M> {
-    /// Finds the operations called before the earliest return of any operation not yet linearized.
+    /// Finds the operations that can be linearized next. An operation qualifies if it was called
+    /// before any of the remaining operations returned.
     pub(super) fn candidates(&mut self, draft: &Draft) -> Candidates {
         let (mut done, mut blocked) = (Vec::new(), Vec::new());
         let mut deadline = Moment::NEVER;
@@ -38,7 +39,8 @@ impl<M: Model> Search<'_, M> {
         Candidates { done, blocked, open, deadline }
     }
 
-    /// Among equal operations, keeps only the one that returns first.
+    /// Adds a candidate. If two candidates have the same input and output, only the one that
+    /// returns first is kept.
     fn add_unless_equal(&self, done: &mut Vec<(u32, StateId)>, i: u32, state: StateId) {
         let Done { class, ret, .. } = self.done[i as usize];
         match done.iter_mut().find(|(other, _)| self.done[*other as usize].class == class) {
@@ -59,8 +61,8 @@ impl<M: Model> Search<'_, M> {
         found
     }
 
-    /// Returns the state after an unanswered operation, provided that the operation has been called
-    /// and changes the state.
+    /// Returns the state that results from an unanswered operation. Returns `None` if the operation
+    /// has not been called yet or does not change the state.
     fn after_open(
         &mut self,
         state: StateId,
@@ -74,7 +76,8 @@ impl<M: Model> Search<'_, M> {
         called.then(|| self.after(state, class)).flatten().filter(|after| *after != state)
     }
 
-    /// Selects the unanswered operations that enable a following operation or change its effect.
+    /// Selects the unanswered operations that are worth trying, because they make a subsequent
+    /// operation valid or change its effect.
     pub(super) fn helpful(
         &mut self,
         draft: &Draft,

@@ -1,4 +1,5 @@
-//! Creates, deduplicates and stores configurations and the paths that lead to them.
+//! Creates and stores the configurations of the search, skipping duplicates. It also records the
+//! path that led to each configuration.
 
 use std::hash::{Hash, Hasher};
 
@@ -50,7 +51,7 @@ impl<M: Model> Search<'_, M> {
         &self.lists[at..][..configuration.used as usize]
     }
 
-    /// The configuration after an operation that returned.
+    /// Returns the configuration that results from linearizing a completed operation.
     pub(super) fn with_done(&mut self, draft: &Draft, i: u32, state: StateId) -> Draft {
         let place = self.done[i as usize].place;
         let mut next = Draft { state, path: self.step(draft.path, place), ..draft.clone() };
@@ -58,7 +59,7 @@ impl<M: Model> Search<'_, M> {
         next
     }
 
-    /// The configuration after an operation that never returned.
+    /// Returns the configuration that results from linearizing an operation that never returned.
     pub(super) fn with_open(
         &mut self,
         draft: &Draft,
@@ -73,7 +74,8 @@ impl<M: Model> Search<'_, M> {
         next
     }
 
-    /// Linearizes the eligible observers, then stores the configuration unless a known one dominates it.
+    /// Linearizes all read-only operations that can come next. Then stores the resulting
+    /// configuration, unless a known configuration dominates it.
     pub(super) fn enter(&mut self, mut draft: Draft) -> Option<u32> {
         let deadline = self.absorb(&mut draft);
         let hash = draft.key_hash();
@@ -98,7 +100,8 @@ impl<M: Model> Search<'_, M> {
         Some(id)
     }
 
-    /// Linearizes every observer that can come next. Returns the earliest remaining return and its operation.
+    /// Linearizes all read-only operations that can come next. Of the remaining operations, returns
+    /// the one that completes first, along with its completion time.
     fn absorb(&mut self, draft: &mut Draft) -> Option<(Moment, Place)> {
         let holes = std::mem::take(&mut draft.holes);
         let mut left: Vec<u32> = Vec::with_capacity(holes.len());
@@ -126,8 +129,8 @@ impl<M: Model> Search<'_, M> {
         deadline
     }
 
-    /// Whether a known configuration has the same state and answered operations, and uses a subset of the unanswered
-    /// ones.
+    /// Whether a known configuration dominates `draft`. It does so if it has the same state and the
+    /// same completed operations, and uses a subset of the draft's unanswered operations.
     fn is_dominated(&self, draft: &Draft, mut id: u32) -> bool {
         while id != NONE {
             let known = &self.configurations[id as usize];
@@ -158,7 +161,7 @@ impl<M: Model> Search<'_, M> {
         number(self.path.len() - 1)
     }
 
-    /// The operations of a path, from its beginning.
+    /// Returns the operations along a path, from first to last.
     pub(super) fn order(&self, mut end: u32) -> Vec<Place> {
         let mut order = Vec::new();
         while end != NONE {

@@ -5,22 +5,24 @@
 //! remaining operations returned. The search succeeds once all completed operations are linearized.
 //! The following rules prune the search without changing the answer:
 //!
-//! - **Eligible observers go first.** An observer never changes the state, so moving it to the front keeps a valid
-//!   order valid. Reads therefore never cause branching.
-//! - **Equal operations are ordered by return.** If two eligible operations have the same input and output, the one
-//!   that returns first goes first. Unanswered operations are ordered by call.
-//! - **Unanswered operations are used only where they help.** In an order with as few of them as possible, each one
-//!   enables the next operation or changes its effect. The search explores all configurations that need *n* of them
-//!   before those that need *n + 1*.
-//! - **Dominated configurations are dropped.** One configuration dominates another if it has the same state and
-//!   answered operations but uses fewer unanswered ones. With *k* timeouts, this refinement of Lowe's memoization
-//!   reduces 2^k configurations to a few.
+//! - **Eligible observers go first.** An observer is an operation that never changes the state, so
+//!   moving it to the front cannot invalidate an order. Reads therefore never cause branching.
+//! - **Equal operations are ordered by return time.** If two eligible operations have the same
+//!   input and output, the one that returns first goes first. Unanswered operations are ordered by
+//!   call time.
+//! - **Unanswered operations are used only where they help.** Such an operation is needed only if
+//!   it makes the next operation valid or changes its effect. The search explores all
+//!   configurations that need *n* unanswered operations before those that need *n + 1*.
+//! - **Dominated configurations are dropped.** One configuration dominates another if it has the
+//!   same state and answered operations but uses fewer unanswered ones. If *k* operations timed
+//!   out, this refinement of Lowe's memoization reduces 2^k configurations to a few.
 //!
-//! A set of linearized operations is stored compactly as a *frontier* and a list of *holes*.
-//! Nothing after the frontier is linearized, and everything before it is, except for the holes.
-//! There are never more holes than clients.
+//! A set of linearized operations is stored compactly as a *frontier* and a list of *holes*. The
+//! set consists of all operations before the frontier, except for the holes. There are never more
+//! holes than clients.
 //!
-//! Hash matches are always confirmed by a full comparison.
+//! When two hashes match, the values are also compared in full, so a collision cannot affect the
+//! result.
 
 mod candidates;
 mod configurations;
@@ -56,8 +58,8 @@ struct Open {
 struct Configuration {
     frontier: u32,
     state: StateId,
-    /// The offset of this configuration's lists: first the holes, then the open classes that it
-    /// used.
+    /// The offset at which this configuration's lists are stored. The holes come first, followed by
+    /// the classes of the unanswered operations that it used.
     lists: u32,
     holes: u32,
     used: u32,
@@ -73,7 +75,7 @@ struct Draft {
     frontier: u32,
     state: StateId,
     holes: Vec<u32>,
-    /// The open classes used, as a sorted multiset.
+    /// The classes of the unanswered operations used so far, as a sorted multiset.
     used: Vec<u32>,
     path: u32,
 }
@@ -96,7 +98,8 @@ pub(crate) struct Search<'h, M: Model> {
     lists: Vec<u32>,
     seen: FxHashMap<u64, u32>,
     path: Vec<Step>,
-    /// The unexpanded configurations of this layer, with the most promising last.
+    /// The configurations in the current layer that have not been expanded yet. The most promising
+    /// one is at the end.
     now: Vec<u32>,
     /// The configurations of the next layer, which use one more unanswered operation.
     later: Vec<u32>,
@@ -105,7 +108,8 @@ pub(crate) struct Search<'h, M: Model> {
     steps: u64,
 }
 
-/// The path that got farthest. It linearizes every operation that returned before `deadline`.
+/// The path that reaches farthest into the history. It linearizes every operation that returned
+/// before `deadline`.
 #[derive(Clone, Copy, Debug)]
 struct Farthest {
     deadline: Moment,
@@ -166,7 +170,7 @@ impl<'h, M: Model> Search<'h, M> {
         }
     }
 
-    /// Runs for up to `budget` steps. Returns `None` if still undecided.
+    /// Runs for up to `budget` steps. Returns `None` if there is no result yet.
     pub(crate) fn run(&mut self, budget: u64, limits: &Limits<'_>) -> Option<Found> {
         let end = self.steps.saturating_add(budget);
         for round in 1_u64.. {

@@ -7,14 +7,15 @@ use quorate_contracts::Random;
 
 pub(super) type Key = &'static str;
 
-/// A command. Each call has a unique number, which is also the value that it writes.
+/// A Redis command. Each call has a unique number, and write commands use that number as their
+/// value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Command {
     Get(Key),
     Set(Key),
     Range(Key),
     Push(Key),
-    /// A push that is retried at any node until it is answered.
+    /// A push that the client retries, possibly on other nodes, until it gets a reply.
     PushOnce(Key),
     Watch(Key),
     Multi,
@@ -33,7 +34,8 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// Generates a random pipeline. If a command needs a follow-up, it is the last in the pipeline.
+    /// Generates a random pipeline. A command that needs a follow-up command always ends the
+    /// pipeline.
     pub(super) fn draw_pipeline(random: &mut Random) -> Vec<Self> {
         let mut commands: Vec<_> = (0..random.below(4)).map(|_| Self::draw(random)).collect();
         match random.below(6) {

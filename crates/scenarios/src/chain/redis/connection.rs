@@ -1,5 +1,5 @@
-//! A client connection that sends pipelined commands in arbitrary fragments and matches replies to
-//! calls.
+//! A client connection. It pipelines commands, splits the outgoing bytes at arbitrary positions,
+//! and matches each reply to its call.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,7 +21,8 @@ pub(super) struct Connection {
     /// The commands that still have to be sent to complete a compare-and-set.
     pub(super) follow_up: Vec<Command>,
     pub(super) is_broken: bool,
-    /// Once subscribed, the connection must receive every message from this number on.
+    /// If the connection has subscribed, it must receive every message with this number or a higher
+    /// one.
     pub(super) subscribed_from: Option<i64>,
     pub(super) sent_at: Time,
     pub(super) patience: Duration,
@@ -103,7 +104,7 @@ impl Connection {
 
     fn refuse(&mut self, now: Time, call: Call, record: &mut Record) {
         if matches!(call.command, Command::PushOnce(_)) {
-            // An earlier attempt may have run, so the client tries again elsewhere.
+            // Retry on another node, because an earlier attempt may already have been executed.
             self.calls.push_front(call);
             self.is_broken = true;
         } else {
@@ -111,8 +112,8 @@ impl Connection {
         }
     }
 
-    /// Checks that a read sees this connection's earlier pushes in order, and none of its later
-    /// ones.
+    /// Checks that a read sees this connection's earlier pushes in the order they were sent. It
+    /// must not see any push that the connection sent after the read.
     fn check_order(&self, key: Key, list: &Value) -> Result<(), Failure> {
         let seen: Vec<_> = numbers(list).filter(|it| self.sent_pushes.contains(it)).collect();
         let pushed: Vec<_> =

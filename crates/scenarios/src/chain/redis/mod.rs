@@ -1,9 +1,10 @@
-//! The Redis server under the chain's faults, with RESP clients at every node (CR-8, CR-9).
+//! Tests the Redis server under the same faults as the chain scenario (CR-8, CR-9). RESP clients
+//! connect to every node.
 //!
 //! Strings, lists and `WATCH` transactions must be linearizable, and a refused command must have no
-//! effect. A connection's commands run in order. Each job is delivered to a single `BLPOP`, and all
-//! subscribers see the same sequence of messages. Expiry and `SPOP` must leave all replicas with
-//! the same digest.
+//! effect. A connection's commands must run in order. Each job must be delivered to only one
+//! `BLPOP` call, and all subscribers must see the same sequence of messages. Expiry and `SPOP` must
+//! leave all replicas with the same digest.
 
 mod calls;
 mod connection;
@@ -28,12 +29,14 @@ use record::{Call, Record};
 /// The scenario's name.
 pub const NAME: &str = "redis";
 
-/// The possible reply timeouts of a worker. The longest one exceeds the server's own timeouts.
+/// The reply timeouts that a worker chooses from. The longest one exceeds the server's own
+/// timeouts.
 const PATIENCE_MS: [u64; 4] = [100, 700, 700, 12_000];
 /// The number of caller ids reserved for each client. It exceeds the length of any pipeline.
 const CALLERS_PER_CLIENT: usize = 10;
 
-/// Runs one seed. With even seeds, writes need two replicas. Failures are not shrunk.
+/// Runs the scenario with one seed. If the seed is even, a write requires at least two replicas.
+/// Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     super::run_workload::<Clients>(seed, if seed.is_multiple_of(2) { 2 } else { 1 }, options)
 }
@@ -57,15 +60,16 @@ struct Clients {
 }
 
 impl Clients {
-    /// Whether the client keeps this connection open. Once faults have stopped, workers never time
-    /// out, so that a hang is detected.
+    /// Whether the client keeps this connection open. Workers stop using timeouts after the fault
+    /// phase, because reconnecting could hide a hang.
     fn keeps(&self, now: Time, role: Role, connection: &Connection) -> bool {
         let is_late = now.since(connection.sent_at) > connection.patience;
         let gives_up = role == Role::Worker && is_late && !self.is_stopping;
         !connection.is_broken && !gives_up
     }
 
-    /// Connects to a random node, and retries the old connection's tagged call there.
+    /// Connects to a random node. If a tagged call was pending on the old connection, it is retried
+    /// on the new one.
     fn reconnect(
         &mut self,
         now: Time,
@@ -128,8 +132,8 @@ impl Clients {
         Some(connection)
     }
 
-    /// Queues a request. A node receives each tick's requests as one batch, as it would from the
-    /// real driver.
+    /// Queues a request. To mimic the real driver, all requests for a node are delivered in one
+    /// batch per tick.
     fn submit(&mut self, node: NodeId, request: Request) {
         match self.requests.iter_mut().find(|(to, _)| *to == node) {
             Some((_, round)) => round.push(request),
@@ -221,7 +225,7 @@ impl Workload for Clients {
 mod tests {
     use super::*;
 
-    /// CR-8, CR-9: runs a sample of seeds. The command line can run thousands.
+    /// CR-8, CR-9: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]
     fn redis_keeps_its_promises_under_faults() {
         for seed in 1..=40 {
