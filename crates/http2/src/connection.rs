@@ -17,7 +17,8 @@ use crate::hpack::{Decoder, Encoder};
 use crate::known::{KnownBlocks, Role};
 use crate::stream::{Stream, Theirs, Window};
 
-/// How many locally reset streams to remember, so that their in-flight frames can be ignored.
+/// The number of streams to remember after we reset them, so that we can ignore frames that were
+/// already in flight.
 const FORGOTTEN_MAX: usize = 128;
 /// The maximum compressed size of a header block.
 const BLOCK_BYTES_MAX: usize = LIST_BYTES_MAX;
@@ -30,25 +31,27 @@ const CONNECTION: StreamId = StreamId(0);
 pub struct Limits {
     /// The maximum number of concurrent streams that the peer may open.
     pub streams: u32,
-    /// The receive window per stream: how many bytes may arrive before they are [taken](Connection::taken).
+    /// The receive window of each stream. It limits how many bytes the peer may send before the
+    /// caller [consumes](Connection::taken) them.
     pub stream_window_bytes: u32,
     /// The receive window for the whole connection, in bytes.
     pub connection_window_bytes: u32,
 }
 
-/// An event caused by a received frame or by progress in sending.
+/// An event that the connection reports after it receives a frame or sends queued data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// Request headers on a server, or response headers on a client.
     Head {
-        /// The stream. A request opens a new one.
+        /// The stream that the headers belong to. Each request opens a new stream.
         stream: StreamId,
         /// The fields, including `:method`, `:path` and `:scheme`, or `:status`.
         fields: Arc<Fields>,
         /// Whether this ends the stream.
         end: bool,
     },
-    /// A chunk of the body. Report it as [taken](Connection::taken) to replenish the peer's window.
+    /// A chunk of the body. Call [`Connection::taken`] after consuming it, so that the peer can
+    /// send more.
     Data {
         /// The stream.
         stream: StreamId,
@@ -71,7 +74,8 @@ pub enum Event {
         /// The reason for the reset.
         code: ErrorCode,
     },
-    /// The stream's send queue has drained into the pending output, including the end of the stream if that was queued.
+    /// All data queued on the stream has moved to the output buffer. If the caller has ended the
+    /// stream, the final frame is in that buffer too.
     Room {
         /// The stream.
         stream: StreamId,
@@ -93,8 +97,8 @@ type Taken = Result<(), Fatal>;
 struct Block {
     stream: StreamId,
     end: bool,
-    /// Whether the stream depends on itself. This stream error is reported after decoding, because HPACK must process
-    /// every block.
+    /// Whether the stream names itself as its priority dependency, which is a stream error. The
+    /// error is reported only after the block is decoded, because HPACK must process every block.
     depends_on_itself: bool,
     packed: Vec<u8>,
 }
@@ -103,7 +107,7 @@ struct Block {
 struct Unpacked {
     fields: Arc<Fields>,
     role: Role,
-    /// The dynamic table's change count before decoding.
+    /// The number of times the dynamic table had changed before this block was decoded.
     changes: u64,
     /// Whether the block came from the cache and is already validated.
     is_known: bool,
@@ -113,7 +117,7 @@ struct Unpacked {
 pub struct Connection {
     pub(crate) is_client: bool,
     limits: Limits,
-    /// The part of the client's preface that is still expected.
+    /// The bytes of the client's connection preface that have not arrived yet.
     preface: &'static [u8],
     /// Whether the peer's settings have arrived.
     is_settled: bool,
@@ -123,8 +127,9 @@ pub struct Connection {
     decoder: Decoder,
     known: KnownBlocks,
     pub(crate) encoder: Encoder,
-    /// Most connections have one stream at a time, so a B-tree would keep allocating and freeing a large node.
-    /// Deliberate hash collisions gain little, because `limits` bounds the number of streams.
+    /// The open streams. This is a hash map because most connections have one stream at a time, and
+    /// a B-tree would keep allocating and freeing a large node. An attacker gains little from hash
+    /// collisions, because `limits` caps the number of streams.
     pub(crate) streams: FxHashMap<StreamId, Stream>,
     /// The id of the last stream that the peer opened, and the id of the next one that we will
     /// open.
@@ -214,7 +219,8 @@ impl Connection {
         }
     }
 
-    /// Processes received bytes. Buffering is bounded for any input.
+    /// Processes bytes received from the peer. The amount of buffered data stays bounded, whatever
+    /// the peer sends.
     pub fn receive(&mut self, bytes: &[u8]) {
         if self.over.is_none()
             && let Err(fatal) = self.take(bytes)
@@ -229,13 +235,13 @@ impl Connection {
         self.events.pop_front()
     }
 
-    /// The reason why the connection ended, if it has. The caller should then write the pending output and stop
-    /// reading.
+    /// Returns the reason why the connection ended, or `None` if it is still open. Once the
+    /// connection has ended, the caller should write the pending output and stop reading.
     pub fn is_over(&self) -> Option<&'static str> {
         self.over.map(|Fatal(_, why)| why)
     }
 
-    /// Reports that the transport has closed, which ends all streams.
+    /// Tells the connection that the transport has closed. This ends all streams.
     pub fn receive_end(&mut self) {
         if self.over.is_none() {
             self.fail(Fatal(ErrorCode::NO_ERROR, "the peer has gone"));
@@ -266,7 +272,8 @@ impl Connection {
         self.say_goodbye(code, why);
     }
 
-    /// Starts a graceful shutdown by sending GOAWAY. Open streams continue.
+    /// Starts a graceful shutdown by sending GOAWAY. Streams that are already open can still
+    /// finish.
     pub fn leave(&mut self) {
         if !std::mem::replace(&mut self.is_leaving, true) && self.over.is_none() {
             self.say_goodbye(ErrorCode::NO_ERROR, "");
@@ -442,7 +449,7 @@ impl Connection {
             return self.refuse(stream, ErrorCode::REFUSED_STREAM);
         }
         let Unpacked { fields, is_known, .. } = &block;
-        // Blocks with a content length are never cached.
+        // A cached block has no content length, because blocks that have one are never cached.
         let length = if *is_known { Ok(None) } else { head::content_length(fields) };
         let wrong_length = end && length != Ok(None) && length != Ok(Some(0));
         if !is_known && (fields.has_overflowed() || fields.repeat_themselves(packed.len())) {
@@ -481,7 +488,8 @@ impl Connection {
         Ok(Unpacked { fields: fields.into(), role, changes, is_known: false })
     }
 
-    /// Returns a validated block's fields, and caches them unless decoding changed the dynamic table.
+    /// Returns the fields of a validated block. The fields are also cached, unless decoding the
+    /// block changed the dynamic table.
     fn found_good(&mut self, packed: &[u8], block: Unpacked) -> Arc<Fields> {
         let Unpacked { fields, role, changes, is_known } = block;
         if !is_known && self.decoder.changes() == changes {
@@ -510,7 +518,7 @@ impl Connection {
         if !good || fields.has_overflowed() {
             return self.refuse(stream, ErrorCode::PROTOCOL_ERROR);
         }
-        // Informational responses are never cached.
+        // A cached block needs no check here, because informational responses are never cached.
         let is_informational =
             !is_known && fields.get(":status").is_some_and(|status| status.starts_with(b"1"));
         let was_awaited = state.theirs == Theirs::Awaited;
@@ -584,7 +592,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Section 6.9.2: a new initial window size also applies to open streams.
+    /// Sets the initial window size, and adjusts the windows of open streams to match (section
+    /// 6.9.2).
     fn set_window(&mut self, value: u32) -> Taken {
         let by = i64::from(value) - i64::from(self.peer.window);
         let too_large = || Fatal(ErrorCode::FLOW_CONTROL_ERROR, "a window that is too large");
@@ -671,7 +680,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A frame on a stream that was never opened is a connection error (section 5.1).
+    /// Returns a connection error if the stream was never opened (section 5.1).
     fn existing(&self, stream: StreamId) -> Taken {
         let begun = if self.is_client {
             stream < self.next_ours && !stream.0.is_multiple_of(2)
@@ -685,7 +694,8 @@ impl Connection {
         if stream == CONNECTION { Ok(()) } else { self.existing(stream) }
     }
 
-    /// Handles a frame on a closed stream. It is an error unless we reset that stream recently.
+    /// Handles a frame on a closed stream. Such a frame is an error unless we reset that stream
+    /// recently.
     fn unexpected(&mut self, stream: StreamId) -> Taken {
         if self.forgotten.contains(&stream) {
             return Ok(());
@@ -693,14 +703,14 @@ impl Connection {
         self.refuse(stream, ErrorCode::STREAM_CLOSED)
     }
 
-    /// Resets a stream because of an error by the peer.
+    /// Resets a stream on which the peer has caused an error.
     fn refuse(&mut self, stream: StreamId, code: ErrorCode) -> Taken {
         self.gone(stream, code);
         self.forget(stream, code);
         Ok(())
     }
 
-    /// Removes a stream, emitting a reset event if it existed.
+    /// Removes a stream and emits a reset event for it, if the stream exists.
     pub(crate) fn gone(&mut self, stream: StreamId, code: ErrorCode) {
         if let Some(state) = self.streams.remove(&stream) {
             self.queued_bytes -= state.queued_bytes();
@@ -717,8 +727,8 @@ impl Connection {
         self.forgotten.push_back(stream);
     }
 
-    /// Closes a stream once both sides have ended it. If the response ends before the request does, the stream is
-    /// closed and the peer is notified.
+    /// Closes a stream once its response is complete. If the request is still unfinished at that
+    /// point, the peer is sent `RST_STREAM`.
     pub(crate) fn close_if_done(&mut self, stream: StreamId) {
         let Some(state) = self.streams.get(&stream) else { return };
         let (ours, theirs) = (state.ours_ended, state.theirs == Theirs::Ended);
@@ -733,7 +743,7 @@ impl Connection {
         }
     }
 
-    /// Opens a stream. Returns `None` if the peer currently accepts no more.
+    /// Opens a stream. Returns `None` if the peer does not currently accept new streams.
     pub fn open<'a>(&mut self, fields: impl Into<FieldList<'a>>, end: bool) -> Option<StreamId> {
         let full =
             self.streams.len() >= self.peer.streams as usize || self.next_ours.0 > (1 << 31) - 1;

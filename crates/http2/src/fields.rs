@@ -2,17 +2,18 @@
 
 use crate::hpack::TABLE_BYTES;
 
-/// The maximum header list size, including 32 bytes per field, as in `SETTINGS_MAX_HEADER_LIST_SIZE` (RFC 9113, 6.5.2).
+/// The maximum size of a header list. Each field counts an extra 32 bytes, as it does for
+/// `SETTINGS_MAX_HEADER_LIST_SIZE` (RFC 9113, 6.5.2).
 pub(crate) const LIST_BYTES_MAX: usize = 64 << 10;
 const OVERHEAD_BYTES: usize = 32;
-/// How many decoded bytes a block may gain from table references. This is enough to use every entry
-/// twice.
+/// The number of bytes by which a block may grow when its table references are expanded. This
+/// allows a block to refer to every table entry twice.
 const TABLE_SAYS_BYTES: usize = 2 * TABLE_BYTES;
-/// How many decoded bytes are allowed per compressed byte. This covers the overhead of short
-/// fields.
+/// The number of decoded bytes allowed for each compressed byte. The ratio leaves room for the
+/// fixed overhead of short fields.
 const BYTES_PER_PACKED: usize = 4;
 
-/// A block's fields in order, stored in one buffer. Names are lowercase.
+/// The fields of a header block, stored in order in a single buffer. Field names are lowercase.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Fields {
     /// The concatenated names and values.
@@ -53,13 +54,14 @@ impl Fields {
         self.overflowed
     }
 
-    /// Whether the fields are disproportionately large for their compressed size. One byte can expand to thousands,
-    /// which stay in memory while the request waits.
+    /// Whether the fields are disproportionately large for their compressed size. Without this
+    /// check, one byte could expand to thousands of bytes that stay in memory while the request is
+    /// pending.
     pub(crate) fn repeat_themselves(&self, packed_bytes: usize) -> bool {
         self.cost() > TABLE_SAYS_BYTES + BYTES_PER_PACKED * packed_bytes
     }
 
-    /// The total size, including 32 bytes per field.
+    /// The total size of the fields, including 32 bytes of overhead for each one.
     pub(crate) fn cost(&self) -> usize {
         self.bytes.len() + OVERHEAD_BYTES * self.ends.len()
     }
@@ -126,13 +128,14 @@ pub struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// Creates an indexed field, which takes only a byte or two when repeated on the connection. The name must be
-    /// lowercase.
+    /// Creates a field that is added to the dynamic table, so that sending it again on the same
+    /// connection takes only a byte or two. The name must be lowercase.
     pub const fn new(name: &'a str, value: &'a [u8]) -> Self {
         Self { name, value, keep: true }
     }
 
-    /// Creates a never-indexed field, for secrets and values that do not repeat.
+    /// Creates a field that is never added to the dynamic table. Use it for secrets, and for values
+    /// that do not repeat.
     pub const fn once(name: &'a str, value: &'a [u8]) -> Self {
         Self { name, value, keep: false }
     }
@@ -141,7 +144,8 @@ impl<'a> Field<'a> {
 /// Fields to be sent as one block.
 #[derive(Clone, Copy, Debug)]
 pub enum FieldList<'a> {
-    /// A constant list, whose encoding the connection caches by address.
+    /// A constant list. The connection caches its encoding, using the list's memory address as the
+    /// key.
     Fixed(&'static [Field<'static>]),
     /// Any other list.
     Any(&'a [Field<'a>]),
@@ -190,7 +194,7 @@ mod tests {
         assert_eq!(fields.iter().count(), 3);
     }
 
-    /// A header list is bounded regardless of how well it compresses.
+    /// The size limit applies to a header list no matter how well the list compresses.
     #[test]
     fn what_is_too_much_is_left_out_and_told() {
         let mut fields = Fields::default();

@@ -9,7 +9,8 @@ use crate::StreamId;
 /// The client connection preface (section 3.4).
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(crate) const HEAD_BYTES: usize = 9;
-/// The default maximum frame payload (section 6.5.2). We never advertise a larger one.
+/// The default limit on the size of a frame's payload (section 6.5.2). We never advertise a higher
+/// limit.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 16_384;
 /// The default initial window size (section 6.9.2).
 pub(crate) const WINDOW_BYTES: u32 = 65_535;

@@ -77,7 +77,8 @@ impl Pseudo {
     }
 }
 
-/// Section 8.2.1: rejects characters that could inject a field when converted to HTTP/1.1.
+/// Checks that a field has no characters that would allow header injection if the message were
+/// converted to HTTP/1.1 (section 8.2.1).
 fn is_regular(name: &[u8], value: &[u8]) -> bool {
     let good_name = !name.is_empty()
         && name

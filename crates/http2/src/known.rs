@@ -1,14 +1,16 @@
-//! A cache of decoded header blocks. Peers send the same short blocks repeatedly, and these decode identically until
-//! the dynamic table changes.
+//! A cache of decoded header blocks. Peers send the same short blocks repeatedly, and a block
+//! decodes to the same fields as long as the dynamic table is unchanged.
 
 use std::sync::Arc;
 
 use crate::fields::Fields;
 use crate::recent::Recent;
 
-/// The number of cached blocks, enough for a client's few methods or a server's headers and trailers.
+/// The number of blocks to cache. This is enough for the few methods that a client calls, or for a
+/// server's headers and trailers.
 const BLOCKS_MAX: usize = 4;
-/// Longer blocks are unlikely to repeat.
+/// The maximum compressed size of a cached block. Longer blocks are not cached, because they are
+/// unlikely to repeat.
 const PACKED_BYTES_MAX: usize = 30;
 /// The maximum decoded size of a cached block.
 const FIELDS_BYTES_MAX: usize = 1 << 10;
@@ -25,7 +27,7 @@ pub(crate) enum Role {
 #[derive(Default)]
 pub(crate) struct KnownBlocks {
     blocks: Recent<Known, BLOCKS_MAX>,
-    /// The table change count for which the cache is valid.
+    /// The value of the dynamic table's change counter when these blocks were cached.
     changes: u64,
 }
 
@@ -37,7 +39,8 @@ struct Known {
 }
 
 impl KnownBlocks {
-    /// Returns a block's cached fields if it was validated for the same role and the table has not changed.
+    /// Looks up a block's fields in the cache. An entry is used only if it was validated for the
+    /// same role and the dynamic table has not changed since.
     pub(crate) fn find(&self, role: Role, packed: &[u8], changes: u64) -> Option<Arc<Fields>> {
         let same =
             |known: &&Known| known.role == role && known.packed[..known.length.into()] == *packed;
@@ -45,7 +48,7 @@ impl KnownBlocks {
         found.map(|known| known.fields.clone())
     }
 
-    /// Caches a validated block, which must not have changed the table.
+    /// Caches a validated block. Do not call this for a block that changed the dynamic table.
     pub(crate) fn remember(
         &mut self,
         role: Role,

@@ -4,9 +4,10 @@
 //! resulting events ([`Connection::next_event`]), queues outgoing messages, and writes [`Connection::pending`] to the
 //! peer.
 //!
-//! With a general-purpose library, HTTP/2 accounted for three quarters of the cost of an etcd call, mostly in header
-//! maps, per-stream tasks and buffers (`docs/performance`). This crate is optimized for small calls. A header block is
-//! one buffer, a response is written immediately if flow control allows, and a stream needs only a map entry.
+//! With a general-purpose library, HTTP/2 accounted for three quarters of the cost of an etcd call,
+//! mostly in header maps, per-stream tasks and buffers (`docs/performance`). This crate is
+//! optimized for small calls. Each header block is stored in a single buffer, a response is written
+//! immediately if flow control allows, and a stream needs only a map entry.
 //!
 //! | file | what it is | RFC 9113 |
 //! | --- | --- | --- |

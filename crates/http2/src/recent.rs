@@ -1,5 +1,5 @@
-//! A small cache that evicts its oldest entry. Entries are stored inline, because with thousands of connections a
-//! separate allocation would usually cost a CPU cache miss.
+//! A small cache that evicts its oldest entry. The entries are stored inline. On a server with
+//! thousands of connections, following a pointer to them would usually cause a CPU cache miss.
 
 pub(crate) struct Recent<T, const N: usize> {
     things: [Option<T>; N],

@@ -1,8 +1,9 @@
 //! Sending under flow control (RFC 9113, sections 5.2 and 8.1).
 //!
-//! Headers, and data that fits the window, are serialized immediately. Other data is queued per stream, and ready
-//! streams take turns sending one frame each. If the peer stops reading, at most [`OUTPUT_BYTES`] of data leaves the
-//! queues.
+//! Headers are serialized immediately, and so is any data that fits in the send window. The
+//! remaining data is queued on its stream. Streams that are ready take turns sending one frame
+//! each. If the peer stops reading, at most [`OUTPUT_BYTES`] of data is moved from the queues to
+//! the output buffer.
 
 use bytes::Bytes;
 
@@ -17,7 +18,7 @@ const OUTPUT_BYTES: usize = 256 << 10;
 const KEPT_BYTES: usize = 64 << 10;
 
 impl Connection {
-    /// Bytes to be written.
+    /// The bytes that are waiting to be written to the peer.
     pub fn pending(&self) -> &[u8] {
         &self.output[self.written..]
     }
@@ -38,7 +39,7 @@ impl Connection {
         self.queued_bytes
     }
 
-    /// The number of bytes on a stream that are blocked by the peer's flow control.
+    /// The number of bytes that a stream cannot send until the peer opens its flow-control window.
     pub fn held_back_bytes(&self, stream: StreamId) -> usize {
         let held_back = |state: &&Stream| state.send_window.min(self.send_window) <= 0;
         let state = self.streams.get(&stream).filter(held_back);
@@ -127,7 +128,8 @@ impl Connection {
         }
     }
 
-    /// Serves streams in turn until the window is exhausted or the output buffer is full.
+    /// Sends queued data from each stream in turn, until the send window is exhausted or the output
+    /// buffer is full.
     pub(crate) fn pump(&mut self) {
         while self.output.len() - self.written < OUTPUT_BYTES
             && let Some(stream) = self.line.pop_front()
@@ -213,8 +215,8 @@ impl Connection {
     }
 }
 
-/// Writes one DATA frame of up to `allowed` bytes and returns its payload size. The frame ends the stream if nothing
-/// else follows.
+/// Writes one DATA frame of up to `allowed` bytes and returns its payload size. If this is the
+/// stream's last frame, its `END_STREAM` flag is set.
 fn put_data(stream: StreamId, state: &mut Stream, allowed: usize, out: &mut Vec<u8>) -> usize {
     let Some(mut data) = state.queue.pop_front() else { return 0 };
     let now = data.split_to(data.len().min(allowed));

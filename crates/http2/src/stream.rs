@@ -1,4 +1,5 @@
-//! Per-stream state (RFC 9113, section 5): open sides, flow-control windows and the send queue.
+//! The state of a stream (RFC 9113, section 5), including its flow-control windows, its send queue
+//! and which sides are still open.
 
 use std::collections::VecDeque;
 
@@ -24,7 +25,8 @@ pub(crate) enum End {
     Open,
     /// The stream ends without trailers.
     Plain,
-    /// Trailers. They are encoded only when sent, because HPACK depends on the order of blocks.
+    /// The stream ends with these trailers. They are not encoded until they are sent, because HPACK
+    /// blocks must be sent in the order in which they were encoded.
     Trailers(Vec<(String, Vec<u8>, bool)>),
 }
 
@@ -35,7 +37,8 @@ impl End {
     }
 }
 
-/// A receive window: the remaining credit, and the consumed bytes not yet credited back.
+/// A receive window. It tracks how many more bytes the peer may send, and how many bytes have been
+/// consumed since the last window update.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     size: u32,
@@ -48,14 +51,16 @@ impl Window {
         Self { size, left: i64::from(size), taken: 0 }
     }
 
-    /// Accounts for received bytes. Returns false if they exceed the window.
+    /// Subtracts received bytes from the window. Returns false if the peer has sent more than the
+    /// window allows.
     #[must_use]
     pub(crate) fn came(&mut self, bytes: usize) -> bool {
         self.left -= bytes as i64;
         self.left >= 0
     }
 
-    /// Accounts for consumed bytes. Returns a window increment once it is large enough to justify a frame.
+    /// Records that the caller has consumed some bytes. Returns the window increment once enough
+    /// bytes have accumulated to be worth a `WINDOW_UPDATE` frame.
     pub(crate) fn taken(&mut self, bytes: usize) -> Option<u32> {
         self.taken += u32::try_from(bytes).unwrap_or(u32::MAX);
         if self.taken < self.size / 2 {
@@ -107,12 +112,13 @@ impl Stream {
         self.queue.iter().map(Bytes::len).sum()
     }
 
-    /// Whether data or the end of the stream is waiting to be sent.
+    /// Whether the stream still has to send queued data or its final frame.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.queue.is_empty() || (!self.ours_ended && !matches!(self.end, End::Open))
     }
 
-    /// Accounts for received body bytes. Returns false if they contradict the content length.
+    /// Counts received body bytes. Returns false if the body does not match the declared content
+    /// length.
     #[must_use]
     pub(crate) fn body(&mut self, bytes: usize, end: bool) -> bool {
         let Some(left) = &mut self.length_left else { return true };

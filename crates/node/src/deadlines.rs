@@ -1,8 +1,9 @@
 //! A timer queue for many groups. The cost of polling depends on the number of expired timers, not the number of
 //! groups.
 //!
-//! Postponing a deadline, as each heartbeat does to an election timeout, does not touch the queue. The old alarm stays
-//! and is rescheduled when it fires.
+//! Deadlines are often postponed. For example, every heartbeat postpones an election timeout.
+//! Postponing a deadline does not modify the queue: the old alarm stays in place and is rescheduled
+//! when it fires.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -14,8 +15,8 @@ pub(crate) type Slot = usize;
 
 /// The deadlines of a node's groups.
 ///
-/// Invariant: a group with a deadline has an alarm at or before it. Entries in `queue` that differ from the group's
-/// `alarm` are stale.
+/// Invariant: if a group has a deadline, its alarm fires no later than that deadline. An entry in
+/// `queue` is stale if its time differs from the group's `alarm`.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     groups: Vec<Deadline>,
@@ -55,7 +56,7 @@ impl Deadlines {
         None
     }
 
-    /// Collects the groups that are due, in deadline order, and clears their deadlines.
+    /// Collects the groups whose deadlines have passed, earliest first, and clears those deadlines.
     pub(crate) fn take_due(&mut self, now: Time, due: &mut Vec<Slot>) {
         while let Some(Reverse((at, slot))) = self.queue.peek().copied()
             && at <= now

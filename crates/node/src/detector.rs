@@ -1,22 +1,23 @@
-//! An adaptive failure detector for one member. It notices a stopped process or a vanished host, neither of which closes
-//! its connections.
+//! An adaptive failure detector for one member. It detects failures that leave the connection open,
+//! such as a frozen process or an unreachable host.
 //!
-//! The member sends keepalives at a fixed interval. The timeout allows for a few missed keepalives, a retransmission,
-//! and a multiple of the worst recent delay. A wrong suspicion is safe, and pre-vote keeps the leader unless a majority
-//! shares the suspicion.
+//! The member sends keepalives at a fixed interval. The timeout allows for a few missed keepalives,
+//! a retransmission, and a multiple of the worst recent delay. Suspecting a healthy member does not
+//! affect safety. Because of pre-vote, a leader is replaced only if a majority suspects it.
 
 use std::time::Duration;
 
 use quorate_contracts::Time;
 
-/// The timeout allows for this multiple of the worst recent delay.
+/// The worst recent delay is multiplied by this factor and added to the timeout.
 const JITTER_FACTOR: u32 = 3;
-/// The worst delay shrinks by a quarter after each such period.
+/// How often the recorded worst delay is reduced by a quarter.
 const DECAY_EVERY: Duration = Duration::from_secs(30);
-/// Longer delays count as this many intervals, so that one outage is forgotten within minutes.
+/// A recorded delay is capped at this many keepalive intervals, so that the timeout returns to
+/// normal within minutes of an outage.
 const JITTER_INTERVALS_MAX: u32 = 5;
 
-/// Decides when a silent member is suspected.
+/// Decides when a member has been silent for so long that it has probably failed.
 #[derive(Debug)]
 pub struct Detector {
     interval: Duration,
@@ -24,7 +25,8 @@ pub struct Detector {
     jitter: Duration,
     decay_at: Time,
     heard_at: Time,
-    /// The next check, and the silence that it confirms. `None` while the member is suspected.
+    /// The time of the next check, and how long the member will have been silent by then. This is
+    /// `None` while the member is suspected of having failed.
     check: Option<(Time, Duration)>,
 }
 
@@ -38,7 +40,7 @@ impl Detector {
         detector
     }
 
-    /// Records that any data has arrived from the member.
+    /// Records that data has arrived from the member.
     pub fn record_arrival(&mut self, now: Time) {
         if self.decay_at <= now {
             (self.jitter, self.decay_at) = (self.jitter * 3 / 4, now + DECAY_EVERY);
@@ -53,7 +55,7 @@ impl Detector {
         self.round_trip = (self.round_trip * 7 + sample) / 8;
     }
 
-    /// Records by how much a timer or a keepalive was late, on either node.
+    /// Records how late a timer or a keepalive was. The delay may have occurred on either node.
     pub fn record_delay(&mut self, delay: Duration) {
         self.jitter = self.jitter.max(delay.min(self.interval * JITTER_INTERVALS_MAX));
     }
@@ -68,8 +70,10 @@ impl Detector {
         self.check.map(|(at, _)| at)
     }
 
-    /// Returns true once for each silence that exceeds the timeout. The last part of a silence is counted in short
-    /// steps, so a node that was itself paused reads its socket before it suspects anyone.
+    /// Returns true when the member has been silent for longer than the timeout. Each period of
+    /// silence is reported only once. The end of the timeout is counted down in short steps. If
+    /// this node was itself paused, those steps give it time to read its socket before it suspects
+    /// the member.
     pub fn check(&mut self, now: Time) -> bool {
         let Some((due, silence)) = self.check.filter(|(due, _)| *due <= now) else { return false };
         self.record_delay(now.since(due));
@@ -85,7 +89,8 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Plays keepalives with these gaps, and returns the milliseconds of silence until the member is suspected.
+    /// Simulates keepalives that arrive at these intervals and then stop. Returns how many
+    /// milliseconds it takes to detect the failure.
     fn detection_ms(gaps_ms: &[u32], round_trip_ms: u32) -> u128 {
         let (mut detector, mut now) = (Detector::new(Time::ZERO, 100 * MS), Time::ZERO);
         for gap in gaps_ms {
@@ -116,7 +121,8 @@ mod tests {
         }
     }
 
-    /// RAFT-6: a node that resumes after a pause of any length does not suspect its leader.
+    /// RAFT-6: when a node resumes after a pause, it does not assume that its leader has failed,
+    /// however long the pause was.
     #[test]
     fn a_local_pause_is_not_silence() {
         for pause_ms in 0..3_000 {

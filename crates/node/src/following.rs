@@ -1,6 +1,6 @@
-//! Tracks the newest roster (member list) and how far the groups have got in applying it. The
-//! roster is confirmed before each step of a membership change. The `roster` crate chooses the
-//! steps.
+//! Tracks the newest roster (member list) and the groups' progress in applying it. Before each step
+//! of a membership change, the node confirms that its roster is still the newest. The `roster`
+//! crate decides which step to take.
 
 use std::time::Duration;
 
@@ -9,16 +9,17 @@ use quorate_roster::{Roster, RosterVersion, Standing};
 
 /// The interval between steps during a membership change.
 const STEP: Duration = Duration::from_millis(50);
-/// The longer interval that is used once [`SOON`] has passed. By then, a new member has probably
-/// failed to start.
+/// The longer interval that is used once [`SOON`] has passed. If a change takes that long, a new
+/// member has probably failed to start.
 const LATE_STEP: Duration = Duration::from_secs(1);
 /// How long the short interval is used after a new roster arrives.
 const SOON: Duration = Duration::from_secs(10);
-/// The interval between checks after a change completes. A lagging or partitioned node may have mistaken an older
-/// membership for the final one.
+/// The interval between checks after a membership change completes. The checks continue because a
+/// lagging or partitioned node may have mistaken an older membership for the final one.
 const REVIEW: Duration = Duration::from_secs(1);
-/// A removed node that knows of no leader considers its removal complete after this long. The other
-/// nodes may have finished the change and stopped contacting it.
+/// If a removed node knows of no leader, it assumes after this long that its removal is complete.
+/// The timeout is needed because the other nodes may have finished the change and stopped
+/// contacting it.
 const PARTING: Duration = Duration::from_secs(5);
 
 /// How a received roster compares with the known one.
@@ -26,7 +27,7 @@ const PARTING: Duration = Duration::from_secs(5);
 pub enum Taken {
     /// The received roster is identical or older.
     Known,
-    /// The received roster has the same version, but more member details.
+    /// The received roster has the same version, but contains more information about the members.
     Amended,
     /// The received roster has a newer version.
     Newer,
@@ -35,9 +36,10 @@ pub enum Taken {
 /// The actions required after a progress check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Due {
-    /// Confirm the roster, so that each leader can take a step.
+    /// Whether to confirm that the roster is the newest, so that each leader can take the next step
+    /// of the change.
     pub confirm: bool,
-    /// Notify the groups' fronts that the roster has taken effect.
+    /// Whether to notify each group's client adapter that the roster has taken effect.
     pub tell: bool,
 }
 
@@ -49,7 +51,7 @@ pub struct Following {
     /// When the node received this roster.
     taken_at: Time,
     standing: Standing,
-    /// The last version reported to the groups' fronts.
+    /// The last roster version that was reported to the groups' client adapters.
     told: RosterVersion,
     /// The time of the next progress check. `None` if the roster has never changed.
     look_at: Option<Time>,
@@ -58,7 +60,8 @@ pub struct Following {
 impl Following {
     /// Creates the tracker from the configured roster, or from a newer one that was saved to disk.
     pub fn new(node: NodeId, roster: Roster) -> Self {
-        // A node that restarted during a change checks its progress and resumes.
+        // The node may have restarted during a membership change, so schedule a progress check to
+        // resume the change.
         let (standing, look_at) = match roster.version {
             RosterVersion(0) => (Standing::Complete, None),
             _ => (Standing::Unsettled, Some(Time::ZERO)),
@@ -87,8 +90,8 @@ impl Following {
         self.roster.members.contains_key(&self.node)
     }
 
-    /// Whether a progress check is due. A check is always due during a membership change, and
-    /// periodically after it.
+    /// Whether a progress check is due. During a membership change, this is always true.
+    /// Afterwards, checks are due at regular intervals.
     pub fn is_due(&self, now: Time) -> bool {
         self.look_at.is_some_and(|at| at <= now || self.standing != Standing::Complete)
     }
@@ -98,7 +101,7 @@ impl Following {
         self.look_at
     }
 
-    /// Adopts a roster unless a newer one is known.
+    /// Switches to the given roster, unless this node already has a newer one.
     pub fn take(&mut self, now: Time, roster: Roster) -> Taken {
         if roster.version < self.roster.version || roster == self.roster {
             return Taken::Known;
@@ -183,7 +186,8 @@ mod tests {
         assert!(following.is_due(at(1_010)));
     }
 
-    /// The other nodes may have finished the change and stopped contacting this one.
+    /// A removed node must not wait forever, because the other nodes may have finished the change
+    /// and stopped contacting it.
     #[test]
     fn a_node_that_left_and_hears_no_leader_is_done() {
         let mut following = Following::new(NodeId(1), list(1, &[1, 2]));

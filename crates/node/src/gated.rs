@@ -1,25 +1,29 @@
-//! Runs any [`Process`] behind a durability gate and executes its outputs.
+//! Runs a [`Process`] and executes its outputs. An output that depends on a disk write is held back
+//! until that write is durable.
 
 use quorate_contracts::{
     Gate, Input, LogIndex, NodeId, Output, Process, SnapshotOutput, Time, When, WriteMark,
 };
 
-/// The sink for a process's outputs. A driver implements it once for all protocols.
+/// Receives the outputs of a process. Each driver has a single implementation, which serves all
+/// protocols.
 pub trait Outlet<P: Process> {
     /// Writes a record. [`Gated::persisted`] must be called once it is durable.
     fn persist(&mut self, process: &P, mark: WriteMark, record: P::Record);
 
-    /// Called when the process emits a message. The message may reach [`send`](Self::send) later.
-    /// This hook is only for checks and traces.
+    /// Called when the process emits a message. The message may be held back before it is passed to
+    /// [`send`](Self::send). This hook is used only for checking and tracing.
     fn made(&mut self, _process: &P, _when: When, _message: &P::Message) {}
 
-    /// Sends a message to a member, without a delivery guarantee. `when` is the condition that it waited for.
+    /// Sends a message to a member. Delivery is not guaranteed. `when` says which disk write, if
+    /// any, the message had to wait for.
     fn send(&mut self, when: When, to: NodeId, message: P::Message);
 
-    /// Replies to a local client. `when` is the condition that the reply waited for.
+    /// Replies to a local client. `when` says which disk write, if any, the reply had to wait for.
     fn reply(&mut self, when: When, reply: P::Reply);
 
-    /// Reads evicted entries from disk. See [`Output::ReadLog`].
+    /// Reads log entries from disk after they have been evicted from memory. See
+    /// [`Output::ReadLog`].
     fn read_log(&mut self, from: LogIndex, to: LogIndex, bytes_max: usize);
 
     /// Performs a snapshot file operation.
@@ -45,7 +49,7 @@ impl<P: Process> Leaving<P> {
 pub struct Gated<P: Process> {
     process: P,
     gate: Gate<Leaving<P>>,
-    /// A reusable buffer, empty between steps.
+    /// A reusable buffer for outputs. It is empty between steps.
     out: Vec<Output<P>>,
 }
 
@@ -62,7 +66,7 @@ impl<P: Process> Gated<P> {
         &self.process
     }
 
-    /// Steps the process and executes its outputs.
+    /// Passes one input to the process and executes the resulting outputs.
     pub fn step(&mut self, now: Time, input: Input<P>, outlet: &mut impl Outlet<P>) {
         let mut out = std::mem::take(&mut self.out);
         self.process.step(now, input, &mut out);
@@ -72,7 +76,8 @@ impl<P: Process> Gated<P> {
         self.out = out;
     }
 
-    /// Releases the outputs that waited for `mark`, then notifies the process.
+    /// Releases the outputs that were waiting for `mark` to become durable, then notifies the
+    /// process.
     pub fn persisted(&mut self, now: Time, mark: WriteMark, outlet: &mut impl Outlet<P>) {
         self.gate.open(mark, |held, leaving| leaving.leave(When::Durable(held), outlet));
         self.step(now, Input::Persisted { mark }, outlet);

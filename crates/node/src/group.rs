@@ -1,4 +1,6 @@
-//! A hosted Raft group: a replica behind its durability gate, and the front that connects its service to clients.
+//! A Raft group as it runs on one node. It consists of a replica and a [`Front`], which connects
+//! the replica's service to clients. The replica's outputs are held back until the writes they
+//! depend on are durable.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,14 +18,16 @@ use quorate_roster::{Act, Roster, Seats, Standing, View, next_act, standing};
 
 use crate::gated::{Gated, Outlet};
 
-/// The capacity that the request buffer keeps between rounds. Regrowing it each round would
-/// allocate and free large blocks, which makes the allocator scan all its small blocks.
+/// The capacity that the request buffer keeps between rounds. Without this, the buffer would
+/// allocate and free large blocks in every round. That is slow, because it makes the allocator scan
+/// all its small blocks.
 const KEPT: usize = 1024;
 
-/// The I/O available to a node's groups. `server` implements it with real sockets and files, and `sim` with virtual
-/// ones.
+/// The I/O operations that a node's groups can use. The `server` crate implements them with real
+/// sockets and files, and the `sim` crate simulates them.
 pub trait Environment {
-    /// Writes a group's record to the log. The group must be told once it is durable.
+    /// Writes a group's record to the log. The driver must notify the group once the record is
+    /// durable.
     fn persist(&mut self, group: GroupId, mark: WriteMark, record: Record);
 
     /// Reads a group's entries from disk. See `contracts::Output::ReadLog`.
@@ -32,7 +36,8 @@ pub trait Environment {
     /// Performs an operation on a group's snapshot files.
     fn snapshot(&mut self, group: GroupId, work: SnapshotOutput);
 
-    /// Sends a group's message to a member, without a delivery guarantee. `when` is the condition that it waited for.
+    /// Sends a group's message to a member. Delivery is not guaranteed. `when` says which disk
+    /// write, if any, the message had to wait for.
     fn send<M: Wire>(&mut self, group: GroupId, when: When, to: NodeId, message: ReplicaMessage<M>);
 
     /// Called before a reply is sent to a local client.
@@ -47,13 +52,14 @@ pub trait Front<S: Service> {
     /// Accepts a reply that is ready to be sent.
     fn reply(&mut self, reply: S::Reply);
 
-    /// Sends the replies of this round.
+    /// Sends the replies that were produced in this round of the event loop.
     fn flush(&mut self) {}
 
     /// Called once, when the replica has caught up and can serve clients.
     fn open(&mut self) {}
 
-    /// Returns information about the host for the service. It is polled about once a second.
+    /// Returns a request that gives the service information about its host. This method is called
+    /// about once a second.
     fn facts(&self, _replica: &Replica<S>, _uptime: Duration) -> Option<S::Request> {
         None
     }
@@ -70,7 +76,7 @@ pub trait Front<S: Service> {
     }
 }
 
-/// A passive observer of a group, for checks, traces and status pages.
+/// Observes a group without affecting it. Probes are used for checking, tracing and status pages.
 pub trait Probe<S: Service, E> {
     /// Called before the replica receives a member's message.
     fn received(
@@ -82,7 +88,7 @@ pub trait Probe<S: Service, E> {
     ) {
     }
 
-    /// Called when client requests are collected from the front.
+    /// Called when the group collects pending client requests.
     fn requested(&mut self) {}
 
     /// Called before each step of the replica.
@@ -98,7 +104,8 @@ pub trait Probe<S: Service, E> {
     ) {
     }
 
-    /// Called when the replica emits a message, before it passes the durability gate.
+    /// Called as soon as the replica emits a message, even if the message must wait for a disk
+    /// write.
     fn made(
         &mut self,
         _replica: &Replica<S>,
@@ -138,7 +145,7 @@ pub enum Event {
         /// The node's uptime.
         uptime: Duration,
     },
-    /// Client requests are waiting at the front.
+    /// Client requests are waiting to be collected from the group's [`Front`].
     Requests,
     /// The connection to a member was lost.
     MemberLost(NodeId),
@@ -148,7 +155,7 @@ pub enum Event {
     Read {
         /// The first index requested.
         from: LogIndex,
-        /// Contiguous entries.
+        /// The entries that were read, with no gaps between them.
         entries: Vec<Entry>,
     },
     /// A snapshot operation has completed.
@@ -157,14 +164,16 @@ pub enum Event {
     TakeSnapshot,
     /// The available disk space has changed.
     Room(Room),
-    /// The group pins too much of the shared log and should release old entries.
+    /// The group should release its old entries, because they prevent too much of the shared log
+    /// from being deleted.
     LetGo {
         /// The last entry to release.
         through: LogIndex,
     },
     /// The disk failed.
     DiskFailed(String),
-    /// If this node is the leader, transfer leadership to the given voter or the most up-to-date one.
+    /// If this node is the leader, transfer leadership to the given voter. If no voter is given,
+    /// choose the most up-to-date one.
     Transfer(Option<NodeId>),
     /// If this node is the leader, change the membership.
     ChangeMembers(Members),
@@ -209,7 +218,7 @@ pub trait Hosted<E> {
     }
 
     /// Whether this group has finished removing the members that are no longer in the roster. A
-    /// lagging server cannot tell, because it may see an older membership.
+    /// lagging replica returns false, because its membership may be out of date.
     fn is_through(&self, _wanted: &Roster) -> bool {
         true
     }
@@ -219,8 +228,9 @@ pub trait Hosted<E> {
         false
     }
 
-    /// Takes the next step towards the roster if this node leads the group. `wanted` must be the newest roster, and
-    /// `may_part` allows removing members.
+    /// If this node leads the group, takes the next step in changing the group's membership to
+    /// match `wanted`. `wanted` must be the newest roster. Members are removed only if `may_part`
+    /// is true.
     fn follow(&mut self, _now: Time, _wanted: &Roster, _may_part: bool, _environment: &mut E) {}
 
     /// Whether the group was added to an existing cluster and has not been bootstrapped yet on this
@@ -234,8 +244,8 @@ pub trait Hosted<E> {
         false
     }
 
-    /// The group's membership, if this node is the leader and the committed membership matches the roster. `None` while
-    /// a removed member still receives entries.
+    /// Returns the group's membership if this node is the leader and the committed membership
+    /// matches the roster. Returns `None` while entries are still being sent to a removed member.
     fn leads_all_of(&self, _roster: &Roster) -> Option<Membership> {
         None
     }
@@ -246,7 +256,7 @@ pub trait Hosted<E> {
     }
 }
 
-/// A replica, its front and its probe.
+/// A replica, together with its client adapter ([`Front`]) and its observer ([`Probe`]).
 pub struct Group<S: Service, F, P> {
     id: GroupId,
     replica: Gated<Replica<S>>,
@@ -278,12 +288,12 @@ impl<S: Service, F, P> Group<S, F, P> {
         self.replica.process()
     }
 
-    /// The group's front.
+    /// The adapter that connects the group to its clients.
     pub fn front(&self) -> &F {
         &self.front
     }
 
-    /// Mutable access to the front, together with the replica.
+    /// Returns a mutable reference to the client adapter and a shared reference to the replica.
     pub fn front_mut(&mut self) -> (&mut F, &Replica<S>) {
         (&mut self.front, self.replica.process())
     }
@@ -304,7 +314,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         Seats { voters: membership.voters.clone(), learners: membership.learners.clone() }
     }
 
-    /// Steps the replica and executes its outputs.
+    /// Passes one input to the replica and executes the resulting outputs.
     pub fn input<E: Environment>(
         &mut self,
         now: Time,
@@ -340,7 +350,8 @@ impl<S: Service, F, P> Group<S, F, P> {
         (replica, Ways { id: *id, front, probe, is_handing_over, environment })
     }
 
-    /// Notifies the probe after a step, and opens the front once the replica is serving.
+    /// Notifies the probe after a step, and starts accepting clients once the replica can serve
+    /// them.
     fn settle<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
         F: Front<S>,
@@ -354,7 +365,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         }
     }
 
-    /// Passes the front's requests to the replica.
+    /// Passes pending client requests to the replica.
     fn take_requests<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
         F: Front<S>,
@@ -510,7 +521,7 @@ where
         if Hosted::<E>::is_waiting(self) {
             return Standing::Complete;
         }
-        // An uncommitted membership can still be rolled back.
+        // Count a membership only once it is committed, because until then it can be rolled back.
         let settled = self.replica().raft().has_settled_membership();
         if settled { standing(&self.seats(), wanted) } else { Standing::Unsettled }
     }

@@ -1,5 +1,5 @@
-//! Drives a node's groups. `server` runs this code with real sockets, files and time, and `sim` runs it with virtual
-//! ones.
+//! Drives a node's groups. The `server` crate runs this code with real sockets, files and clocks,
+//! and the `sim` crate runs it with simulated ones.
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -15,13 +15,14 @@ use crate::group::{Event, Hosted};
 /// Hosts groups that share one log, one connection per member and one timer queue (RAFT-23). `G` is the driver's group
 /// type, which implements [`Hosted`].
 ///
-/// The driver must follow the rules of `contracts::Process`: deliver pending inputs, call [`wake_due`](Self::wake_due)
-/// until no group is due, then write the log and send messages.
+/// The driver must follow the rules of `contracts::Process`. It first delivers the pending inputs,
+/// then calls [`wake_due`](Self::wake_due) until no expired timers remain, and finally writes the
+/// log and sends messages.
 pub struct Node<G: ?Sized> {
     groups: Vec<Box<G>>,
     slots: BTreeMap<GroupId, Slot>,
     deadlines: Deadlines,
-    /// The groups stepped since the last flush, possibly with duplicates.
+    /// The groups that have received input since the last flush. A group may appear more than once.
     touched: Vec<Slot>,
     /// The number of entries in `touched` whose deadlines have been recorded.
     noted: usize,
@@ -60,7 +61,8 @@ impl<G: ?Sized> Node<G> {
         self.slots.get(&id).map(|slot| &*self.groups[*slot])
     }
 
-    /// Mutable access to a group, for driver-specific input.
+    /// Returns a mutable reference to a group, so that the driver can pass it driver-specific
+    /// input.
     pub fn group_mut(&mut self, id: GroupId) -> Option<&mut G> {
         let slot = *self.slots.get(&id)?;
         self.touch(slot);
@@ -134,8 +136,9 @@ impl<G: ?Sized> Node<G> {
         self.step(now, group, event, environment);
     }
 
-    /// The next time at which the driver must call this node: for a group's timer, for the list of members, or for an announcement. If that time
-    /// has passed, the call is due at once.
+    /// Returns the time at which the driver must next call this node. This is the earliest of the
+    /// groups' timers, the next membership check and the next announcement. If that time has
+    /// already passed, the driver must call the node immediately.
     pub fn deadline<E>(&mut self) -> Option<Time>
     where
         G: Hosted<E>,
@@ -145,8 +148,9 @@ impl<G: ?Sized> Node<G> {
         self.deadlines.next().into_iter().chain(others.into_iter().flatten()).min()
     }
 
-    /// Wakes each due group once and returns whether there were any. Batched work becomes due immediately, so the
-    /// driver must repeat the call until it returns false.
+    /// Wakes each group whose deadline has passed, and returns whether any group was woken. A group
+    /// with batched work asks to be woken again immediately, so the driver must repeat the call
+    /// until it returns false.
     pub fn wake_due<E>(&mut self, now: Time, environment: &mut E) -> bool
     where
         G: Hosted<E>,
@@ -186,13 +190,14 @@ impl<G: ?Sized> Node<G> {
         self.noted = self.touched.len();
     }
 
-    /// Adopts a roster unless a newer one is known.
+    /// Switches to the given roster, unless this node already has a newer one.
     pub fn take_roster(&mut self, now: Time, roster: Roster) -> Taken {
         self.following.take(now, roster)
     }
 
-    /// Moves each group that this node leads one step towards `roster`, which must be the newest. Members leave the
-    /// system group last, because it stores the roster.
+    /// Takes the next step of the membership change in each group that this node leads. `roster`
+    /// must be the newest roster. Members are removed from the system group last, because that
+    /// group stores the roster.
     pub fn take_step<E>(&mut self, now: Time, roster: &Roster, environment: &mut E)
     where
         G: Hosted<E>,
@@ -222,8 +227,8 @@ impl<G: ?Sized> Node<G> {
         groups.min().unwrap_or(Standing::Complete)
     }
 
-    /// Checks the groups' progress and returns whether the system group must confirm the roster. Pass the confirmed
-    /// roster to [`take_step`](Self::take_step).
+    /// Checks the groups' progress. Returns true if the caller must ask the system group to confirm
+    /// that the roster is the newest. Pass the confirmed roster to [`take_step`](Self::take_step).
     pub fn follow<E>(&mut self, now: Time, environment: &mut E) -> bool
     where
         G: Hosted<E>,

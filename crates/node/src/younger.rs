@@ -1,9 +1,9 @@
 //! Adds a Raft group to an existing cluster.
 //!
 //! During a rolling upgrade, each upgraded node announces the groups that are waiting to be
-//! bootstrapped. Once the system group's leader has an announcement from every other member, it
-//! proposes an entry that gives the new group the system group's members. `raft::bootstrap`
-//! describes a group's behaviour before that entry.
+//! bootstrapped. Once the system group's leader has received an announcement from every other
+//! member, it proposes an entry that starts the new group. The new group begins with the same
+//! members as the system group. `raft::bootstrap` describes how a group behaves until then.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ impl<G: ?Sized> Node<G> {
         self.announce_at.is_some_and(|at| at <= now)
     }
 
-    /// Announces the groups that are waiting to be bootstrapped. Returns the change that starts
-    /// them, if this node leads the system group and all members support them.
+    /// Announces the groups that are waiting to be bootstrapped. If this node leads the system
+    /// group, returns a change that starts the groups that all members have announced.
     pub fn announce<E>(&mut self, now: Time, environment: &mut E) -> Option<Change>
     where
         G: Hosted<E>,

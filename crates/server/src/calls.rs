@@ -1,8 +1,8 @@
-//! Remote calls between members (`rpc`), over their existing connections. The event loop hosts them under a reserved
-//! group id.
+//! Remote procedure calls (`rpc`) between members. The calls use the existing connections, and the
+//! event loop routes them by a reserved group id.
 //!
-//! These calls carry requests that do not go through the log: status, dashboard data and leadership
-//! transfers.
+//! These calls are used for operations that do not go through the log, such as fetching a member's
+//! status or dashboard data and transferring leadership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,14 +40,14 @@ pub(crate) enum Ask {
     Ping,
     /// Returns the clients that watch an item, as JSON.
     Watches(Watched),
-    /// Returns the `host:port` at which the callee dials this member.
+    /// Returns the `host:port` that the receiver uses to connect to the given member.
     AddressOf(NodeId),
 }
 
 /// The result of a call.
 pub(crate) type Answered = Result<Bytes, Failure>;
 
-/// Input from this process.
+/// An input from another task in this process.
 pub(crate) enum Arrival {
     /// Starts a call to a member.
     Ask { to: NodeId, ask: Ask, patience: Duration, answer: oneshot::Sender<Answered> },
@@ -97,7 +97,8 @@ impl Wire for Ask {
 }
 
 impl Ask {
-    /// Only idempotent requests are retried. A transfer is not idempotent: leadership may have returned meanwhile.
+    /// Returns the retry policy. Only idempotent requests are retried. A leadership transfer is not
+    /// idempotent, because the old leader may have been elected again before the retry arrives.
     fn repeat(&self) -> Repeat {
         match self {
             Self::Lead { .. } => Repeat::AtMostOnce,
@@ -135,7 +136,7 @@ fn in_json(answer: Option<impl Serialize>) -> Outcome {
     }
 }
 
-/// Cancels a call after the caller's timeout, which frees its resources (RPC-6).
+/// Runs a call until the caller's timeout expires, then cancels it to free its resources (RPC-6).
 async fn in_time(patience_ms: u32, call: impl Future<Output = Outcome>) -> Outcome {
     let late =
         |_| Outcome::Failed("it did not finish in time, but may still take effect".to_string());
@@ -143,14 +144,14 @@ async fn in_time(patience_ms: u32, call: impl Future<Output = Outcome>) -> Outco
     tokio::time::timeout(patience, call).await.unwrap_or_else(late)
 }
 
-/// This node's status; `None` if it is stopping.
+/// Returns this node's status, or `None` if the node is shutting down.
 pub(crate) async fn status(inbox: &Inbox) -> Option<NodeStatus> {
     let (answer, status) = oneshot::channel();
     inbox.push(Incoming::Status(answer));
     status.await.ok()
 }
 
-/// Transfers this node's leadership of a group, and describes the outcome.
+/// Transfers this node's leadership of a group, and returns a message that describes the outcome.
 pub(crate) async fn lead(inbox: &Inbox, group: GroupId, to: NodeId) -> Result<String, String> {
     let (answer, outcome) = oneshot::channel();
     inbox.push(Incoming::Lead { group, to, answer });
@@ -182,7 +183,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// `life` distinguishes this run of the process from all others.
+    /// Creates the endpoint. `life` must be different each time the process starts.
     pub(crate) fn new(door: Door<Arrival>, teller: Teller, life: u64) -> Self {
         Self {
             door,
@@ -232,7 +233,7 @@ impl Calls {
     }
 
     fn wake(&mut self, now: Time) {
-        // Cancel the calls whose callers are gone.
+        // Cancel any call whose caller has stopped waiting.
         for (call, _) in self.waiting.extract_if(.., |_, answer| answer.is_closed()) {
             self.caller.cancel(call);
         }
@@ -317,8 +318,8 @@ mod tests {
         assert_eq!(unknown, Err(Malformed("an unknown request between members")));
     }
 
-    /// RPC-6: a stuck call ends when its caller times out. A call that finishes in time is
-    /// unaffected.
+    /// RPC-6: a call that hangs is cancelled when its caller times out. A call that finishes in
+    /// time is unaffected.
     #[test]
     fn a_call_ends_when_its_caller_gives_up() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();

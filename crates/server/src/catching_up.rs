@@ -1,4 +1,4 @@
-//! Throttles background work, such as a follower loading a snapshot or missed entries. When CPU
+//! Throttles background work, such as loading a snapshot or catching up on missed entries. When CPU
 //! time is scarce, processes that serve clients take priority.
 
 use std::time::{Duration, Instant};
@@ -7,11 +7,12 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The shortest pause, which is enough to let other threads run.
 const PAUSE: Duration = Duration::from_micros(20);
-/// Under CPU contention, a pause is this many times as long as the preceding step.
+/// When the CPU is contended, the length of a pause is the duration of the preceding step
+/// multiplied by this factor.
 const RESTRAINT: u32 = 3;
-/// The longest pause. The node must keep answering other members.
+/// The longest pause. Pauses are capped because the node must keep responding to other members.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
-/// How long contention is assumed to last after it was seen.
+/// After contention is detected, the CPU is treated as contended for this long.
 const MEMORY: Duration = Duration::from_millis(50);
 
 /// Paces the steps of background work.
@@ -63,8 +64,8 @@ mod tests {
         let start = Instant::now();
         let mut pace = Pace::new(start);
         let millis = Duration::from_millis;
-        // Each row has a step's end time, wall time and CPU time, and the expected pause, all in
-        // milliseconds.
+        // Each row lists a step's end time, wall time and CPU time in milliseconds, followed by the
+        // expected pause.
         for (at, took, worked, pause) in [
             (0, 2, 2, PAUSE),
             (1, 4, 2, millis(6)),

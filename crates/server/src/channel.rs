@@ -1,8 +1,8 @@
 //! A non-blocking connection, in plaintext or with TLS. Callers wait with [`Channel::readable`] and
 //! [`Channel::writable`].
 //!
-//! For TLS, the channel drives rustls's state machine on the same socket. TLS control messages
-//! (handshake, key updates) are sent with the next write or read.
+//! When TLS is enabled, the channel passes data between the socket and the rustls state machine.
+//! TLS control messages (handshake, key updates) are sent with the next write or read.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::tls::handshakes;
 
-/// How much TLS may buffer while the socket is full.
+/// The number of bytes that the TLS layer may buffer while the socket's send buffer is full.
 const TLS_BUFFER_BYTES: usize = 64 << 10;
 
 /// A connection.
@@ -33,7 +33,7 @@ pub(crate) struct Detached {
 }
 
 impl Detached {
-    /// The socket, unless the connection uses TLS.
+    /// Returns the socket, or `None` if the connection uses TLS.
     pub(crate) fn as_plain(&self) -> Option<&std::net::TcpStream> {
         self.tls.is_none().then_some(&self.stream)
     }
@@ -70,7 +70,7 @@ impl Channel {
         Self::shake_hands(stream, tls.into()).await
     }
 
-    /// Like [`Self::accept`], with the handshake on a worker thread and a time limit.
+    /// Like [`Self::accept`], but runs the handshake on a worker thread and applies a timeout.
     pub(crate) async fn accept_client(
         stream: TcpStream,
         config: Arc<ServerConfig>,
@@ -129,8 +129,9 @@ impl Channel {
         self.stream.writable().await
     }
 
-    /// Reads into the buffer's spare capacity. Returns 0 at the end of the stream, or `WouldBlock`. TLS may buffer
-    /// more, so wait for [`readable`](Self::readable) only after `WouldBlock`.
+    /// Reads into the buffer's spare capacity. Returns 0 at the end of the stream, and fails with
+    /// `WouldBlock` if no data is available. The TLS layer may hold more data, so keep reading
+    /// until you get `WouldBlock` before you wait for [`readable`](Self::readable).
     pub(crate) fn try_read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         if self.tls.is_none() {
             return self.try_read_plain(buffer);
@@ -156,8 +157,9 @@ impl Channel {
         }
     }
 
-    /// A short read has drained the socket, so clearing its readiness here saves a system call. New data raises a new
-    /// event, and only this thread handles events.
+    /// Reads from a plaintext connection. A short read means that the socket is drained, so this
+    /// clears its readiness flag to save a system call. No wake-up is lost, because new data raises
+    /// a new event and only this thread handles events.
     fn try_read_plain(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         let room = buffer.capacity() - buffer.len();
         let count = self.stream.try_read_buf(buffer)?;
@@ -187,7 +189,7 @@ impl Channel {
         Ok(written)
     }
 
-    /// Writes TLS's buffered output. Returns whether all of it was written.
+    /// Writes the output that the TLS layer has buffered. Returns whether all of it was written.
     pub(crate) fn try_flush(&self) -> io::Result<bool> {
         let Some(tls) = &self.tls else { return Ok(true) };
         let mut tls = tls.borrow_mut();
@@ -215,7 +217,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Writes everything.
+    /// Writes all of `bytes`, waiting for the socket as needed.
     pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         loop {
             match self.try_write(bytes) {
@@ -230,7 +232,7 @@ impl Channel {
         }
     }
 
-    /// Queues TLS's close_notify for the next flush.
+    /// Queues a TLS `close_notify` alert, which the next flush sends.
     pub(crate) fn say_goodbye(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().send_close_notify();
@@ -274,7 +276,7 @@ pub(crate) mod tests {
     use crate::tls::tests::{Authority, client, server};
     use crate::tls::{ClientCertificate, subject};
 
-    /// Runs both sides on one thread, and returns their results.
+    /// Runs both ends of a connection on one thread, and returns their results.
     pub(crate) fn both<A, B>(
         dialled: impl AsyncFnOnce(TcpStream) -> A,
         dials: impl AsyncFnOnce(TcpStream) -> B,
@@ -332,7 +334,8 @@ pub(crate) mod tests {
                 outbox.close();
                 outbox.flush();
                 outbox.write_late().await;
-                // Closing with unread session tickets would reset the connection and drop data in flight.
+                // Keep the channel open. Closing it with unread session tickets would reset the
+                // connection and drop data in flight.
                 channel
             },
         );
@@ -340,7 +343,8 @@ pub(crate) mod tests {
         assert!(received == sent);
     }
 
-    /// RPC-8: the handshake fails without a certificate, with one from another CA, and without TLS.
+    /// RPC-8: the handshake fails if the client has no certificate, has a certificate from another
+    /// CA, or does not use TLS.
     #[test]
     fn strangers_are_refused_in_the_handshake() {
         let (ours, theirs) = (Authority::new(), Authority::new());

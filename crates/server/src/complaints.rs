@@ -1,15 +1,15 @@
-//! Rate-limits log lines about refused connections, so that a peer cannot fill the disk. Each kind is logged once a
-//! minute, with a count of the repeats.
+//! Rate-limits log lines about refused connections, so that a peer cannot fill the disk. Each kind
+//! of refusal is logged at most once a minute, together with the number of times it was repeated.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// How long repeats are suppressed.
+/// How long to suppress a message after it has been logged.
 const QUIET: Duration = Duration::from_secs(60);
-/// The maximum number of (address, reason) pairs to track. New pairs are not logged until old ones
-/// expire.
+/// The maximum number of (address, reason) pairs to track. Once the limit is reached, new pairs are
+/// not logged until old ones expire.
 const KNOWN_MAX: usize = 1_000;
 
 /// The recently logged refusals, by peer and kind.

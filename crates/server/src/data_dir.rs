@@ -9,8 +9,9 @@
 //! DIR/log/            segments and snapshots (docs/storage.md)
 //! ```
 //!
-//! After `quorate recover`, the last three are in `DIR/recovered-INCARNATION/`, which `identity.json` names. So
-//! replacing that one file switches incarnations atomically.
+//! After `quorate recover`, the last three items are stored in `DIR/recovered-INCARNATION/`, and
+//! `identity.json` points to that subdirectory. Replacing `identity.json` therefore switches to the
+//! new incarnation atomically.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -27,7 +28,8 @@ use thiserror::Error;
 use crate::members::{Introduction, Lane};
 
 const FORMAT: u32 = 1;
-/// How many times to try a lock that another process holds, and how long to pause between attempts.
+/// How many times to try to acquire a lock that another process holds, and how long to pause
+/// between attempts.
 const LOCK_TRIES: u32 = 40;
 const LOCK_PAUSE: Duration = Duration::from_millis(25);
 
@@ -35,7 +37,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(25);
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// The location of all files except the identity and the lock.
+    /// The directory that contains everything except the identity file and the lock file.
     home: PathBuf,
     identity: Identity,
     /// Whether the node joined a running cluster, instead of being a founding member.
@@ -43,10 +45,10 @@ pub struct DataDir {
     _lock: File,
 }
 
-/// The name prefix of the subdirectories of later incarnations.
+/// Each recovery creates a subdirectory whose name starts with this prefix.
 const LIFE: &str = "recovered-";
 
-/// A new incarnation of a data directory, under construction.
+/// A new incarnation of a data directory that is still being written.
 #[derive(Debug)]
 pub(crate) struct Life {
     pub(crate) identity: Identity,
@@ -61,7 +63,7 @@ impl Life {
     }
 }
 
-/// Why a data directory cannot be used. Nothing was changed.
+/// The reason why a data directory cannot be used. The directory is left unchanged.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum DataDirError {
@@ -87,7 +89,8 @@ struct IdentityFile {
     cluster: u64,
     node: u64,
     incarnation: u64,
-    /// The subdirectory with this incarnation's files; empty for the data directory itself.
+    /// The name of the subdirectory that holds this incarnation's files, or an empty string if they
+    /// are directly in the data directory.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     home: String,
     /// See [`DataDir::joins`].
@@ -136,8 +139,8 @@ impl DataDir {
         Self::seal(path, Self::prepare(path, cluster, node)?)
     }
 
-    /// Generates the identity of a new data directory. The directory is unusable until it is
-    /// sealed.
+    /// Generates the identity of a new data directory. The directory cannot be used until
+    /// [`Self::seal`] is called.
     pub(crate) fn prepare(
         path: &Path,
         cluster: ClusterId,
@@ -173,8 +176,8 @@ impl DataDir {
             .map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })
     }
 
-    /// Resolves `data_dir` against the configuration file's directory. If no data directory exists
-    /// there but one exists relative to the working directory, uses that one instead.
+    /// Resolves `data_dir` against the configuration file's directory. Falls back to the working
+    /// directory if the data directory exists only there.
     pub(crate) fn locate(file_directory: &Path, given: &Path) -> PathBuf {
         let (beside, here) = (file_directory.join(given), std::path::absolute(given));
         match here {
@@ -216,8 +219,8 @@ impl DataDir {
         Ok(Self { path: path.to_path_buf(), home, identity, joined, _lock: lock })
     }
 
-    /// Marks a node with an empty log as joining a running cluster. From then on the groups identify it by its
-    /// incarnation, even if the configuration changes.
+    /// Records that this node is joining a running cluster, provided that its log is empty. From
+    /// then on, the groups identify the node by its incarnation, even if the configuration changes.
     pub(crate) fn joins(&mut self) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.log(), error };
         let is_new = fs::read_dir(self.log()).map_err(io)?.next().is_none();
@@ -241,7 +244,8 @@ impl DataDir {
         Self::read_identity(path).map(|(identity, ..)| identity)
     }
 
-    /// Returns the identity, the location of the files, and whether the node joined.
+    /// Returns the identity, the location of the files, and whether the node joined a running
+    /// cluster.
     fn read_identity(path: &Path) -> Result<(Identity, PathBuf, bool), DataDirError> {
         Self::look_into(path)?;
         let file = path.join("identity.json");
@@ -272,7 +276,8 @@ impl DataDir {
             tries -= 1;
             match lock_file(&path.join("lock")) {
                 Ok(lock) => return Ok(lock),
-                // A killed process with a lot of memory takes a while to release its lock.
+                // Retry, because a killed process can take a while to release its lock if it was
+                // using a lot of memory.
                 Err(LockError::Held(_)) if tries > 0 => std::thread::sleep(LOCK_PAUSE),
                 Err(LockError::Held(pid)) => {
                     return Err(DataDirError::InUse { path: path.to_path_buf(), pid });
@@ -308,8 +313,9 @@ impl DataDir {
         self.home.join("log")
     }
 
-    /// Prepares a new incarnation for another cluster. The current one stays valid until [`turn_to`](Self::turn_to).
-    /// Removes leftovers of an interrupted attempt.
+    /// Prepares a new incarnation of the directory with a different cluster id. The current
+    /// incarnation stays valid until [`turn_to`](Self::turn_to) is called. Any files left by an
+    /// interrupted attempt are removed.
     pub(crate) fn another_life(&self, cluster: ClusterId) -> io::Result<Life> {
         for entry in fs::read_dir(&self.path)?.flatten() {
             let left = entry.file_name().to_string_lossy().starts_with(LIFE);
@@ -325,7 +331,8 @@ impl DataDir {
         Ok(Life { identity, name, home })
     }
 
-    /// Switches atomically to a new incarnation, which must be durable. The old files stay in place.
+    /// Switches atomically to a new incarnation, whose files must already be durable. The old files
+    /// stay in place.
     pub(crate) fn turn_to(self, life: &Life, roster: &Roster) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
         write_roster(&life.home, roster).map_err(io)?;
@@ -341,8 +348,8 @@ impl DataDir {
         files.into_iter().filter(|file| file.exists()).collect()
     }
 
-    /// Whether a member's incarnation matches the first one recorded for its id. If the member is
-    /// new, its incarnation is recorded.
+    /// Checks that a member has the same incarnation as when it first connected. If the member has
+    /// not connected before, its incarnation is recorded.
     pub fn knows_peer(&self, node: NodeId, incarnation: Incarnation) -> io::Result<bool> {
         let file = self.home.join("peers.json");
         let mut peers: BTreeMap<u64, u64> = match fs::read(&file) {
@@ -363,7 +370,7 @@ impl DataDir {
         write_roster(&self.home, roster)
     }
 
-    /// The stored member list, if the membership has ever changed.
+    /// Returns the stored member list, or `None` if the membership has never changed.
     pub(crate) fn roster(&self) -> Result<Option<Roster>, DataDirError> {
         let path = self.home.join("members.json");
         match fs::read(&path) {
@@ -385,13 +392,13 @@ fn write_roster(home: &Path, roster: &Roster) -> io::Result<()> {
 /// Why a file could not be locked.
 #[derive(Debug)]
 pub enum LockError {
-    /// Another process holds the lock. Contains that process's pid, if it wrote one.
+    /// Another process holds the lock. The string is its pid, if the lock file contains one.
     Held(String),
     /// The file cannot be opened or locked.
     Io(io::Error),
 }
 
-/// Locks a file for as long as it stays open, and writes this process's pid into it.
+/// Locks a file and writes this process's pid into it. The lock is held until the file is closed.
 pub fn lock_file(path: &Path) -> Result<File, LockError> {
     let mut file = OpenOptions::new()
         .read(true)
@@ -415,7 +422,7 @@ pub fn lock_file(path: &Path) -> Result<File, LockError> {
         writeln!(file, "{}", std::process::id())
     };
     match write(&mut file) {
-        // The pid is only informational. The lock works on a full disk too.
+        // Ignore a full disk, because the pid is only informational and the lock works without it.
         Err(error) if is_full(&error) => Ok(file),
         other => other.map(|()| file).map_err(LockError::Io),
     }
@@ -452,8 +459,9 @@ pub fn absolute(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// RAFT-22: a node that joined is always identified by its incarnation. Founders, and nodes
-    /// that joined under older builds, are identified by id alone.
+    /// RAFT-22: a node that joined a running cluster is always identified by its incarnation.
+    /// Founding members are identified only by id, as are nodes that joined while running an older
+    /// build.
     #[test]
     fn who_joined_stays_another_one_than_who_had_its_id_before() {
         let path = std::env::temp_dir().join(format!("quorate-joined-{}", random_u64().unwrap()));
@@ -476,7 +484,8 @@ mod tests {
         fs::remove_dir_all(&path).unwrap();
     }
 
-    /// Paths are relative to the configuration file. A data directory relative to the working directory still works.
+    /// A relative path is resolved against the configuration file's directory. An existing data
+    /// directory is also found relative to the working directory.
     #[test]
     fn a_relative_directory_counts_from_its_configuration() {
         let beside = std::env::temp_dir().join(format!("quorate-beside-{}", random_u64().unwrap()));
@@ -491,7 +500,8 @@ mod tests {
         fs::remove_dir_all(&here).unwrap();
     }
 
-    /// An operator who is told "not a data directory" might format it or abandon the node.
+    /// An unreadable directory must not be reported as "not a data directory", because the operator
+    /// might then format it or abandon the node.
     #[test]
     fn a_directory_that_cannot_be_looked_into_is_not_one_without_data() {
         let found = |path: &str| DataDir::identity_of(Path::new(path)).unwrap_err();

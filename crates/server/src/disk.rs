@@ -1,5 +1,6 @@
-//! File I/O on two threads: one for the log, and one for background work (snapshots, preparing segments and deleting
-//! them). Operations on one file run in order. Dropping a disk waits for all submitted operations.
+//! Runs file I/O on two threads. One serves the log, and the other does background work such as
+//! writing snapshots and creating or deleting segments. Operations on the same file run in order.
+//! Dropping the disk handle blocks until all submitted operations have finished.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -18,11 +19,12 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
-/// Bytes freed per step. On ext4 with `discard`, all syncs stall while space is being freed. The
-/// stall is 35 ms for 64 MiB, but only 1 ms for this amount.
+/// The number of bytes to free at a time. On ext4 mounted with `discard`, all syncs stall while
+/// space is being freed. Freeing 64 MiB stalls them for 35 ms, whereas freeing this amount stalls
+/// them for only 1 ms.
 const GIVEN_BACK_BYTES: u64 = 1 << 20;
 
-/// A directory of real files.
+/// A disk that is backed by a directory in the real file system.
 #[derive(Debug)]
 pub struct RealDisk {
     directory: PathBuf,
@@ -44,7 +46,7 @@ impl Drop for Lane {
     fn drop(&mut self) {
         self.submit = None;
         if let Some(thread) = self.thread.take() {
-            // The thread has either finished or panicked.
+            // Ignore the result, because the thread has exited even if it panicked.
             let _ = thread.join();
         }
     }
@@ -57,7 +59,7 @@ pub(crate) struct DiskGauge {
     syncs: Arc<Mutex<Histogram>>,
 }
 
-/// Files of one kind.
+/// The number and total size of the files of one kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Files {
     pub(crate) count: usize,
@@ -95,8 +97,8 @@ impl RealDisk {
         Self::delayed(directory, None, completed)
     }
 
-    /// Like [`new`](Self::new). If `delay` names a file, each sync reads a number of milliseconds
-    /// from that file and is delayed by that much.
+    /// Like [`new`](Self::new), but can simulate a slow disk. If `delay` is set, each sync is
+    /// delayed by the number of milliseconds stored in that file.
     pub(crate) fn delayed(
         directory: &Path,
         delay: Option<&Path>,
@@ -147,8 +149,9 @@ impl Disk for RealDisk {
         File::open(&self.directory)?.sync_all()?;
         let file = File::open(self.directory.join(name))?;
         file.sync_data()?;
-        // After a failed sync, the kernel keeps the unwritten pages and marks them clean. Drop the cache to read what
-        // is really on disk. This is best effort: the kernel may ignore it silently.
+        // After a failed sync, the kernel keeps the unwritten pages and marks them clean. Drop the
+        // cache to read what is really on disk. This is best effort, because the kernel may
+        // silently ignore the request.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
         Ok(())
     }
@@ -171,7 +174,7 @@ impl Disk for RealDisk {
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let lane = if operation.is_aside() { &self.aside } else { &self.log };
         if let Some(submit) = &lane.submit {
-            // The thread exits only after this sender is dropped.
+            // Sending cannot fail, because the thread exits only after this sender is dropped.
             let _ = submit.send((ticket, operation));
         }
     }
@@ -185,7 +188,7 @@ fn read(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// One thread's files.
+/// The state of one I/O thread, including its open files.
 struct Worker {
     directory: PathBuf,
     open: HashMap<String, File>,
@@ -200,7 +203,8 @@ impl Worker {
     fn run(&mut self, operations: &Receiver<Submitted>, completed: &impl Fn(Completion)) {
         while let Ok((ticket, operation)) = operations.recv() {
             if let Some(aside) = self.aside.as_ref().filter(|_| operation.lets_go()) {
-                // The last close of a deleted file frees its space, so close it here first.
+                // A deleted file's space is freed when its last handle is closed. Close our handle
+                // first, so that the background thread does that work.
                 self.open.remove(operation.file());
                 let _ = aside.send((ticket, operation)); // as above
                 continue;
@@ -236,7 +240,7 @@ impl Worker {
                 File::open(&self.directory)?.sync_all()?;
             }
             Operation::Trim { name, bytes } => {
-                // Shrinking can fail on a full disk. Nothing depends on it.
+                // Ignore errors, because shrinking is optional and can fail on a full disk.
                 let _ = shrink(self.file(&name)?, bytes);
                 self.open.remove(&name);
             }
@@ -262,8 +266,9 @@ impl Worker {
         thread::sleep(Duration::from_millis(text.trim().parse().unwrap_or(0)));
     }
 
-    /// Creates a file and preallocates its space, so that a full disk fails here and leaves no usable file. The size is
-    /// synced too, so later data syncs need not update it.
+    /// Creates a file and preallocates its space. If the disk is full, this call fails without
+    /// leaving a usable file behind. The file size is synced too, so that later data syncs do not
+    /// have to update it.
     fn create(&self, name: &str, bytes: u64) -> io::Result<()> {
         let path = self.directory.join(name);
         let reserved = reserve(&path, bytes);
@@ -295,8 +300,9 @@ pub(crate) fn shrink(file: &File, to: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Grows a file to this size. Space that is already allocated is kept, because it might not be
-/// available again on a full disk. The file reaches its full size only when it is ready for use.
+/// Grows a file to the given size. Any space that the file already has is kept, because it might be
+/// impossible to allocate it again on a full disk. The file reaches its full size only when it is
+/// ready for use.
 fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(bytes == 0).open(path)?;
     if bytes > 0 {
@@ -311,15 +317,15 @@ fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Appends zeros up to this size.
+/// Appends zeros until the file has the given size.
 fn write_zeros(mut file: &File, bytes: u64) -> io::Result<()> {
     let there = file.seek(SeekFrom::End(0))?;
     io::copy(&mut io::repeat(0).take(bytes.saturating_sub(there)), &mut file)?;
     Ok(())
 }
 
-/// Creates an unlinked temporary file in the log directory. If the process dies before unlinking it, the next start
-/// removes it because of its suffix.
+/// Creates an unlinked temporary file in the log directory. If the process dies before unlinking
+/// the file, the node recognizes it by its suffix and removes it at the next startup.
 pub(crate) fn create_unlinked(log: &Path) -> io::Result<File> {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let name = format!("scratch-{}.unfinished", NUMBER.fetch_add(1, Ordering::Relaxed));
@@ -337,8 +343,8 @@ fn ignore_missing(error: io::Error) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A chain replica that rejoins can receive a snapshot with the same file name as its current
-    /// one.
+    /// When a replica rejoins a chain, it may receive a snapshot that has the same file name as its
+    /// current snapshot.
     #[test]
     fn a_replaced_file_is_opened_again() {
         let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));

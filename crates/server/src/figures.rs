@@ -9,12 +9,12 @@ use serde::Serialize;
 use crate::admin::NodeStatus;
 use crate::services;
 
-/// A node's current values, and its rates since the previous sample.
+/// A node's current metrics, including rates measured since the previous sample.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Figures {
     /// Replies to clients per second, across all services.
     pub requests_per_s: f64,
-    /// The median latency in microseconds; `None` if there were no requests.
+    /// The median latency in microseconds, or `None` if there were no requests.
     pub p50_us: Option<u64>,
     /// The 99th percentile of the latency.
     pub p99_us: Option<u64>,
@@ -40,16 +40,16 @@ pub struct Figures {
     pub leases: u64,
     /// Resident memory.
     pub resident_bytes: u64,
-    /// CPU usage, in percent of one core.
+    /// CPU usage, as a percentage of one core.
     pub cpu_percent: f64,
 }
 
-/// A histogram: each bucket's upper bound in microseconds, and its count.
+/// A histogram. Each pair holds a bucket's upper bound in microseconds and its count.
 type Counts = [(u64, u64)];
 
 impl Figures {
-    /// Computes the figures between two samples. There are no rates for a first sample or across a
-    /// restart.
+    /// Computes the metrics for the interval between two samples. No rates are computed if there is
+    /// no earlier sample or if the node restarted in between.
     pub fn between(now: &NodeStatus, before: Option<&NodeStatus>) -> Self {
         let mut figures = Self { resident_bytes: now.resident_bytes, ..Self::default() };
         for (_, clients) in now.clients() {
@@ -79,13 +79,14 @@ impl Figures {
     }
 }
 
-/// The seconds between two samples on the node's clock; `None` across a restart.
+/// Returns the number of seconds between two samples, measured on the node's clock. Returns `None`
+/// if the node restarted in between.
 pub fn seconds_between(now: &NodeStatus, before: &NodeStatus) -> Option<f64> {
     let ms = now.uptime_ms.checked_sub(before.uptime_ms)?;
     (now.pid == before.pid && ms > 0).then_some(ms as f64 / 1_000.0)
 }
 
-/// The latency histogram of all services.
+/// The combined latency histogram of all services.
 fn waits(status: &NodeStatus) -> Vec<(u64, u64)> {
     let mut together: BTreeMap<u64, u64> = BTreeMap::new();
     for (end, count) in status.clients().flat_map(|(_, clients)| &clients.answers_us) {
@@ -127,7 +128,8 @@ mod tests {
         status
     }
 
-    /// The 90 earlier replies are ignored. Of the 100 in the last two seconds, one was slow.
+    /// The 90 replies in the first sample must be ignored. Another 100 replies were sent in the
+    /// following two seconds, and one of them was slow.
     #[test]
     fn rates_and_percentiles_are_those_since_the_last_look() {
         let before = status(1_000, vec![(8, 90)]);
@@ -149,7 +151,7 @@ mod tests {
         assert_eq!((figures.p50_us, figures.p99_us), (Some(512), Some(512)));
     }
 
-    /// A restart resets the counters, so their difference is meaningless.
+    /// A restart resets the counters, so samples from before and after it cannot be compared.
     #[test]
     fn a_restart_gives_no_rates() {
         let (before, mut now) = (status(60_000, vec![(8, 90)]), status(2_000, vec![(8, 100)]));

@@ -1,9 +1,9 @@
-//! Creates the data directories of a new cluster with initial data, for imports and restores
-//! (ZK-19, KV-8).
+//! Creates the data directories of a new cluster and fills them with initial data. This is used to
+//! import data and to restore backups (ZK-19, KV-8).
 //!
 //! Every directory gets the same snapshots, which end at entry 1 of term 1 and include the
-//! membership. Groups without a snapshot start empty. Directories are sealed only after all
-//! snapshots are durable, so no node can start on an interrupted import.
+//! membership. Groups without a snapshot start empty. The directories are marked as usable only
+//! after all snapshots are durable, so a node can never start with partially imported data.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,8 @@ use crate::chains::{ChainName, Directory};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::offline::{Offline, OfflineError};
 
-/// Why the cluster was not created. Unfinished directories can be removed.
+/// The reason why the cluster could not be created. It is safe to remove any unfinished
+/// directories.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum FoundError {
@@ -37,16 +38,17 @@ const PIECE_BYTES: usize = 256 << 10;
 /// The last entry that an initial snapshot covers.
 const LAST: EntryId = EntryId { term: Term(1), index: LogIndex(1) };
 
-/// The data directories of a new cluster, under construction. Groups without a state start empty.
+/// A builder for the data directories of a new cluster. A group starts empty unless an initial
+/// state is added for it.
 #[derive(Debug)]
 pub struct Foundation {
     seeds: Vec<Seed>,
-    /// The metadata of every snapshot.
+    /// The metadata that all the snapshots share.
     meta: SnapshotMeta,
 }
 
 impl Foundation {
-    /// Prepares the directories. Refuses existing data directories.
+    /// Prepares the directories. Fails if any of them is already a data directory.
     pub fn begin(
         cluster: ClusterId,
         directories: &[(NodeId, PathBuf)],
@@ -62,8 +64,8 @@ impl Foundation {
         Ok(write_state(&mut self.seeds, group, &self.meta, state)?)
     }
 
-    /// Writes a chain's initial state. There is no view yet, so the first node that starts creates
-    /// the chain from this state.
+    /// Writes a chain's initial state. The chain has no members yet, so the first node that starts
+    /// creates the chain from this state.
     pub fn add_chain(
         &mut self,
         chain: ChainName,
@@ -75,7 +77,7 @@ impl Foundation {
         Ok(write_state(&mut seeds, chain.group, &meta, state)?)
     }
 
-    /// Turns the directories into data directories, once everything is durable.
+    /// Marks the directories as usable data directories once all their contents are durable.
     pub fn seal(self) -> Result<(), FoundError> {
         for seed in &self.seeds {
             DataDir::seal(&seed.path, seed.identity)?;
@@ -153,7 +155,8 @@ mod tests {
     use super::*;
     use crate::disk::RealDisk;
 
-    /// ZK-19, KV-8: recovery finds each service's state in every directory. Creating the cluster twice is refused.
+    /// ZK-19, KV-8: each service's state can be recovered from every directory. A second attempt to
+    /// create the cluster fails.
     #[test]
     fn every_directory_holds_the_states_and_their_members() {
         let root = std::env::temp_dir().join(format!("quorate-found-{}", std::process::id()));

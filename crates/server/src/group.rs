@@ -25,9 +25,9 @@ pub(crate) struct Shared {
     pub(crate) members: members::Members,
     /// Storage events that the groups have yet to receive.
     pub(crate) news: Vec<StorageEvent>,
-    /// The groups' output in this round.
+    /// Counts the messages and replies that the groups have produced in this round.
     pub(crate) said: Said,
-    /// Whether a group did background work that no client waits for.
+    /// Whether a group has done background work, meaning work that no client is waiting for.
     pub(crate) is_catching_up: bool,
 }
 
@@ -44,7 +44,7 @@ impl Environment for Shared {
         self.storage.snapshot(group, work, &mut self.news);
     }
 
-    /// Raft retransmits lost messages.
+    /// Queues a message for a member. It is safe to lose the message, because Raft retransmits it.
     fn send<M: Wire>(&mut self, group: GroupId, _: When, to: NodeId, message: ReplicaMessage<M>) {
         let Said { heartbeats, messages, .. } = &mut self.said;
         *(if message.is_heartbeat() { heartbeats } else { messages }) += 1;
@@ -56,24 +56,26 @@ impl Environment for Shared {
     }
 }
 
-/// Counts of the groups' output in one round.
+/// The number of messages and replies that the groups produce in one round.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Said {
     /// The number of replies to this node's clients.
     replies: usize,
-    /// Heartbeats, which carry only the leader and the commit index.
+    /// The number of heartbeats. A heartbeat only announces the leader and its commit index.
     heartbeats: usize,
-    /// All other messages to members.
+    /// The number of other messages sent to members.
     messages: usize,
 }
 
 /// The order in which output is sent at the end of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Leaving {
-    /// Messages to members go first, so that their disk writes overlap with this node's replies to clients.
+    /// Messages to members are sent first, so that the members can write to disk while this node
+    /// replies to its clients.
     MembersFirst,
-    /// If there is only one reply and the members get only heartbeats, the reply goes first. The
-    /// members have nothing to write, and the reply is quicker to send.
+    /// The client's reply is sent first. This order is used when a round produces only one reply
+    /// and some heartbeats. In that case the members have nothing to write to disk, and the reply
+    /// is quicker to send.
     AnswerFirst,
 }
 
@@ -90,15 +92,15 @@ impl Said {
     }
 }
 
-/// A hosted group, with the operations that administrators need.
+/// Extends a hosted group with administrative operations.
 pub(crate) trait Hosted: quorate_node::Hosted<Shared> {
-    /// Adds the group's status.
+    /// Adds the group's status to the node's status.
     fn report(&self, status: &mut NodeStatus);
 
     /// Answers a dashboard query about the group's state.
     fn look(&mut self, _looking: Looking) {}
 
-    /// Takes a snapshot. `taken` receives its last entry once it is durable.
+    /// Takes a snapshot. Once the snapshot is durable, the id of its last entry is sent to `taken`.
     fn take_snapshot(&mut self, _now: Time, _taken: oneshot::Sender<EntryId>, _: &mut Shared) {}
 
     /// Transfers leadership to a member. `answer` receives the outcome.
@@ -112,12 +114,12 @@ pub(crate) trait Hosted: quorate_node::Hosted<Shared> {
     }
 }
 
-/// The monitoring interface of a group's front.
+/// Extends a group's client adapter with monitoring queries.
 pub(crate) trait Inspect<S: Service>: Front<S> {
     /// Adds the status of the group and its service.
     fn report(&self, replica: &Replica<S>, status: &mut NodeStatus);
 
-    /// Answers a dashboard query. By default there is nothing to show.
+    /// Answers a dashboard query. The default implementation answers "not found".
     fn look(&mut self, _replica: &Replica<S>, _looking: Looking) {}
 }
 
@@ -126,22 +128,22 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
     other members; `quorate status` shows which of them lack data. If the disks of a majority are damaged for good, make a new \
     cluster from the newest backup (`quorate restore`)";
 
-/// Observes a group for operators: leader history, pending backups and transfers, and write traces.
+/// Observes a group on behalf of operators. It records the leader history, tracks pending backups
+/// and leadership transfers, and traces writes.
 pub(crate) struct Overseer {
     id: GroupId,
     backups: Backups,
-    /// Whether the group was stranded at the last check, meaning that no member could repair this
-    /// node's log.
+    /// Whether the last check found that no member could repair this node's log.
     stranded: bool,
     /// Receives the outcome of the pending leadership transfer.
     transfer: Option<oneshot::Sender<TransferOutcome>>,
     reigns: Reigns,
     /// Whether this node was the leader after the previous step.
     was_leader: bool,
-    /// The new member that has not caught up yet. Leaders retry many times a second, but the wait
-    /// is logged only once.
+    /// The new member that has not caught up yet. It is remembered so that the wait is logged only
+    /// once, even though the leader retries many times a second.
     awaited: Option<NodeId>,
-    /// The tracer, if tracing is on, and the start of the current step.
+    /// The tracer and the start time of the current step, or `None` if tracing is off.
     tracer: Option<Box<(Tracer, Stamp)>>,
 }
 
@@ -176,7 +178,8 @@ impl Overseer {
         self.reigns.note(now, raft);
         let was_leader = std::mem::replace(&mut self.was_leader, raft.is_leader());
         let (group, term) = (self.id, raft.term().0);
-        // A benchmark's thousands of idle groups would flood the log.
+        // Skip idle groups, because a benchmark creates thousands of them and they would flood the
+        // log.
         if group.0 >= idle::FIRST_GROUP {
             return;
         }
@@ -190,7 +193,8 @@ impl Overseer {
         }
     }
 
-    /// Logs when no member can repair this node's log, and again when repair becomes possible.
+    /// Logs a message when no member is able to repair this node's Raft log, and another when a
+    /// repair becomes possible.
     fn tell_stranded<S: Service>(&mut self, replica: &Replica<S>) {
         self.stranded = !self.stranded;
         let (group, missing) = (self.id, replica.raft().missing());
@@ -282,7 +286,7 @@ impl<S: Service> Probe<S, Shared> for Overseer {
     }
 }
 
-/// A group as the event loop sees it.
+/// The administrative operations that the event loop performs on a Raft group.
 impl<S: Service, F: Inspect<S>> Hosted for Group<S, F, Overseer> {
     fn report(&self, status: &mut NodeStatus) {
         let (own, overseer) = (status.groups.len(), self.probe());
@@ -332,7 +336,7 @@ mod tests {
 
     use super::*;
 
-    /// Leaders retry every 50 ms while a new member is absent.
+    /// An absent new member is logged only once, although the leader retries every 50 ms.
     #[test]
     fn a_new_member_that_does_not_come_is_told_of_once() {
         let mut overseer = Overseer::new(GroupId(1), None);

@@ -1,8 +1,11 @@
-//! A node's event loop. It drives the groups (`quorate_node`) by the rules of `contracts::Process`. The groups share
-//! one log, one connection per member and one timer queue (RAFT-23).
+//! A node's event loop. It drives the groups (`quorate_node`) according to the rules of
+//! `contracts::Process`. The groups share one log, one connection per member and one timer queue
+//! (RAFT-23).
 //!
-//! Each round drains the inbox, reads the clock, steps the groups and fires due timers. It ends with one log write, one
-//! packet per member and one flush per client. Its cost depends on the work done, not on the number of groups.
+//! In each round, the loop drains the inbox, reads the clock, passes the inputs to the groups and
+//! fires expired timers. It then writes to the log once, sends one packet to each member and
+//! flushes each client's replies. The cost of a round depends on the amount of work, not on the
+//! number of groups.
 //!
 //! The groups decode their own messages, and `quorate_node` tracks their deadlines.
 
@@ -24,16 +27,17 @@ use crate::group::{Event, Hosted, Leaving, Shared};
 use crate::inbox::{Completions, Inbox, Incoming};
 use crate::neighbours::Neighbours;
 
-/// The maximum number of timer passes in one round, so that sockets are not starved.
+/// The maximum number of times that one round checks for expired timers. The limit prevents timers
+/// from starving the sockets.
 const WAKES_MAX: usize = 64;
 const SECOND: Duration = Duration::from_secs(1);
-/// The window of the moving average, in rounds.
+/// The number of rounds that the moving average covers.
 const ROUNDS: usize = 4;
-/// If rounds average at least this many replies, the loop yields before each round to build larger
-/// batches.
+/// If the average number of replies per round reaches this value, the loop yields before each round
+/// so that larger batches can form.
 const CROWD: usize = 4;
 
-/// The host of a node's groups.
+/// The event loop that runs a node's groups.
 pub(crate) struct Host {
     id: NodeId,
     node: Node<dyn Hosted>,
@@ -80,7 +84,8 @@ impl Host {
         }
     }
 
-    /// Runs until the disk fails, and returns the reason. Cancel-safe: it can be dropped and called again.
+    /// Runs until the disk fails, and returns the error message. This method is cancel-safe, so the
+    /// caller can drop the future and call the method again.
     pub(crate) async fn run(&mut self) -> String {
         loop {
             self.next_round().await;
@@ -92,7 +97,7 @@ impl Host {
 
     /// Transfers leadership and answers pending requests before a shutdown. The caller must set a time limit.
     pub(crate) async fn wind_up(&mut self) {
-        // Admit the requests that have already arrived.
+        // First process the requests that have already arrived.
         self.wake_at_once();
         self.next_round().await;
         for event in [|| Event::HandOver, || Event::Drain] {
@@ -108,14 +113,16 @@ impl Host {
         self.wait().await;
         let is_catching_up = std::mem::take(&mut self.shared.is_catching_up);
         if self.answers >= ROUNDS * CROWD {
-            // If CPUs are scarce, let waiting clients and members run first, so that their messages share a round.
-            // Otherwise this returns at once. Yield only once: a CPU-bound thread would take a full time slice each
-            // time.
+            // If all CPUs are busy, let waiting clients and members run first, so that their
+            // messages are handled in the same round. Otherwise, the call returns immediately.
+            // Yield only once, because each yield could give a full time slice to a CPU-bound
+            // thread.
             std::thread::yield_now();
         } else if is_catching_up {
             self.pace.pause();
         }
-        // Let the I/O driver and the socket tasks run, so that received messages are handled before any timer.
+        // Let the I/O driver and the socket tasks run, so that received messages are handled before
+        // any timer fires.
         tokio::task::yield_now().await;
         if self.round() == Leaving::AnswerFirst {
             // Let the client's connection task send the reply.
@@ -234,7 +241,7 @@ impl Host {
         self.neighbours.take(taken, self.node.following(), &self.shared.members);
     }
 
-    /// Moves the groups' memberships towards the member list, and reports their progress.
+    /// Advances any membership change that is under way, and reports the groups' progress.
     fn follow(&mut self) {
         if !self.node.following().is_due(self.now) && !self.neighbours.is_busy() {
             return;
@@ -253,7 +260,8 @@ impl Host {
         self.node.step_all(self.now, event, &mut self.shared);
     }
 
-    /// Wakes due groups until none is left. Work that was deferred to the end of the batch is due at once.
+    /// Wakes groups until no expired deadlines remain. This also runs any work that was deferred to
+    /// the end of the batch.
     fn wake_due(&mut self) {
         for _ in 0..WAKES_MAX {
             if !self.node.wake_due(self.now, &mut self.shared) {
@@ -262,7 +270,8 @@ impl Host {
         }
     }
 
-    /// Delivers storage events to the groups. Handling one may produce more.
+    /// Delivers storage events to the groups. This runs in a loop, because handling an event may
+    /// produce further events.
     fn tell_news(&mut self) {
         while !self.shared.news.is_empty() {
             for event in std::mem::take(&mut self.shared.news) {
@@ -327,15 +336,17 @@ impl Host {
 
 /// The CPU time of all threads in milliseconds, or 0 if it is unavailable.
 fn cpu_ms() -> u64 {
-    // Linux reports CPU time in ticks, 100 per second on all common machines.
+    // Linux reports CPU time in ticks. There are 100 ticks per second on all common machines.
     const TICK_MS: u64 = 10;
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The process name may contain anything. utime and stime are the 12th and 13th fields after it.
+    // Skip the process name, which may contain any character. `utime` and `stime` are the 12th and
+    // 13th fields after the name.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split_whitespace();
     fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * TICK_MS
 }
 
-/// Logs a change in disk space: a warning before writes are refused, and an error once they are.
+/// Logs a change in the available disk space. Low space is logged as a warning at first, and as an
+/// error once writes are refused.
 fn say_room(room: Room, lack: Option<&str>) {
     let Some(lack) = lack else {
         return tracing::info!("there is room for the log again: writes continue");

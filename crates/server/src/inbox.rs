@@ -1,4 +1,5 @@
-//! The event loop's input queues. Everything but disk completions comes from tasks on the loop's own thread.
+//! The event loop's input queues. All inputs except disk completions come from tasks on the loop's
+//! own thread.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -29,18 +30,18 @@ pub(crate) enum Incoming {
     MemberSuspected(NodeId),
     /// A dashboard query about a group's state.
     Look(GroupId, crate::dashboard::Looking),
-    /// Take a snapshot of a group, and report its last entry.
+    /// Take a snapshot of a group, and reply with the id of the last entry that it covers.
     TakeSnapshot(GroupId, oneshot::Sender<EntryId>),
     /// Transfer a group's leadership.
     Lead { group: GroupId, to: NodeId, answer: oneshot::Sender<TransferOutcome> },
     /// The member list has changed.
     Roster(Roster),
-    /// The member list, confirmed to be the newest.
+    /// The system group has confirmed that this member list is the newest.
     Confirmed(Roster),
     /// Groups that were added by an upgrade have started.
     Younger(Younger),
-    /// Report the groups' progress in applying a member list, once they reach a goal or the timeout
-    /// expires.
+    /// Wait until the groups reach a given stage of a membership change or the timeout expires,
+    /// then report their progress.
     Progress {
         version: Option<RosterVersion>,
         far: Standing,
@@ -73,16 +74,16 @@ impl Inbox {
     }
 }
 
-/// The capacity that an empty queue keeps. Regrowing it every round would allocate and free large
-/// blocks, which makes the allocator scan all its small blocks.
+/// The capacity that an empty queue keeps. Without this, the queue would allocate and free large
+/// blocks in every round. That is slow, because it makes the allocator scan all its small blocks.
 pub(crate) const KEPT: usize = 1024;
 
-/// One group's queue of typed client requests. Only the first request notifies the inbox; the group then takes them
-/// all.
+/// The queue of client requests for one group. The event loop is notified only when a request is
+/// added to an empty queue, because the group then takes all queued requests at once.
 pub(crate) struct Door<R> {
     group: GroupId,
     requests: Rc<RefCell<VecDeque<R>>>,
-    /// An empty queue to swap in next.
+    /// An empty queue that replaces the current one when the requests are taken.
     spare: Rc<RefCell<VecDeque<R>>>,
     inbox: Inbox,
 }
@@ -99,8 +100,8 @@ impl<R> Door<R> {
         Self { group, requests: Rc::default(), spare: Rc::default(), inbox }
     }
 
-    /// Creates a queue that a task on this thread empties, instead of a group. Other tasks that are ready run first, so
-    /// their items share a batch.
+    /// Creates a queue that is drained by a task on this thread rather than by a group. That task
+    /// lets other ready tasks run first, so that their items are handled in a single batch.
     pub(crate) fn with_handler(mut handle: impl FnMut(VecDeque<R>) + 'static) -> Self
     where
         R: 'static,
@@ -131,7 +132,7 @@ impl<R> Door<R> {
         self.requests.replace(self.spare.take())
     }
 
-    /// Returns an emptied queue for reuse.
+    /// Takes back a drained queue, so that its allocation can be reused.
     pub(crate) fn give_back(&self, mut list: VecDeque<R>) {
         list.shrink_to(KEPT);
         self.spare.replace(list);

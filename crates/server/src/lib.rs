@@ -1,5 +1,5 @@
-//! The I/O layer: sockets, files and clocks. All protocol logic is in the pure crates, which this crate drives by the
-//! rules of `contracts::Process`.
+//! The I/O layer: sockets, files and clocks. All protocol logic lives in the sans-IO crates, which
+//! this crate drives according to the rules of `contracts::Process`.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -31,8 +31,8 @@
 //! | `dashboard` | the web dashboard, and the player for simulated runs |
 //! | `config` | the configuration file, and ZooKeeper's `zoo.cfg` |
 //!
-//! The control thread runs all Raft groups. Disk I/O runs on separate threads, and so do client connections if there
-//! are enough cores.
+//! The control thread runs all Raft groups. Disk I/O runs on separate threads. If the machine has
+//! enough cores, client connections are also handled on separate threads.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
 
 mod admin;

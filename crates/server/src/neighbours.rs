@@ -1,5 +1,6 @@
-//! Applies the member list to the node: dials and admits the members, stores the list for the next start, and publishes
-//! this node's client addresses. `quorate_node` applies it to the groups.
+//! Applies the member list to the node. This module decides which nodes to connect to and accept
+//! connections from. It also saves the list for the next startup and publishes this node's client
+//! addresses. `quorate_node` applies the list to the groups.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,7 +21,7 @@ use crate::services::belongs_to_clients;
 /// Removed members can still connect for this many seconds, so that they learn of their removal.
 const FAREWELL_S: u32 = 3;
 
-/// A caller that waits for the groups to match a member list.
+/// A caller that is waiting for the groups to apply a member list.
 struct Waiting {
     version: Option<RosterVersion>,
     far: Standing,
@@ -28,12 +29,12 @@ struct Waiting {
     answer: oneshot::Sender<Progress>,
 }
 
-/// Keeps the node's connections in line with the member list.
+/// Updates the node's connections when the member list changes.
 pub(crate) struct Neighbours {
     node: NodeId,
-    /// This node's entry in its configuration.
+    /// This node's entry in the configured member list.
     own: MemberAddress,
-    /// The number of seconds for which all groups have matched the member list.
+    /// The number of seconds since all groups finished applying the member list.
     quiet_s: u32,
     waiting: Vec<Waiting>,
     registry: Door<Arrival>,
@@ -85,12 +86,12 @@ impl Neighbours {
         members.dial(dialled);
     }
 
-    /// Whether any caller is waiting for progress.
+    /// Whether any caller is waiting for a membership change to make progress.
     pub(crate) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// The earliest timeout of a waiting caller.
+    /// The earliest time at which a waiting caller times out.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.waiting.iter().map(|waiting| waiting.until).min()
     }
@@ -115,7 +116,8 @@ impl Neighbours {
         self.registry.push(Arrival::Change { change, answer: None });
     }
 
-    /// Answers the callers whose goal is reached or whose timeout has passed.
+    /// Replies to each waiting caller once the groups have reached the requested stage or the wait
+    /// has timed out.
     pub(crate) fn answer(&mut self, now: Time, following: &Following, members: &Members) {
         let (version, standing) = (following.roster().version, following.standing());
         let is_over = |waiting: &mut Waiting| {
@@ -138,21 +140,23 @@ impl Neighbours {
             // Do not overwrite a value that clients have set.
             Some(known) => known.as_str() != text && !belongs_to_clients(service),
         };
-        // Publish the ports with the host that other members dial, which may differ from the configured one.
+        // Publish the ports under the host name that other members connect to, which may differ
+        // from the one in this node's configuration.
         let own = MemberAddress { member: known.address.clone(), ..self.own.clone() };
         let mut published = Member::from(&own).published;
         published.retain(|service, text| lacks(service, text));
         if published.is_empty() || roster.version == RosterVersion(0) {
             return;
         }
-        // Clients that read the list need a new version for each change.
+        // If clients can edit any of these values, the list must get a new version.
         let another = published.keys().any(|service| belongs_to_clients(service));
         let edit = Edit::Publish { member: self.node, published, another };
         let change = Change { from: Some(roster.version), edit };
         self.ask_for(change);
     }
 
-    /// Runs once a second, and eventually disconnects removed members. A removed node stops dialling.
+    /// Disconnects removed members after a grace period. If this node was itself removed, it stops
+    /// connecting to the others. This method is called once a second.
     pub(crate) fn second(&mut self, following: &Following, members: &Members) {
         let (roster, standing) = (following.roster(), following.standing());
         if standing > Standing::Unsettled {

@@ -1,4 +1,5 @@
-//! One node: opens its data, listens, and runs until told to stop.
+//! Runs a node. The node opens its data directory, listens on its ports and runs until it is told
+//! to stop.
 
 use std::future::Future;
 use std::io;
@@ -36,7 +37,7 @@ use crate::threads::ConnectionThread;
 use crate::tls::renewal::{Certificates, Renewal};
 use crate::views::ViewService;
 
-/// Why a node failed to start, or stopped.
+/// An error that stopped a node or prevented it from starting.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum ServeError {
@@ -57,9 +58,11 @@ pub enum ServeError {
 /// How a node shuts down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stop {
-    /// Graceful shutdown: transfers leadership and answers pending requests. Takes a second or two.
+    /// The node shuts down gracefully, after transferring leadership and answering pending
+    /// requests. This takes a second or two.
     InOrder,
-    /// Immediate exit. It is as safe as a crash, and the other members detect it just as quickly.
+    /// The node exits immediately. This is safe because it is equivalent to a crash, and the other
+    /// members detect it just as quickly.
     AtOnce,
 }
 
@@ -111,7 +114,7 @@ async fn run(
     Ok(())
 }
 
-/// Opens the log and starts the groups in it.
+/// Opens the log and starts the groups that are stored in it.
 fn host_groups(
     config: &ServeConfig,
     own: &MemberAddress,
@@ -171,7 +174,8 @@ fn host_groups(
     Ok((host, Doors { inbox, lanes, known, traffic, teller, services, certificates }))
 }
 
-/// Starts the system group, which holds the member list, and any idle groups for benchmarks.
+/// Starts the system group, which stores the member list. Also starts any idle groups that a
+/// benchmark has requested.
 fn host_own_groups(
     config: &ServeConfig,
     enrolment: &Enrolment,
@@ -188,18 +192,19 @@ fn host_own_groups(
     Ok(())
 }
 
-/// A member that is silent for this long counts as lost.
+/// Returns how long a member may be silent before it is considered unreachable.
 fn silence(config: &ServeConfig) -> Duration {
     Duration::from_millis(config.election_timeout_min_ms)
 }
 
-/// An election timeout that the operator has chosen stays in force, unless adaptive detection is requested too.
+/// Whether adaptive failure detection is on. Setting a custom election timeout turns it off, unless
+/// the operator enables it explicitly.
 fn is_adaptive(config: &ServeConfig) -> bool {
     let is_default = silence(config) == quorate_raft::Timing::default().election_min;
     config.adaptive_failure_detection.unwrap_or(is_default)
 }
 
-/// The handles through which the member and admin ports reach the groups and services.
+/// The handles that connect the member and admin ports to the groups and services.
 struct Doors {
     inbox: Inbox,
     lanes: Lanes,
@@ -262,7 +267,8 @@ async fn wind_up(services: &Services, host: &mut Host) {
 
 /// Runs the event loop until `stop` completes or the disk fails.
 ///
-/// The loop runs as a spawned task. Waking the runtime's main future instead would cost two system calls per packet.
+/// The loop runs as a spawned task, because waking the runtime's main future would cost two system
+/// calls per packet.
 async fn run_host(
     mut host: Host,
     stop: impl Future<Output = Stop>,
@@ -308,8 +314,8 @@ fn open_log(
     Ok((storage, recovered))
 }
 
-/// Logs damage that other members will repair. In a single-node cluster, such damage would already
-/// have prevented the log from opening.
+/// Reports damage to the log, which will be repaired with data from other members. In a single-node
+/// cluster, such damage would already have prevented the log from opening.
 fn tell_damage(damage: &[Damage], recovered: &AllRecovered) {
     for Damage { file, byte, what, .. } in damage {
         tracing::warn!(%file, byte, %what, "found damaged data");
@@ -326,7 +332,8 @@ fn tell_damage(damage: &[Damage], recovered: &AllRecovered) {
     }
 }
 
-/// Raises the soft limit of open files to the hard limit, since each client needs a descriptor.
+/// Raises the soft limit on open files to the hard limit, because each client needs a file
+/// descriptor.
 pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

@@ -1,5 +1,5 @@
-//! Synchronous access to a stopped node's log, for creating and repairing data directories. Each operation is durable
-//! when it returns.
+//! Synchronous access to a stopped node's log, for creating and repairing data directories. Each
+//! operation returns only after its changes are durable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -68,8 +68,8 @@ impl Offline {
         self.wait(|event| matches!(event, StorageEvent::Persisted { .. }).then_some(()))
     }
 
-    /// Reads entries starting at `from` and going no further than `to`. Returns at least one entry,
-    /// unless entry `from` is not in the log.
+    /// Reads entries from index `from` up to at most index `to`. Returns at least one entry, unless
+    /// entry `from` is not in the log.
     pub(crate) fn read(
         &mut self,
         group: GroupId,
@@ -119,13 +119,13 @@ impl Offline {
         })
     }
 
-    /// Submits snapshot work, whose results arrive as completions.
+    /// Submits a snapshot operation. Its result arrives later as a disk completion.
     fn work(&mut self, group: GroupId, work: SnapshotOutput) {
         self.storage.snapshot(group, work, &mut Vec::new());
     }
 
-    /// Drives the storage until the expected event occurs. No client uses this disk, so the clock
-    /// jumps over pacing delays.
+    /// Runs the storage layer until the expected event occurs. Throttling delays are skipped by
+    /// advancing the clock, because no clients are competing for the disk.
     fn wait<T>(
         &mut self,
         mut wanted: impl FnMut(StorageEvent) -> Option<T>,

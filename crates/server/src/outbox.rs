@@ -1,5 +1,5 @@
-//! A socket's bounded send queue. The event loop writes directly at the end of each batch, and a
-//! background task writes any bytes that the socket did not accept.
+//! A socket's bounded send queue. The event loop writes directly to the socket at the end of each
+//! batch, and a background task writes any bytes that the socket did not accept.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -25,9 +25,9 @@ pub(crate) struct Outbox {
     when_out: RefCell<Option<WhenOut>>,
 }
 
-/// A callback that runs when the bytes queued before it are sent.
+/// A callback that runs once all previously queued bytes have been sent.
 struct WhenOut {
-    /// Bytes still to send.
+    /// The number of bytes that must still be sent before the callback runs.
     left: usize,
     call: Box<dyn FnOnce()>,
 }
@@ -47,7 +47,8 @@ impl Outbox {
         outbox
     }
 
-    /// Creates a queue. The caller must run [`write_late`](Self::write_late).
+    /// Creates a queue without spawning a writer task. The caller must run
+    /// [`write_late`](Self::write_late).
     pub(crate) fn start_alone(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
         Rc::new(Self {
             channel,
@@ -85,7 +86,7 @@ impl Outbox {
         self.left(0);
     }
 
-    /// Accounts for sent bytes.
+    /// Records that this many bytes have been sent.
     fn left(&self, bytes: usize) {
         let mut when_out = self.when_out.borrow_mut();
         if let Some(waiting) = when_out.as_mut() {
@@ -143,7 +144,7 @@ impl Outbox {
         self.buffer.borrow().is_empty() && self.channel.try_flush().unwrap_or(true)
     }
 
-    /// Returns whether the queue is now empty.
+    /// Writes as much as the socket accepts, and returns whether the queue is now empty.
     fn write_some(&self) -> bool {
         let mut buffer = self.buffer.borrow_mut();
         let written = loop {

@@ -1,7 +1,9 @@
 //! Finds the address at which the other members reach this node.
 //!
-//! A node may list itself as `0.0.0.0:7400`, as ZooKeeper's container image suggests, while the others use a name. That
-//! works until the first membership change creates a shared list. That list needs the address that the others dial.
+//! A node may list its own address as `0.0.0.0:7400`, as is usual with ZooKeeper's container image,
+//! while the other members reach it by host name. This works until the first membership change,
+//! after which all nodes share one member list. The shared list must contain an address that the
+//! other members can connect to.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use crate::admin::Others;
 use crate::calls::Ask;
 use crate::config::MemberAddress;
 
-/// The timeout for another member's answer.
+/// How long to wait for another member to respond.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// This node's configured address, and a handle for querying the other members.
@@ -28,7 +30,8 @@ impl OwnAddress {
         Self { configured: configured.clone(), others }
     }
 
-    /// Returns the list with a dialable address for this node, or `None` if it has one already.
+    /// Returns a copy of the member list in which this node's wildcard address is replaced by a
+    /// reachable one. Returns `None` if the address is not a wildcard.
     pub(crate) async fn correct(&self, roster: &Roster) -> Option<Result<List, Unknown>> {
         let id = NodeId(self.configured.id);
         let listed = roster.members.get(&id).filter(|own| is_everywhere(&own.address))?;
@@ -67,8 +70,8 @@ impl OwnAddress {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Unknown;
 
-/// Whether an edit gives a member a wildcard address. A new observer may have one, as in ZooKeeper, since no member
-/// depends on it.
+/// Whether an edit gives a member a wildcard address. As in ZooKeeper, new observers are exempt
+/// from this check, because no member depends on an observer.
 pub(crate) fn names_everywhere(edit: &Edit, before: &List) -> bool {
     let matters = |(id, member): (&NodeId, &Member)| {
         let moves = || before.get(id).is_some_and(|known| known.address != member.address);

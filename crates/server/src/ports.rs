@@ -23,7 +23,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Loads the files that the configuration names.
+    /// Loads the credential files specified in the configuration.
     pub(crate) fn read(config: &ServeConfig, renewal: &mut Renewal) -> Result<Self, ConfigError> {
         let members = trust(config, renewal)?;
         let http = |server: &mut ServerConfig| server.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -66,7 +66,7 @@ impl Ports {
         })
     }
 
-    /// Warns about exposed ports without authentication or encryption.
+    /// Warns about ports that other machines can reach without authentication or encryption.
     pub(crate) fn warn_if_open(&self, credentials: &Credentials) {
         if !credentials.access.is_guarded() {
             let text =
@@ -90,11 +90,12 @@ fn warn_if_open(listener: &TcpListener, text: &str) {
     }
 }
 
-/// The listen backlog, capped by `net.core.somaxconn`. When a leader dies, thousands of clients reconnect at once. With
-/// a full queue they would retry only after one, three and seven seconds.
+/// The listen backlog, capped by `net.core.somaxconn`. It is large because thousands of clients
+/// reconnect at once when a leader fails. If the queue overflowed, their connection attempts would
+/// be retried only after one, three and seven seconds.
 const BACKLOG: i32 = 65_535;
 
-/// Binds a listener to an address. `who` describes the clients that it is for.
+/// Binds a listener to an address. `who` describes the kind of client that uses the port.
 pub(crate) fn listen(
     address: impl ToSocketAddrs + Display,
     who: &'static str,
@@ -125,7 +126,8 @@ mod tests {
     use super::*;
     use crate::raise_open_files;
 
-    /// ZK-11: the backlog holds all the clients that reconnect when a leader dies.
+    /// ZK-11: the listen backlog is large enough for all the clients that reconnect when a leader
+    /// fails.
     #[tokio::test]
     async fn more_clients_may_knock_than_the_default_queue_holds() {
         const CLIENTS: usize = 1_500;

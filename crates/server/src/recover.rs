@@ -1,12 +1,14 @@
-//! Disaster recovery from one member, after the majority is permanently lost (thesis, section 4: an administrator's
-//! override). The member becomes the only one in a cluster with a new id. Others are then added as new members.
+//! Rebuilds a cluster from one surviving member after a majority has been permanently lost. This is
+//! an administrator's override of the membership (Raft thesis, section 4). The survivor becomes the
+//! only member of a cluster with a new id. Other nodes can then be added as new members.
 //!
-//! Raft cannot do this safely, since acknowledged entries may exist only on the lost members. So it runs offline, and
-//! the operator must name those members.
+//! Raft cannot do this safely, since acknowledged entries may exist only on the lost members.
+//! Recovery therefore runs offline, and the operator must list the lost members explicitly.
 //!
-//! Each group's log is copied and extended with the new membership; the system group also gets the new member list. The
-//! copy is a new incarnation, activated by replacing one file, so a crash leaves either the old or the new state. The
-//! new cluster id keeps returning members out.
+//! Recovery copies each group's log and appends the new membership to it. It also appends the new
+//! member list to the system group's log. The copy forms a new incarnation of the data directory.
+//! It is activated by replacing a single file, so a crash leaves either the old state or the new
+//! one. If a lost member comes back, it cannot connect, because the cluster id has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -59,15 +61,15 @@ fn names(ids: &[u64]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(",") }
 }
 
-/// The end of a group's log on this member.
+/// Describes where a group's log ends on this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupStanding {
     /// The group's id.
     pub group: GroupId,
     /// The group's latest term.
     pub term: Term,
-    /// The last entry in the log. Acknowledged writes after it are lost. All entries up to it take
-    /// effect, even unacknowledged ones.
+    /// The last entry in the log. Any later writes are lost, even if they were acknowledged. This
+    /// entry and all earlier ones take effect, even if they were never acknowledged.
     pub last: EntryId,
 }
 
@@ -91,7 +93,8 @@ pub struct Recovery {
 }
 
 impl Survivor {
-    /// Opens a stopped node's data directory. Refuses damaged data, since no member is left to repair it.
+    /// Opens a stopped node's data directory. Fails if the data is damaged, because no other member
+    /// is left to repair it.
     pub fn open(config: &ServeConfig) -> Result<Self, RecoverError> {
         let data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
         let options = StorageOptions { alone: true, ..config.storage() };
@@ -111,7 +114,7 @@ impl Survivor {
         &self.roster.members
     }
 
-    /// The other members, which the recovery would abandon.
+    /// The ids of the other members, which a recovery would remove from the cluster.
     pub fn others(&self) -> Vec<u64> {
         let own = self.data_dir.identity().node;
         self.roster.members.keys().filter(|id| **id != own).map(|id| id.0).collect()
@@ -122,7 +125,7 @@ impl Survivor {
         self.data_dir.identity().cluster
     }
 
-    /// The end of each group's log.
+    /// Returns the position at which each group's log ends.
     pub fn standings(&self) -> Vec<GroupStanding> {
         let standing = |(group, found): (&GroupId, &Recovered)| GroupStanding {
             group: *group,
@@ -208,8 +211,8 @@ impl Survivor {
         Ok(end)
     }
 
-    /// Reads up to one chunk of entries starting at `from`, so that small records are rewritten in
-    /// batches.
+    /// Reads up to one chunk of entries, starting at `from`. Reading in chunks allows small records
+    /// to be rewritten in batches.
     fn read(
         &mut self,
         group: GroupId,
@@ -253,7 +256,8 @@ impl Survivor {
         Ok(new.finish_snapshot(group)?)
     }
 
-    /// The record that recovery appends: a new term and its entries.
+    /// Builds the record that recovery appends to a group's log. It starts a new term and contains
+    /// that term's entries.
     fn forged(&self, group: GroupId, found: &Recovered, voters: Bytes, life: &Life) -> Record {
         let node = life.identity.node;
         let term = found.hard_state.term.next();
@@ -265,7 +269,8 @@ impl Survivor {
         let commands =
             services::ALL.iter().filter_map(|service| service.recovery_entry(group, node));
         entries.extend(commands.map(|command| (EntryKind::Command, command)));
-        // If clients remember log positions, skip past any that they may have seen.
+        // If the service exposes log indexes to clients, append no-op entries to skip any indexes
+        // that clients may already have seen.
         let of_service = services::groups().find(|of_service| of_service.id == group);
         let leap = of_service.map_or(0, |of_service| of_service.leap);
         entries.extend((0..leap).map(|_| (EntryKind::Noop, Bytes::new())));
@@ -342,8 +347,8 @@ mod tests {
         config(path)
     }
 
-    /// RAFT-22, offline: every group keeps its state and its log, and gets one voter in a new term. The cluster id
-    /// changes.
+    /// RAFT-22: after an offline recovery, every group still has its state and its log, but is in a
+    /// new term and has a single voter. The cluster has a new id.
     #[test]
     fn the_survivor_is_alone_with_what_it_had() {
         let config = directory("recover");
@@ -378,7 +383,8 @@ mod tests {
         std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 
-    /// An attempt that is interrupted before the identity is replaced leaves the old state intact, and can be repeated.
+    /// If a recovery is interrupted before it replaces the identity file, the old state remains
+    /// intact and the recovery can be run again.
     #[test]
     fn an_attempt_that_was_cut_off_changed_nothing() {
         let config = directory("recover-cut");

@@ -1,5 +1,5 @@
-//! The system group's front. All membership changes go through [`Enrolment`], including ZooKeeper's reconfig and etcd's
-//! member calls.
+//! Submits this node's requests to the system group. All membership changes go through
+//! [`Enrolment`], including ZooKeeper's reconfig and etcd's member calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,9 +24,9 @@ const PROMOTION_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A request from this node to the system group.
 pub(crate) enum Arrival {
-    /// Change the list.
+    /// Change the member list.
     Change { change: Change, answer: Option<oneshot::Sender<Result<Roster, NotChanged>>> },
-    /// Confirm the newest list.
+    /// Confirm which member list is the newest.
     Confirm,
 }
 
@@ -35,23 +35,26 @@ pub(crate) enum Arrival {
 pub(crate) struct Progress {
     pub(crate) roster: Roster,
     pub(crate) standing: Standing,
-    /// The other members with an open connection.
+    /// The other members to which this node has an open connection.
     pub(crate) connected: BTreeSet<NodeId>,
 }
 
-/// The condition under which a change counts as done. A change that misses its goal is rolled back.
+/// The condition that a membership change must meet to succeed. If the condition is not met in
+/// time, the change is rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Goal {
-    /// A majority of the new voters is active. The rest get some time to catch up.
+    /// A majority of the new voters must be active. The remaining voters are given some time to
+    /// catch up.
     InForce,
-    /// No member has a role that the list does not allow. New members can start at any time.
+    /// No member may hold a role that the new list does not allow. New members do not have to be
+    /// running yet.
     Listed,
-    /// Every member has its listed role.
+    /// Every member must have the role that the list assigns to it.
     Complete,
 }
 
 impl Goal {
-    /// Returns the progress to wait for, the timeout, and the minimum progress that counts as
+    /// Returns the stage to wait for, the timeout, and the earliest stage that still counts as
     /// success.
     fn terms(self) -> (Standing, Duration, Standing) {
         match self {
@@ -62,7 +65,7 @@ impl Goal {
     }
 }
 
-/// The handle for membership changes.
+/// The handle used to request membership changes.
 #[derive(Clone)]
 pub(crate) struct Enrolment {
     door: Door<Arrival>,
@@ -89,8 +92,8 @@ impl Enrolment {
         self.progress(None, Standing::Complete, Duration::ZERO).await
     }
 
-    /// Changes the member list and waits for every group to apply it. Rolls the change back if it
-    /// misses its goal.
+    /// Changes the member list and waits for every group to apply it. The change is rolled back if
+    /// `goal` is not met in time.
     pub(crate) async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
         let Progress { roster: before, standing, .. } = self.now().await?;
         if standing == Standing::Unsettled {
@@ -116,7 +119,8 @@ impl Enrolment {
         }
     }
 
-    /// Returns the list, after replacing this node's wildcard address if it has one.
+    /// Returns the member list. If the list has a wildcard address for this node, that address is
+    /// replaced first.
     async fn with_own_address(&self, before: Roster) -> Result<Roster, NotChanged> {
         let Some(own) = &self.own else { return Ok(before) };
         match own.correct(&before).await {
@@ -138,7 +142,8 @@ impl Enrolment {
         changed.await.unwrap_or(Err(NotChanged::Unknown))
     }
 
-    /// Waits until the groups reach a goal or time out, and returns their progress.
+    /// Waits until the groups reach the given stage or the timeout expires, and returns their
+    /// progress.
     async fn progress(
         &self,
         version: Option<RosterVersion>,
@@ -151,7 +156,7 @@ impl Enrolment {
     }
 }
 
-/// The front of the system group.
+/// The adapter that connects the system group to the rest of the node.
 pub(crate) struct Registry {
     door: Door<Arrival>,
     inbox: Inbox,

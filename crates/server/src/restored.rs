@@ -1,4 +1,5 @@
-//! Builds each Raft group from its recovered log, its state machine, its service and its front.
+//! Builds each Raft group from its recovered log, its state machine, its service and its client
+//! adapter.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,10 +14,10 @@ use crate::group::{Hosted, Inspect, Overseer};
 use crate::node::ServeError;
 use crate::traces::{self, Exporter, Tracer};
 
-/// The groups that a log holds.
+/// The recovered state of every group in a log.
 pub(crate) type AllRecovered = BTreeMap<GroupId, Recovered>;
 
-/// The groups that were recovered from disk, and the groups that are already hosted.
+/// Tracks the groups that were recovered from disk and those that have already been started.
 pub(crate) struct Restored<'c> {
     config: &'c ServeConfig,
     raft: quorate_raft::Config,
@@ -44,14 +45,14 @@ impl<'c> Restored<'c> {
         Ok(Self { config, raft, cluster_id, recovered, exporter, hosted: Vec::new() })
     }
 
-    /// The last entry and the term of a group that is not hosted yet.
+    /// Returns the last entry and the term of a group that has not been started yet.
     pub(crate) fn end(&self, group: GroupId) -> (EntryId, Term) {
         let found = self.recovered.get(&group);
         found.map(|found| (found.last, found.hard_state.term)).unwrap_or_default()
     }
 
-    /// Hosts a group. If the group has a name and tracing is enabled, its writes are traced under
-    /// that name.
+    /// Starts a group on this node. If the group has a name and tracing is enabled, its writes are
+    /// traced under that name.
     pub(crate) fn host<S: Service + 'static>(
         &mut self,
         group: (GroupId, Option<&'static str>),
@@ -90,7 +91,7 @@ impl<'c> Restored<'c> {
         Some(Tracer::new(whose, share, self.exporter.clone()?))
     }
 
-    /// Hosts a component that has no log.
+    /// Adds a component that runs alongside the groups but has no log.
     pub(crate) fn add(&mut self, hosted: impl Hosted + 'static) {
         self.hosted.push(Box::new(hosted));
     }
@@ -101,7 +102,7 @@ impl<'c> Restored<'c> {
     }
 }
 
-/// A service's first request id, chosen so that ids differ across restarts.
+/// Picks a random first request id for a service, so that ids are not reused after a restart.
 pub(crate) fn first_request() -> io::Result<RequestId> {
     Ok(RequestId(random_u64()? & !0xffff_ffff))
 }

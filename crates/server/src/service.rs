@@ -1,6 +1,6 @@
-//! Notifies the service manager as `sd_notify(3)` does, with one datagram to `NOTIFY_SOCKET`. A
-//! node reports that it is ready as soon as it listens, because it cannot serve until other members
-//! have started.
+//! Notifies the service manager by sending a datagram to `NOTIFY_SOCKET`, like `sd_notify(3)`. A
+//! node reports that it is ready as soon as it is listening. It does not wait until it can serve
+//! clients, because that requires other members to have started.
 
 use std::ffi::OsStr;
 use std::io;
@@ -8,7 +8,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Sends a state if `NOTIFY_SOCKET` is set. A failure is only logged.
+/// Sends a status notification if `NOTIFY_SOCKET` is set. Errors are logged and otherwise ignored.
 pub(crate) fn tell_service_manager(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&socket, state) {
@@ -16,7 +16,7 @@ pub(crate) fn tell_service_manager(state: &str) {
     }
 }
 
-/// A name that begins with `@` is in Linux's abstract namespace.
+/// Sends the datagram. A socket name that begins with `@` refers to Linux's abstract namespace.
 fn send(socket: &OsStr, state: &str) -> io::Result<()> {
     let address = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,

@@ -1,7 +1,9 @@
-//! Connection threads. They take sockets, TLS and framing off the control thread, which owns the replicated state.
+//! Threads that serve client connections. They handle socket I/O, TLS and framing, which reduces
+//! the load on the control thread. The control thread owns the replicated state.
 //!
-//! Threads share only limits and counters. They exchange batches of requests and replies over ordered channels, and each connection
-//! stays on one thread. To a service, a connection thread therefore looks like a little more network delay.
+//! Threads share only limits and counters. They exchange batches of requests and replies over
+//! ordered channels, and each connection stays on one thread. From a service's point of view, a
+//! connection thread therefore only adds a little latency.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,14 +17,16 @@ use tokio::task::spawn_local;
 
 use crate::inbox::Door;
 
-/// A connection thread blocks while this many of its batches wait for the control thread.
+/// A connection thread blocks once it has queued this many batches for the control thread.
 const BATCHES_MAX: usize = 8;
-/// The default leaves no more threads than the control thread can keep busy.
+/// The upper limit on the default number of threads. The control thread could not keep more threads
+/// busy.
 const DEFAULT_THREADS_MAX: usize = 8;
 
 type Job<T> = Box<dyn FnOnce(&Rc<T>) + Send>;
 
-/// A handle to a value that stays on its own thread. Jobs run there in the order in which they were sent.
+/// A handle to a value that is owned by one thread. Jobs sent through the handle run on that
+/// thread, in the order in which they were sent.
 pub(crate) struct Remote<T>(mpsc::UnboundedSender<Job<T>>);
 
 /// The receiving end of a [`Remote`].
@@ -47,12 +51,13 @@ impl<T: 'static> Remote<T> {
         remote
     }
 
-    /// Queues a job. It is dropped if the value's thread has ended.
+    /// Queues a job. The job is dropped if the owning thread has exited.
     pub(crate) fn run(&self, job: impl FnOnce(&Rc<T>) + Send + 'static) {
         _ = self.0.send(Box::new(job));
     }
 
-    /// Starts a task on the value's thread. The task finishes even if nobody waits for its result.
+    /// Starts a task on the thread that owns the value. The task runs to completion even if the
+    /// caller stops waiting for its result.
     pub(crate) fn ask<F>(
         &self,
         task: impl FnOnce(Rc<T>) -> F + Send + 'static,
@@ -68,15 +73,17 @@ impl<T: 'static> Remote<T> {
         answered
     }
 
-    /// Returns a local queue that passes its items to the value in batches. It never blocks.
+    /// Returns a local queue whose items are delivered to the owning thread in batches. Adding an
+    /// item never blocks.
     pub(crate) fn reply_queue<R: Send + 'static>(self, deliver: fn(&Rc<T>, R)) -> Door<R> {
         Door::with_handler(move |batch| {
             self.run(move |value| batch.into_iter().for_each(|reply| deliver(value, reply)));
         })
     }
 
-    /// Returns a function that passes a batch to the value. For backpressure, it blocks the calling thread while the
-    /// value's thread is behind. This cannot deadlock, because the control thread never waits for another thread.
+    /// Returns a function that sends a batch to the owning thread. The function applies
+    /// backpressure by blocking when that thread falls behind. This cannot deadlock, because the
+    /// control thread never waits for another thread.
     pub(crate) fn request_sender<R: Send + 'static>(
         self,
         deliver: fn(&Rc<T>, R),
@@ -94,7 +101,7 @@ impl<T: 'static> Remote<T> {
     }
 }
 
-/// Runs a task on each value's thread, and collects the results.
+/// Runs a task on the owning thread of each value, and collects the results.
 pub(crate) async fn ask_all<T: 'static, F, C>(remotes: &[Remote<T>], task: fn(Rc<T>) -> F) -> C
 where
     F: Future<Output: Send> + 'static,
@@ -117,7 +124,8 @@ impl<T> Jobs<T> {
     }
 }
 
-/// One batch in flight. Dropping it lets the sender continue, even if the batch was never delivered.
+/// A permit for one in-flight batch. Dropping the permit unblocks the sender, even if the batch was
+/// never delivered.
 struct Slot(Arc<Mutex<Receiver<()>>>);
 
 impl Drop for Slot {
@@ -130,7 +138,8 @@ impl Drop for Slot {
 pub(crate) struct ConnectionThread(Remote<()>);
 
 impl ConnectionThread {
-    /// Starts the configured number of threads, or a number that suits the machine.
+    /// Starts the configured number of threads. If no number is configured, it is derived from the
+    /// number of cores.
     pub(crate) fn start_all(configured: Option<u8>) -> io::Result<Vec<Self>> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         (0..configured.map_or(default_count(cores), usize::from)).map(|_| Self::start()).collect()
@@ -150,7 +159,7 @@ impl ConnectionThread {
         started.recv().map_err(io::Error::other)?.map(|()| Self(remote))
     }
 
-    /// Creates a value on this thread.
+    /// Creates a value that is owned by this connection thread.
     pub(crate) fn create<T: 'static>(
         &self,
         create: impl FnOnce() -> Rc<T> + Send + 'static,
@@ -161,7 +170,8 @@ impl ConnectionThread {
     }
 }
 
-/// With fewer than four cores, passing work between threads costs more than it saves.
+/// Returns the default number of connection threads. A machine with fewer than four cores gets
+/// none, because passing work between threads would cost more time than it saves.
 fn default_count(cores: usize) -> usize {
     if cores < 4 { 0 } else { (cores / 2).min(DEFAULT_THREADS_MAX) }
 }

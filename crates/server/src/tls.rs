@@ -59,12 +59,13 @@ pub enum ClientCertificate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberTls {
-    /// This member's certificate (PEM). It must be valid for the host in the `member` address, for
-    /// both server and client authentication.
+    /// This member's certificate (PEM). It must be valid for the host in the `member` address, and
+    /// must allow both server and client authentication.
     pub certificate: PathBuf,
     /// The certificate's private key (PEM).
     pub key: PathBuf,
-    /// The members' CA (PEM). Any host with a certificate from this CA is trusted to run a member.
+    /// The CA that issues member certificates (PEM). Any host that has a certificate from this CA
+    /// is trusted as a member.
     pub ca: PathBuf,
 }
 
@@ -85,7 +86,7 @@ pub enum TlsError {
 }
 
 impl ClientTls {
-    /// Checks that the files load and that the key matches the certificate.
+    /// Checks that the files can be loaded and that the key matches the certificate.
     pub fn check(&self) -> Result<(), TlsError> {
         self.acceptor().map(drop)
     }
@@ -119,7 +120,7 @@ impl ClientTls {
 }
 
 impl MemberTls {
-    /// Checks that the files work for both accepting and dialling.
+    /// Checks that the files can be used for both incoming and outgoing connections.
     pub fn check(&self) -> Result<(), TlsError> {
         self.acceptor()?;
         self.dialler().map(drop)
@@ -214,7 +215,8 @@ fn verifier(
     optional: bool,
 ) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, TlsError> {
     let taken_back = crl.map(taken_back).transpose()?.unwrap_or_default();
-    // A revocation list covers only certificates that its CA signed directly.
+    // Check only the client's own certificate for revocation, because a revocation list covers only
+    // certificates that its CA signed directly.
     let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?, provider())
         .with_crls(taken_back.clone())
         .only_check_end_entity_revocation()
@@ -229,14 +231,16 @@ fn verifier(
     Ok(Arc::new(Lenient { authorities, taken_back, algorithms, otherwise }))
 }
 
-/// Reads revocation lists: any number in PEM, or one in DER.
+/// Reads revocation lists from a file. A PEM file may contain several lists, whereas a DER file
+/// contains one.
 fn taken_back(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let pem = |error| TlsError::Pem { path: path.to_path_buf(), error };
     let bytes =
         std::fs::read(path).map_err(|error| pem(rustls::pki_types::pem::Error::Io(error)))?;
     let lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
     let lists = lists.collect::<Result<Vec<_>, _>>().map_err(pem)?;
-    // An empty result would disable revocation. Pass the bytes on as DER, which rustls rejects if invalid.
+    // If the file contains no PEM lists, treat it as DER and let rustls reject it if it is invalid.
+    // Returning no lists would disable revocation checks.
     Ok(if lists.is_empty() { vec![bytes.into()] } else { lists })
 }
 
@@ -252,7 +256,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A test CA and the files of its certificates.
+    /// A CA for tests, together with the certificate files that it has issued.
     pub(crate) struct Authority {
         issuer: Issuer<'static, KeyPair>,
         directory: PathBuf,
@@ -298,7 +302,7 @@ pub(crate) mod tests {
             tls
         }
 
-        /// Writes a revocation list with this serial number.
+        /// Writes a revocation list that revokes the certificate with this serial number.
         pub(crate) fn list_of_taken_back(&self, serial: &[u8]) -> PathBuf {
             let file = self.directory.join("taken-back");
             std::fs::write(&file, self.take_back(serial).der()).unwrap();
@@ -354,8 +358,8 @@ pub(crate) mod tests {
         dialler(&trusts.directory.join("ca.pem"), None).unwrap()
     }
 
-    /// ZK-18: a revoked certificate is refused, with a list in PEM or DER. A file without a list is an error, since it
-    /// would revoke nothing.
+    /// ZK-18: a revoked certificate is refused, whether the revocation list is in PEM or DER
+    /// format. A file that contains no list is rejected, because it would revoke nothing.
     #[test]
     fn who_was_taken_back_is_not_let_in() {
         let authority = Authority::new();
@@ -378,7 +382,8 @@ pub(crate) mod tests {
         assert!(judge(b"no list").is_err());
     }
 
-    /// KV-8: a client can present the CA's own certificate, but not another CA's or an expired one.
+    /// KV-8: a client can authenticate with the CA's own certificate, unless it has expired.
+    /// Another CA's certificate is refused.
     #[test]
     fn an_authority_may_come_itself() {
         let (authority, other) = (Authority::new(), Authority::new());
@@ -394,7 +399,7 @@ pub(crate) mod tests {
         assert!(!judge(&authority, UnixTime::since_unix_epoch(in_three_thousand_years)));
     }
 
-    /// ZK-18: a TLS setup error names the file.
+    /// ZK-18: when TLS setup fails, the error message says which file is at fault.
     #[test]
     fn what_is_missing_or_wrong_is_named() {
         let authority = Authority::new();

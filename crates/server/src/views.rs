@@ -22,7 +22,7 @@ pub(crate) const GROUP: GroupId = GroupId(3);
 /// are dropped.
 const REQUESTS_MAX: usize = 64;
 
-/// A view, as one node has applied it.
+/// The latest version of a view that one node has applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ViewStatus {
@@ -30,11 +30,11 @@ pub struct ViewStatus {
     pub name: String,
     /// The epoch, which increases with each membership change.
     pub epoch: u64,
-    /// The serving nodes in order; in a chain, from head to tail.
+    /// The nodes that are serving, in order. For a chain, the order is from head to tail.
     pub serving: Vec<u64>,
-    /// Nodes that are copying the state.
+    /// The nodes that are joining and are still copying the state.
     pub joining: Vec<u64>,
-    /// Removed nodes that may still hold a lease. Nothing commits until this list is empty.
+    /// Removed nodes that may still hold a lease. No write can commit until this list is empty.
     pub leaving: Vec<u64>,
 }
 
@@ -54,7 +54,7 @@ impl ViewStatus {
 
 type Listener = Box<dyn Fn(News)>;
 
-/// The group's front, which also serves as the handle for sending requests to the group.
+/// The group's client adapter, which also serves as the handle for sending requests to the group.
 #[derive(Clone)]
 pub(crate) struct ViewService {
     door: Door<KeeperRequest>,
@@ -71,8 +71,9 @@ impl ViewService {
         groups.host_timed((GROUP, None), (Views::default(), keeper), self, hasten)
     }
 
-    /// Connects the holder of this node's lease, which may run on another thread. There can be only
-    /// one holder, because a lease renewal reports which views the whole node has seen.
+    /// Registers the component that holds this node's lease. The component may run on another
+    /// thread. Only one can be registered, because a lease renewal acknowledges views on behalf of
+    /// the whole node.
     pub(crate) fn connect(&self, hear: impl Fn(News) + 'static) -> mpsc::Sender<KeeperRequest> {
         let earlier = self.holder.replace(Some(Box::new(hear)));
         assert!(earlier.is_none(), "a node has one lease holder");
@@ -87,8 +88,9 @@ impl ViewService {
     }
 }
 
-/// A silent leader must be replaced before its leases run out, or reads stop at every node. An
-/// unnecessary election is cheap here, because leases stay valid while it runs.
+/// Shortens the group's election timeout. An unresponsive leader must be replaced before the leases
+/// that it granted expire, or else no node can serve reads. An unnecessary election does little
+/// harm in this group, because leases stay valid during an election.
 pub(crate) fn hasten(timing: &mut Timing) {
     timing.election_min =
         (timing.election_min * 3 / 10).max(3 * timing.heartbeat).min(timing.election_min);

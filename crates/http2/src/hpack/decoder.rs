@@ -4,7 +4,8 @@ use super::table::Table;
 use super::{HpackError, TABLE_BYTES, huffman};
 use crate::fields::Fields;
 
-/// The maximum number of continuation bytes in an integer, enough for 32 bits.
+/// The maximum number of continuation bytes in an integer. Five bytes are enough for a 32-bit
+/// value.
 const CONTINUED_MAX: u32 = 5;
 
 /// The decoding state for one direction of a connection.
@@ -24,7 +25,8 @@ impl Decoder {
         self.changes
     }
 
-    /// Decodes a block into `fields`. Fields over the size limit are discarded, but still update the table.
+    /// Decodes a block into `fields`. A field that would exceed the size limit is discarded, but
+    /// the dynamic table is still updated.
     pub(crate) fn decode(&mut self, block: &[u8], fields: &mut Fields) -> Result<(), HpackError> {
         let mut rest = block;
         while let Some(first) = rest.first().copied() {

@@ -5,9 +5,10 @@ use super::table::Table;
 use crate::fields::{Field, FieldList};
 use crate::recent::Recent;
 
-/// The number of cached blocks, enough for a client's few methods or a server's headers and trailers.
+/// The number of blocks to cache. This is enough for the few methods that a client calls, or for a
+/// server's headers and trailers.
 const SAID_MAX: usize = 4;
-/// The maximum size of a cached block, at one byte per indexed field.
+/// The maximum size of a cached block. Each indexed field takes one byte.
 const SAID_BYTES: usize = 15;
 
 /// The encoding state for one direction of a connection.
@@ -15,11 +16,12 @@ pub(crate) struct Encoder {
     table: Table,
     /// Whether the next block must announce a new table size.
     resized: bool,
-    /// Cached encodings of constant field lists, valid for the current table.
+    /// The cached encodings of constant field lists. They are valid until the dynamic table
+    /// changes.
     said: Recent<Said, SAID_MAX>,
 }
 
-/// A cached block, looked up by the address of its fields.
+/// A cached block. Its cache key is the memory address of its field list.
 struct Said {
     fields: &'static [Field<'static>],
     packed: [u8; SAID_BYTES],
@@ -31,7 +33,8 @@ impl Encoder {
         Self { table: Table::new(TABLE_BYTES), resized: false, said: Recent::default() }
     }
 
-    /// Applies the peer's table size limit. We never exceed the default size.
+    /// Applies the peer's limit on the table size. The table never grows beyond the default size,
+    /// even if the peer allows more.
     pub(crate) fn table_bytes_max(&mut self, bytes: usize) {
         let bytes = bytes.min(TABLE_BYTES);
         self.resized |= bytes != self.table.cost_max();

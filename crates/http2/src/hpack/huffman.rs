@@ -1,7 +1,9 @@
 //! The Huffman code for header strings (RFC 7541, appendix B).
 //!
-//! The code is canonical: codes of equal length are consecutive and in symbol order, and each length continues from the
-//! previous one. The lengths therefore define the whole code, and decoding a symbol amounts to finding its length.
+//! HPACK uses a canonical Huffman code. Codes of the same length are consecutive numbers, assigned
+//! in symbol order, and the codes of each length start where the shorter ones end. The code lengths
+//! are therefore enough to reconstruct every code, and the decoder only has to find the length of
+//! the next code.
 
 use super::HpackError;
 
@@ -27,15 +29,15 @@ const LENGTHS: [u8; 257] = [
 #[derive(Clone, Copy)]
 struct Group {
     bits: u8,
-    /// The first code of this length and the first longer code, both left-aligned to 32 bits.
+    /// The first code in this group and the first code after it, both left-aligned to 32 bits.
     first: u64,
     end: u64,
     /// The index of this group's first symbol in `Code::symbols`.
     symbols: usize,
 }
 
-/// The decoding table. It holds the symbols, sorted by code length and then by value, and one group
-/// for each code length in use.
+/// The decoding table. It lists the symbols, sorted by code length and then by value. It also has
+/// one group for each code length in use.
 struct Code {
     symbols: [u16; 257],
     groups: [Group; LENGTH_MAX],
@@ -130,7 +132,8 @@ mod tests {
         }
     }
 
-    /// Section 5.2: eight or more padding bits, padding that is not all ones, and an EOS symbol are errors.
+    /// Section 5.2: a string is invalid if it contains the EOS symbol, or if its padding is longer
+    /// than seven bits or contains a zero bit.
     #[test]
     fn what_is_no_code_is_refused() {
         assert_eq!(decoded(&[]).as_deref(), Ok(""));

@@ -1,4 +1,5 @@
-//! HPACK header compression (RFC 7541). Fields known to both ends are sent as indexes, and others as literals.
+//! HPACK header compression (RFC 7541). A field that both ends already know is sent as a table
+//! index. All other fields are sent as literals.
 //!
 //! | file | what it is |
 //! | --- | --- |
@@ -21,7 +22,8 @@ use thiserror::Error;
 /// The default size of the dynamic table (RFC 9113, section 6.5.2).
 pub(crate) const TABLE_BYTES: usize = 4096;
 
-/// A header block could not be decoded. This is fatal to the connection, because the tables are then out of sync.
+/// A header block could not be decoded. This is fatal to the connection, because the two ends'
+/// dynamic tables are then out of sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub(crate) enum HpackError {
     #[error("a block of headers ends within a field")]
@@ -140,7 +142,8 @@ mod tests {
     }
 
     proptest! {
-        /// Blocks survive a round trip, including repeated fields and repeated blocks.
+        /// Encoding and then decoding a block returns the original fields, even when fields or
+        /// whole blocks are repeated.
         #[test]
         fn blocks_come_out_as_they_went_in(
             blocks in prop::collection::vec(prop::collection::vec(("[a-c]{1,3}", "[ -~]{0,2}|[ -~]{200}", any::<bool>()), 0..6), 1..20),
@@ -157,7 +160,7 @@ mod tests {
             }
         }
 
-        /// Decoding arbitrary bytes terminates and uses bounded memory.
+        /// The decoder terminates and uses a bounded amount of memory on any input.
         #[test]
         fn no_block_harms(block in prop::collection::vec(any::<u8>(), 0..300)) {
             let mut fields = Fields::default();

@@ -37,7 +37,8 @@ impl Entry {
         self.bytes.split_at(self.name_bytes)
     }
 
-    /// Compares lengths first, because they usually differ.
+    /// Whether the entry has this name and value. The lengths are compared first, because they
+    /// usually differ.
     fn says(&self, name: &[u8], value: &[u8]) -> bool {
         (self.name_bytes, self.bytes.len()) == (name.len(), name.len() + value.len())
             && self.parts() == (name, value)
@@ -88,7 +89,8 @@ impl Table {
         })
     }
 
-    /// Adds an entry, evicting older ones as needed. An entry larger than the table empties it (section 4.4).
+    /// Adds an entry, evicting older ones as needed. If the entry exceeds the table's capacity, the
+    /// table is left empty (section 4.4).
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) {
         let entry = Entry { bytes: [name, value].concat().into(), name_bytes: name.len() };
         let cost = entry.cost();

@@ -1,9 +1,12 @@
-//! Access control for the admin port. Without `[admin_access]`, anyone who can reach the port has access. With it, a
-//! token or a certificate identifies the user, and a role limits what they can do.
+//! Access control for the admin port. Without `[admin_access]`, anyone who can reach the port has
+//! access. If that table is present, users authenticate with a token or a certificate, and their
+//! role determines what they can do.
 //!
-//! `quorate token` generates unguessable tokens. The node stores only their SHA-256, so reading the file grants no
-//! access. Browsers send a token as the Basic password, and programs as a bearer token. It never appears in a URL or a
-//! log. User-chosen passwords are not supported: they would need a slow hash and rate limiting.
+//! `quorate token` generates unguessable tokens. The node stores only their SHA-256 hashes, so
+//! someone who reads the token file cannot use it to log in. Browsers send the token as the
+//! password in HTTP Basic authentication, and programs send it as a bearer token. A token never
+//! appears in a URL or a log. Users cannot choose their own passwords, because those would require
+//! a slow hash and rate limiting.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,13 +27,14 @@ use super::entrance::Peer;
 use super::json_type;
 use crate::config::ConfigError;
 
-/// A role on the admin port. Each role includes the ones before it.
+/// A role on the admin port. Each role has all the permissions of the roles listed before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Can read the status and world-readable data.
+    /// A viewer can read the status and any world-readable data.
     Viewer,
-    /// Can also transfer leadership, take backups, and edit if that is enabled.
+    /// An admin can also transfer leadership and take backups. If editing is enabled, an admin can
+    /// edit data too.
     Admin,
 }
 
@@ -59,11 +63,11 @@ pub struct AdminAccess {
     /// A file with one token per line, in the format that `quorate token` writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<PathBuf>,
-    /// Subjects of the certificates whose owners are admins (`CN=alice,O=Example`).
+    /// The certificate subjects that have the admin role, such as `CN=alice,O=Example`.
     pub admins: Vec<String>,
-    /// Subjects of the certificates whose owners are viewers.
+    /// The certificate subjects that have the viewer role.
     pub viewers: Vec<String>,
-    /// Whether anonymous users are viewers.
+    /// Whether anonymous users get the viewer role.
     pub anyone_may_look: bool,
 }
 
@@ -91,7 +95,7 @@ struct Token {
     digest: [u8; 32],
 }
 
-/// Formats a token's line for the token file.
+/// Formats the line that represents a token in the token file.
 pub fn token_line(role: Role, name: &str, token: &str) -> String {
     format!("{role} {name} {}", hex(&sha256(token.as_bytes())))
 }
@@ -114,7 +118,8 @@ fn read(path: &Path) -> Result<Vec<Token>, ConfigError> {
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         .map(|(at, line)| {
             token(line).map_err(|cause| {
-                // Do not print the line: it may contain a token by mistake.
+                // Do not print the line, because someone may have pasted a real token into it by
+                // mistake.
                 let what = format!(
                     "{}, line {at}: {cause}; `quorate token` writes such lines",
                     path.display()
@@ -138,7 +143,8 @@ fn token(line: &str) -> Result<Token, String> {
     Ok(Token { role: role.parse()?, name: name.to_owned(), digest })
 }
 
-/// The token file, reloaded on change. Removing a line revokes the token without a restart.
+/// The token file, which is reloaded whenever it changes. Removing a line revokes the token without
+/// a restart.
 #[derive(Debug)]
 pub(crate) struct Tokens {
     path: PathBuf,
@@ -153,7 +159,8 @@ impl Tokens {
         Ok(Self { path: path.to_path_buf(), read: Mutex::new((stamp, tokens.into())) })
     }
 
-    /// The current tokens. If the file is invalid, the previous ones stay in use.
+    /// Returns the current tokens. If the file is invalid, the previously loaded tokens stay in
+    /// use.
     fn current(&self) -> Arc<[Token]> {
         let mut known = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let now = stamp(&self.path);
@@ -223,12 +230,12 @@ impl Access {
         self.rules.is_some()
     }
 
-    /// Authenticates a request. `None` means no access.
+    /// Authenticates a request. Returns `None` if access must be denied.
     fn caller(&self, headers: &HeaderMap, peer: Option<&Peer>) -> Option<Caller> {
         let anybody = |role| Caller { role, name: ANYBODY.to_owned() };
         let Some(rules) = &self.rules else { return Some(anybody(Role::Admin)) };
         if let Some(token) = shown_token(headers) {
-            // A wrong token is an error, not anonymous access.
+            // Reject an invalid token instead of falling back to anonymous access.
             return self.tokens.as_ref()?.owner(&token);
         }
         let subject = peer.and_then(|peer| peer.subject.as_deref());
@@ -244,7 +251,8 @@ impl Access {
     }
 }
 
-/// The request's token: a bearer token, or the Basic password with any user name.
+/// Extracts the token from a request. It is either a bearer token or the password in HTTP Basic
+/// authentication, in which case the user name is ignored.
 pub(crate) fn shown_token(headers: &HeaderMap) -> Option<String> {
     let (scheme, value) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -255,8 +263,8 @@ pub(crate) fn shown_token(headers: &HeaderMap) -> Option<String> {
     Some(pair.split_once(':').map(|(_, password)| password.to_owned()).unwrap_or_default())
 }
 
-/// The role that a request requires. Health probes need no role, because they cannot authenticate
-/// and only learn whether the node is serving.
+/// The role that a request requires. Health checks require no role, because probes cannot
+/// authenticate and the response reveals only whether the node is serving.
 fn needed(method: &Method, path: &str) -> Option<Role> {
     let changes = !(method == Method::GET || method == Method::HEAD);
     let resets = matches!(
@@ -300,7 +308,8 @@ pub(super) async fn let_in(
     }
 }
 
-/// A challenge makes a browser prompt for credentials. Authenticated users are not challenged again.
+/// Builds a response that denies access. If `challenge` is true, the response makes the browser
+/// prompt for credentials. Users who have already authenticated are not prompted again.
 fn refuse(text: &str, challenge: bool) -> Response {
     let body = serde_json::json!({ "error": text }).to_string();
     if !challenge {
@@ -332,7 +341,7 @@ mod tests {
         path
     }
 
-    /// Each kind of credential gives the expected role.
+    /// Each kind of credential grants the expected role.
     #[test]
     fn a_token_or_a_certificate_says_who_asks() {
         let path = file(&[
@@ -370,7 +379,8 @@ mod tests {
         fs::remove_file(path).unwrap();
     }
 
-    /// Removing a line revokes its token. An invalid file revokes nothing.
+    /// Removing a line revokes its token. If the file becomes invalid, the existing tokens keep
+    /// working.
     #[test]
     fn tokens_are_read_again_when_their_file_changes() {
         let (alice, bob) = ("a".repeat(40), "b".repeat(40));

@@ -1,4 +1,5 @@
-//! Admin requests about the whole cluster. The node that receives one asks the other members.
+//! Handles admin requests that concern the whole cluster. The node that receives such a request
+//! contacts the other members to answer it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,21 +17,22 @@ use crate::inbox::{Door, Inbox};
 use crate::members::Known;
 use crate::services::client_addresses;
 
-/// The timeout for another member's status. The dashboard must show a dead member within two seconds.
+/// How long to wait for another member's status. The timeout is short because the dashboard must
+/// show within two seconds that a member is down.
 pub(crate) const STATUS_PATIENCE: Duration = Duration::from_millis(700);
 const LEAD_PATIENCE: Duration = Duration::from_secs(4);
 
 /// The status of a cluster, as one node sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// The nodes that answer.
+    /// The status of each node that responded.
     pub nodes: Vec<NodeStatus>,
-    /// The members that do not answer.
+    /// The ids of the members that did not respond.
     pub unreachable: Vec<u64>,
     /// The round-trip time to each member, in microseconds.
     #[serde(default)]
     pub round_trips_us: BTreeMap<u64, u64>,
-    /// The member list of the node that was asked.
+    /// The member list, according to the node that handled the request.
     #[serde(default)]
     pub members: BTreeMap<u64, MemberListed>,
 }
@@ -41,11 +43,11 @@ pub struct ClusterStatus {
 pub struct MemberListed {
     /// The `host:port` that the other members dial.
     pub address: String,
-    /// Whether it is listed as a voter.
+    /// Whether the member is listed as a voter.
     pub votes: bool,
-    /// Its admin address; `None` until it has started once.
+    /// The member's admin address, or `None` if the member has never started.
     pub admin: Option<String>,
-    /// Its client addresses, by service.
+    /// The member's client addresses, keyed by service.
     pub clients: BTreeMap<String, String>,
 }
 
@@ -61,7 +63,8 @@ impl From<&Member> for MemberListed {
     }
 }
 
-/// Makes a listen address reachable from other hosts, by replacing a wildcard IP with the member's host.
+/// Converts a listen address into one that other hosts can connect to, by replacing a wildcard IP
+/// address with the member's host.
 pub(crate) fn reachable(listens: &str, member: &str) -> String {
     let everywhere = listens.parse().ok().filter(|at: &SocketAddr| at.ip().is_unspecified());
     match (everywhere, member.rsplit_once(':')) {
@@ -97,8 +100,8 @@ impl Others {
             match status.and_then(|json| serde_json::from_slice(&json).ok()) {
                 Some(status) => {
                     cluster.nodes.push(status);
-                    // The elapsed time measures a round trip only if no time was spent waiting for
-                    // a dead member.
+                    // Record the round-trip time only if it does not include time spent waiting for
+                    // an unreachable member.
                     if cluster.unreachable.is_empty() {
                         let took = began.elapsed().as_micros() as u64;
                         cluster.round_trips_us.insert(member.0, took);
@@ -111,7 +114,8 @@ impl Others {
         cluster
     }
 
-    /// Transfers the leadership of every group to a member, and describes the outcome.
+    /// Transfers the leadership of every group to a member, and returns a message that describes
+    /// the outcome.
     pub(super) async fn lead(&self, to: NodeId) -> Result<String, String> {
         let status = calls::status(&self.inbox).await.ok_or("the node is stopping")?;
         let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to.0));

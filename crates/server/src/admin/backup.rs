@@ -1,8 +1,8 @@
 //! Online backups (ZK-19, KV-8). The node takes a snapshot of each service and sends the snapshot files, checksums
 //! included.
 //!
-//! The most recently introduced service is sent first and the oldest one last. This order
-//! distinguishes a truncated file from a complete one written by an older build.
+//! The snapshots are sent in order from the newest service to the oldest. This order makes it
+//! possible to tell a truncated backup from a complete one that an older build wrote.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -24,7 +24,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Administrators, Question, Silent, json_type};
 use crate::services;
 
-/// The snapshot timeout. Snapshots are written slowly, to leave disk bandwidth to the log.
+/// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
+/// leave disk bandwidth for the log.
 const PATIENCE: Duration = Duration::from_secs(600);
 const PIECE_BYTES: usize = 256 << 10;
 /// How many chunks to read ahead when the client is slower than the disk.
@@ -35,12 +36,14 @@ const PIECES_AHEAD: usize = 4;
 pub(crate) struct Backups(Vec<(LogIndex, oneshot::Sender<EntryId>)>);
 
 impl Backups {
-    /// Registers a caller that needs a snapshot up to at least `from`. `taken` receives the snapshot's last entry.
+    /// Registers a caller that needs a snapshot covering at least index `from`. The id of the
+    /// snapshot's last entry is sent to `taken`.
     pub(crate) fn wait(&mut self, from: LogIndex, taken: oneshot::Sender<EntryId>) {
         self.0.push((from, taken));
     }
 
-    /// Notifies the callers when their snapshot is finished. If it was cancelled, drops all senders.
+    /// Notifies the waiting callers when their snapshot is finished. If the snapshot was cancelled,
+    /// their channels are closed instead.
     pub(crate) fn hear(&mut self, news: &SnapshotInput) {
         match news {
             SnapshotInput::Finished { meta, .. } => {
@@ -54,7 +57,7 @@ impl Backups {
     }
 }
 
-/// Takes a snapshot of each service and sends them.
+/// Takes a snapshot of each service and streams the snapshot files to the client.
 pub(super) async fn give(State(administrators): State<Administrators>) -> Result<Response, Silent> {
     if let Err(behind) = administrators.catch_up().await? {
         return Ok(behind.into_response());
@@ -87,14 +90,15 @@ impl Administrators {
         File::open(self.take_snapshot(group).await?).map_err(|_| Silent)
     }
 
-    /// Takes a snapshot of a group and returns the path of the file, which stays on disk.
+    /// Takes a snapshot of a group and returns its path. The snapshot file stays on disk.
     pub(crate) async fn take_snapshot(&self, group: GroupId) -> Result<PathBuf, Silent> {
         let taken = self.ask_patiently(PATIENCE, |taken| Question::Snapshot(group, taken)).await?;
         Ok(self.log.join(finished_name(group, taken)))
     }
 }
 
-/// Refuses a backup because the port is not on loopback and has no authentication.
+/// Refuses a backup request. This handler is used when the admin port listens on a non-loopback
+/// address without authentication.
 pub(crate) async fn refuse() -> Response {
     let text = "{\"error\":\"a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`\"}";
     (StatusCode::FORBIDDEN, json_type(), text).into_response()

@@ -27,14 +27,15 @@ use crate::tls::unsecured::Unsecured;
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent handshakes. Further connections wait.
 const HANDSHAKES_MAX: usize = 64;
-/// The pause after `accept` fails, usually for lack of file descriptors.
+/// How long to wait after `accept` fails. The usual cause is that the process has run out of file
+/// descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The client of a connection.
+/// The client at the other end of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    /// The subject of its certificate, if it sent one.
+    /// The subject of the client's certificate, if the client sent one.
     pub(crate) subject: Option<Arc<str>>,
 }
 
@@ -88,7 +89,8 @@ async fn welcome(
     Ok((Box::new(stream), Peer { address, subject }))
 }
 
-/// Serves one connection. The client may half-close after its last request, as scripts with `nc` do.
+/// Serves one connection. The client may half-close the connection after its last request, which is
+/// common in scripts that use `nc`.
 async fn answer(stream: Box<dyn Wire>, peer: Peer, router: Router) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<Incoming>| {

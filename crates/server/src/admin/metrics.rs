@@ -1,4 +1,5 @@
-//! Prometheus metrics of the node, Raft and the log. Services add theirs in `Running::add_metrics`.
+//! Prometheus metrics for the node, Raft and the log. Each service adds its own metrics in
+//! `Running::add_metrics`.
 
 use std::fmt::{self, Display, Write};
 
@@ -59,7 +60,8 @@ fn clients(metrics: &mut Metrics, status: &NodeStatus) {
     }
 }
 
-/// Histogram bounds: powers of two from 64 us to 17 s. Each is also a bound of the internal buckets.
+/// The bucket boundaries of the exported histograms are the powers of two from 64 us to 17 s. Each
+/// one coincides with a bucket boundary of the internal histogram.
 const BOUNDS_US: std::ops::Range<u32> = 6..25;
 
 /// Adds the histograms of request latency and sync latency.
@@ -142,7 +144,8 @@ impl Metrics {
         self.plain(name, value);
     }
 
-    /// Writes a histogram in seconds. `label` distinguishes it from others of the same name.
+    /// Writes a histogram of durations in seconds. `label` distinguishes histograms that have the
+    /// same name.
     fn buckets(&mut self, name: &str, label: &str, counts: &[(u64, u64)], sum_us: u64) {
         let up_to = |bound: u64| -> u64 {
             counts.iter().filter(|(end, _)| *end <= bound).map(|(_, count)| count).sum()
@@ -189,7 +192,7 @@ mod tests {
         metrics.text
     }
 
-    /// KV-8: a node counts as serving only when every service does.
+    /// KV-8: a node is reported as serving only when all of its services accept clients.
     #[test]
     fn a_node_serves_once_all_of_its_services_do() {
         let mut status = NodeStatus::default();

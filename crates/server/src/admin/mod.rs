@@ -1,4 +1,4 @@
-//! HTTP for administrators, probes and scrapers.
+//! The HTTP endpoints for administrators, health probes and metrics scrapers.
 //!
 //! | path | response |
 //! | --- | --- |
@@ -11,8 +11,9 @@
 //! | `/backup` | a snapshot of every service's state as it is now (`backup`); on loopback, or to an admin |
 //! | others | routes added by services (`Service::admin_routes`) |
 //!
-//! Handlers query the event loop through a channel. A node that is stopping answers 503. Only dashboard edits change
-//! replicated data. `entrance` accepts the connections, and `access` authorizes the requests.
+//! Handlers query the event loop through a channel. While the node is shutting down, they respond
+//! with status 503. Dashboard edits are the only requests that change replicated data. The
+//! `entrance` module accepts connections, and the `access` module authorizes requests.
 
 mod access;
 mod asking;
@@ -57,7 +58,7 @@ use up_to_date::Behind;
 /// The key under which a member publishes its admin address.
 pub(crate) const PUBLISHED: &str = "admin";
 
-/// The length of the query queue.
+/// The maximum number of queries that can be queued for the event loop.
 const QUESTIONS_MAX: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long to wait for an edit. This is longer than the edit's own timeout.
@@ -77,7 +78,7 @@ enum Question {
     Edit(serde_json::Value, Author, oneshot::Sender<Made>),
 }
 
-/// The handlers' connection to the event loop.
+/// The handle that HTTP handlers use to query the event loop.
 #[derive(Clone)]
 pub(crate) struct Administrators {
     questions: mpsc::Sender<Question>,
@@ -86,7 +87,7 @@ pub(crate) struct Administrators {
     certificates: Certificates,
 }
 
-/// The event loop did not answer: the node is stopping or too busy.
+/// The event loop did not answer, because the node is shutting down or overloaded.
 pub(crate) struct Silent;
 
 impl IntoResponse for Silent {
@@ -116,7 +117,8 @@ impl Administrators {
         entrance::serve(listener, tls, router(self, doors, is_local)).await;
     }
 
-    /// Serves the metrics port. It accepts any Host header, since scrapers may use any name.
+    /// Serves the metrics port. Any Host header is accepted, because scrapers may reach the node
+    /// under any host name.
     pub(crate) async fn serve_metrics(
         self,
         listener: TcpListener,
@@ -136,7 +138,7 @@ impl Administrators {
         self.ask(Question::Cluster).await
     }
 
-    /// Queries a group's state; `None` if the item does not exist.
+    /// Queries a group's state. Returns `None` if the requested item does not exist.
     pub(crate) async fn look(
         &self,
         group: GroupId,
@@ -239,7 +241,7 @@ async fn pass_on(mut questions: mpsc::Receiver<Question>, teller: Teller, servic
 
 /// The settings of the admin port.
 pub(crate) struct AdminDoors {
-    /// Accepted host names, besides IP addresses and `localhost`.
+    /// The host names that the port accepts, in addition to IP addresses and `localhost`.
     pub(crate) names: Vec<String>,
     /// Whether the dashboard shows the services' data.
     pub(crate) data: bool,
@@ -254,7 +256,8 @@ pub(crate) struct AdminDoors {
 }
 
 fn router(administrators: Administrators, doors: AdminDoors, is_local: bool) -> Router {
-    // A backup bypasses all access control lists.
+    // A backup bypasses all access control lists, so allow it only on loopback or with
+    // authentication.
     let may_back_up = is_local || doors.access.is_guarded();
     let dashboard = dashboard::router(administrators.clone(), &doors, may_back_up);
     let backup = if may_back_up { get(backup::give) } else { get(backup::refuse) };
@@ -316,7 +319,8 @@ pub(crate) fn json_type() -> [(header::HeaderName, &'static str); 1] {
     [(header::CONTENT_TYPE, "application/json")]
 }
 
-/// Middleware that blocks cross-site requests. It refuses an unknown Host or a foreign Origin.
+/// Middleware that blocks cross-site requests. It refuses a request if the Host header is unknown
+/// or the Origin header names another site.
 async fn refuse_other_sites(
     State(names): State<Vec<String>>,
     request: Request,
@@ -331,14 +335,15 @@ async fn refuse_other_sites(
     }
 }
 
-/// Returns the reason for refusing a request if a browser sent it from another site. This check is
-/// for ports that accept any host name. Only browsers send an Origin header.
+/// Returns an error message if a browser sent the request from another site. Use this check on
+/// ports that accept any host name. Requests without an Origin header pass, because only browsers
+/// send that header.
 pub(crate) fn other_site(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     headers.get(header::ORIGIN).and_then(|_| stranger(headers, names))
 }
 
-/// Returns the reason for refusing a request if it is cross-site or may be DNS rebinding. IP
-/// addresses, `localhost` and `names` are accepted as Host.
+/// Returns an error message if the request comes from another site or may be a DNS rebinding
+/// attack. The Host header must be an IP address, `localhost` or one of `names`.
 pub fn stranger(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let text_of = |name| headers.get(name).map_or("", |value| value.to_str().unwrap_or_default());
@@ -346,8 +351,8 @@ pub fn stranger(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     if !host.is_empty() && !is_ours(host_name(host), names) {
         return Some("the Host header is neither an address, nor localhost, nor in `admin_names`");
     }
-    // Requests for images and frames have no Origin header, but their Fetch Metadata headers
-    // identify them. Following a link is allowed.
+    // Requests for images and frames have no Origin header, so check their Fetch Metadata headers
+    // instead. A user may still follow a link from another site.
     let elsewhere = matches!(text_of("sec-fetch-site"), "cross-site" | "same-site");
     if elsewhere && text_of("sec-fetch-mode") != "navigate" {
         return Some("the request was made by a page of another site");
@@ -386,7 +391,7 @@ mod tests {
         headers
     }
 
-    /// DNS rebinding is refused.
+    /// Requests with an unknown host name are refused, which prevents DNS rebinding.
     #[test]
     fn only_addresses_localhost_and_our_own_names_are_answered() {
         let names = ["zk1.example".to_string()];
@@ -407,7 +412,8 @@ mod tests {
         }
     }
 
-    /// Another site cannot embed the port in an image or a frame, but can link to it.
+    /// Another site can link to the admin port's pages, but cannot embed them in an image or a
+    /// frame.
     #[test]
     fn what_another_sites_page_embeds_is_refused() {
         for (site, mode, answered) in [

@@ -1,4 +1,4 @@
-//! A node's status, for `GET /status`, `quorate status` and the metrics.
+//! A node's status, as reported by `GET /status`, `quorate status` and the metrics.
 
 use quorate_contracts::{GroupId, NodeId, Room, Time};
 use quorate_raft::{FollowerView, Raft, RoleName, Status};
@@ -39,12 +39,12 @@ pub struct NodeStatus {
     pub disk_free_bytes: Option<u64>,
     /// Disk space that the log has reserved but not used yet.
     pub log_room_bytes: u64,
-    /// Packets written to other members since startup.
+    /// The number of packets sent to other members since startup.
     pub member_packets_sent: u64,
-    /// The traffic with each member.
+    /// Counters of the traffic exchanged with each member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_traffic: Vec<MemberTraffic>,
-    /// The node's clock, in Unix milliseconds. It is 0 for older builds.
+    /// The node's clock, in Unix milliseconds. The value is 0 if the node runs an older build.
     pub unix_ms: u64,
     /// The node's uptime in milliseconds.
     pub uptime_ms: u64,
@@ -52,7 +52,8 @@ pub struct NodeStatus {
     pub roster_version: u64,
     /// The node's CPU time in milliseconds.
     pub cpu_ms: u64,
-    /// The histogram of fdatasync latencies since startup: each bucket's upper bound in microseconds, and its count.
+    /// The histogram of fdatasync latencies since startup. Each pair holds a bucket's upper bound
+    /// in microseconds and its count.
     pub syncs_us: Vec<(u64, u64)>,
     /// The sum of all fdatasync latencies.
     pub syncs_sum_us: u64,
@@ -64,13 +65,13 @@ pub struct NodeStatus {
     pub snapshots: usize,
     /// The total size of the snapshot files.
     pub snapshot_bytes: u64,
-    /// The number of idle groups for `quorate bench groups`.
+    /// The number of idle groups that the node hosts for `quorate bench groups`.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups: usize,
     /// The number of idle groups that have a leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups_with_leader: usize,
-    /// The node's certificates, by purpose.
+    /// The status of each certificate that the node uses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateStatus>,
     /// Counters of exported spans, if tracing is on.
@@ -94,7 +95,7 @@ pub enum RoomName {
     Enough,
     /// New writes are refused.
     Little,
-    /// The node accepts no entries, but still votes.
+    /// The node accepts no new log entries, but still votes in elections.
     Reserve,
 }
 
@@ -120,19 +121,21 @@ pub struct ClientsStatus {
     pub watches: usize,
     /// The number of client requests that have not been answered yet.
     pub outstanding: usize,
-    /// The histogram of request latencies since startup: each bucket's upper bound in microseconds, and its count.
+    /// The histogram of request latencies since startup. Each pair holds a bucket's upper bound in
+    /// microseconds and its count.
     pub answers_us: Vec<(u64, u64)>,
     /// The sum of all request latencies.
     pub answers_sum_us: u64,
 }
 
 impl NodeStatus {
-    /// Whether every service accepts clients. Once true, it stays true even without a leader.
+    /// Whether every service accepts clients. Once this is true, it stays true even if a group
+    /// loses its leader.
     pub fn serves_all(&self) -> bool {
         self.clients().all(|(_, clients)| clients.serving)
     }
 
-    /// The client statistics of each enabled service, by name.
+    /// Returns the name and client statistics of each enabled service.
     pub fn clients(&self) -> impl Iterator<Item = (&'static str, &ClientsStatus)> {
         let services = services::ALL.iter();
         services.filter_map(|service| Some((service.name(), service.clients(&self.services)?)))
@@ -168,15 +171,15 @@ pub struct GroupStatus {
     pub leader: Option<u64>,
     /// The last index of the log.
     pub last: u64,
-    /// Whether the group is hibernating: it is idle and sends no heartbeats.
+    /// Whether the group is hibernating, which means that it is idle and sends no heartbeats.
     #[serde(default)]
     pub asleep: bool,
-    /// A description of acknowledged data that the disk has lost. It is cleared once another member
-    /// has resent the data.
+    /// Describes any acknowledged data that is missing from this node's disk. The field is cleared
+    /// once another member has resent the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
-    /// Whether no leader has been able to resend the missing data for a long time. This probably
-    /// means that the running members with intact data do not form a majority.
+    /// Whether the node has been waiting a long time for a leader to resend the missing data. The
+    /// likely cause is that too few members with intact data are running to form a majority.
     #[serde(default)]
     pub stranded: bool,
     /// The log begins after this index.
@@ -193,9 +196,10 @@ pub struct GroupStatus {
     pub learners: Vec<u64>,
     /// The replication progress of each follower. It is empty unless this node is the leader.
     pub followers: Vec<FollowerStatus>,
-    /// Recent leaders, newest last: term, leader, and when this node learned of it in Unix milliseconds.
+    /// The recent leaders, oldest first. Each tuple holds the term, the leader's id, and the Unix
+    /// time in milliseconds at which this node learned of that leader.
     pub reigns: Vec<(u64, u64, u64)>,
-    /// How many leaders this node has heard of since it started.
+    /// The number of leaders that this node has seen since it started.
     pub leaders_seen: u64,
 }
 
@@ -227,8 +231,8 @@ impl FollowerStatus {
     }
 }
 
-/// The maximum number of terms to report. The dashboard shows this many entries, and each may be
-/// from a different term.
+/// The maximum number of terms to report. It equals the number of log entries that the dashboard
+/// shows, because each entry may be from a different term.
 const TERMS_TOLD_MAX: usize = 64;
 
 impl GroupStatus {

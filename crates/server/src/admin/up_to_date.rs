@@ -1,7 +1,7 @@
 //! Ensures that this node has every acknowledged write before it makes a backup.
 //!
-//! A starting or partitioned node has stale state. So each service first passes a read barrier, as a linearizable read
-//! does.
+//! A node that has just started or is partitioned may have stale state. Each service therefore
+//! first waits on a read barrier, as it would for a linearizable read.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use super::{Administrators, Question, Silent, json_type};
 use crate::services::Services;
 
-/// The time limit, which allows for an election and for catching up.
+/// The timeout, which is long enough for a leader to be elected and for this node to catch up.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The node could not confirm that it is up to date.

@@ -1,8 +1,8 @@
-//! A chain replica's subdirectory of the node's data directory. It contains `identity.json`, and
-//! `log/` with the segments and snapshots.
+//! The subdirectory in which a chain replica stores its data. It is inside the node's data
+//! directory, and contains `identity.json` and a `log/` directory for segments and snapshots.
 //!
-//! The directory has its own incarnation. If a replica loses the directory, the view treats it as a
-//! new replica, so it can never restart the chain with an empty state.
+//! The directory has its own incarnation number, so a replica that loses its directory is treated
+//! as a new replica. This prevents it from restarting the chain with an empty state.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -19,8 +19,8 @@ use crate::data_dir::{random_u64, write_aside};
 #[derive(Clone, Debug)]
 pub struct Directory(PathBuf);
 
-/// The cluster id is stored here because the log's checksums depend on it, and `quorate recover`
-/// changes the node's cluster id.
+/// The contents of `identity.json`. The replica keeps its own copy of the cluster id, because its
+/// log checksums depend on that id and `quorate recover` gives the node a new one.
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
     cluster: u64,
@@ -42,7 +42,8 @@ impl Directory {
         self.0.join("log")
     }
 
-    /// Reads the identity of the replica's log, if there is a log. Does not write to disk.
+    /// Reads the identity of the replica's log without writing to disk. Returns `None` if there is
+    /// no log.
     pub fn identity(&self, node: Identity) -> io::Result<Option<Identity>> {
         let file = match fs::read(self.identity_path()) {
             Ok(text) if self.log().exists() => {

@@ -1,8 +1,8 @@
 //! The event loop of a replica's thread. It follows the rules of `contracts::Process`.
 //!
-//! The clock is read after the clients' requests have arrived, and it keeps running while the
-//! machine is suspended. So if the lease is valid in a round, it was valid at some point during
-//! every read that the round serves.
+//! Each round reads the clock only after the clients' requests have arrived, and the clock keeps
+//! running while the machine is suspended. Therefore, if a round finds the lease valid, the lease
+//! was valid at some point during each read that the round serves.
 
 use std::fs::File;
 use std::io;
@@ -29,15 +29,18 @@ use crate::inbox::{Inbox, Incoming};
 use crate::members::{Introduction, Members, Traffic, Trust, listen_on_lane};
 use crate::views::ViewStatus;
 
-/// The interval for passing the wall-clock time to the replica and publishing its status.
+/// How often the driver passes the wall-clock time to the replica and publishes the replica's
+/// status.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// How long a graceful shutdown may take.
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
-/// A round with this many replies counts as busy.
+/// A round is considered busy if it sends at least this many replies.
 const BUSY_REPLIES: usize = 4;
-/// The maximum number of wake-ups in one round, so that the sockets are not starved.
+/// The maximum number of wake-ups in one round. The limit prevents timers from starving the
+/// sockets.
 const WAKES_MAX: usize = 4;
-/// A connection that is silent for this long is closed. Leases detect failures; this only frees the socket.
+/// A connection is closed if no data arrives for this long. The timeout serves only to free the
+/// socket, because failures are detected through leases.
 const SILENCE: Duration = Duration::from_secs(4);
 
 /// The startup parameters of the replica's thread.
@@ -109,12 +112,12 @@ struct Driver<'a, F: Front> {
     logged_epoch: Epoch,
     /// Pending backups, each with the log index that its snapshot must cover.
     backups: Vec<(LogIndex, oneshot::Sender<io::Result<File>>)>,
-    /// Set during a graceful shutdown. Holds the shutdown deadline and the time of the next attempt
-    /// to leave the chain.
+    /// During a graceful shutdown, this holds the shutdown deadline and the time of the next
+    /// attempt to leave the chain.
     stopping: Option<(Time, Time)>,
 }
 
-/// Where the replica's outputs go.
+/// The destinations of the replica's outputs.
 struct Outlets<'a, F> {
     setup: &'a Setup,
     log: Log,
@@ -161,8 +164,8 @@ impl<'a, F: Front> Driver<'a, F> {
     async fn run(mut self, orders: &mut Orders) -> io::Result<End> {
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
-            // If CPUs are scarce, let clients and other replicas run first, so that the next round
-            // has a larger batch.
+            // If all CPUs are busy, let clients and other replicas run first, so that the next
+            // round has a larger batch.
             if std::mem::take(&mut self.outlets.replies) >= BUSY_REPLIES {
                 std::thread::yield_now();
             }
@@ -179,8 +182,8 @@ impl<'a, F: Front> Driver<'a, F> {
             if delay.is_zero() {
                 continue;
             }
-            // Resetting the timer is expensive, so a timer that will fire too early is left as it
-            // is.
+            // Resetting the timer is expensive, so reset it only if it has fired or would fire too
+            // late.
             let due = Instant::now() + delay;
             if alarm.is_elapsed() || due + Duration::from_millis(1) < alarm.deadline() {
                 alarm.as_mut().reset(due);
@@ -323,7 +326,8 @@ impl<'a, F: Front> Driver<'a, F> {
                 self.step(Input::Room(room));
             }
             StorageEvent::Failed { reason } => return Err(io::Error::other(reason)),
-            // The replica does not share its log and never reads it back.
+            // These events can be ignored, because the replica does not share its log and never
+            // reads it back.
             StorageEvent::LetGo { .. } | StorageEvent::Read { .. } => {}
         }
         Ok(())
@@ -336,9 +340,9 @@ impl<'a, F: Front> Driver<'a, F> {
         }
     }
 
-    /// Whether this replica can leave the chain, so that the others need not wait for its lease to
-    /// expire. Two replicas must remain, so that the chain's next start does not depend on a single
-    /// disk.
+    /// Whether this replica can leave the chain. Leaving saves the other replicas from waiting for
+    /// its lease to expire. At least two replicas must remain, so that restarting the chain does
+    /// not depend on a single disk.
     fn can_leave(&self) -> bool {
         self.replica().status().serving && self.replica().view().serving().count() > 2
     }
@@ -366,8 +370,8 @@ fn replica_config(setup: &Setup, life: Incarnation) -> Config {
     Config {
         writes_min: setup.replicas_min,
         replicas_min: setup.replicas_min.max(2),
-        // A joining replica gets one message at a time, so messages must be large enough for it to
-        // outpace the writers.
+        // A joining replica receives one message at a time. The messages must be large, or it would
+        // never catch up while clients keep writing.
         append_bytes: 4 << 20,
         piece_bytes: 1 << 20,
         snapshot_log_bytes: match setup.durability {

@@ -15,12 +15,12 @@ use super::driver::Setup;
 use crate::disk::RealDisk;
 use crate::inbox::Completions;
 
-/// With `everysec`, buffered records are written after this interval, or once they exceed the size
-/// limit below.
+/// In `everysec` mode, buffered records are written to disk after this interval, or once they
+/// exceed the size limit below.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 const HELD_BYTES_MAX: usize = 8 << 20;
 
-/// Which failures an acknowledged write survives.
+/// Determines which failures an acknowledged write can survive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
@@ -43,19 +43,20 @@ pub(super) struct Log {
     pub(super) incarnation: Incarnation,
     durability: Durability,
     events: Vec<StorageEvent>,
-    /// The remaining fields are used only with `everysec`. They track the unwritten records, their
-    /// size, and when they must be written.
+    /// This field and the following ones are used only in `everysec` mode. They track the buffered
+    /// records, their total size and the deadline for writing them.
     held: Vec<(WriteMark, Record)>,
     held_bytes: usize,
     write_at: Option<Time>,
-    /// The last record of the write in progress.
+    /// The mark of the last record in the batch that is being written.
     writing: Option<WriteMark>,
     /// The newest record that has not yet been reported to the replica as durable.
     unreported: Option<WriteMark>,
 }
 
 impl Log {
-    /// Opens the log. A damaged log is moved aside if other nodes can supply the data.
+    /// Opens the log. If the log is damaged and other nodes can supply the data, the damaged files
+    /// are moved aside.
     pub(super) fn open(setup: &Setup) -> io::Result<(Self, Recovered)> {
         let (path, completions) = (setup.directory.log(), Completions::new(setup.bell.clone()));
         let identity = setup.directory.open(setup.introduction.identity)?;
@@ -138,8 +139,8 @@ impl Log {
         std::mem::take(&mut self.events)
     }
 
-    /// Reports records as durable before they reach the disk. Stops doing so if the next write is
-    /// due while the previous one is still in progress.
+    /// Reports records as durable before they reach the disk. These reports pause if the disk falls
+    /// behind, meaning that the next write is due before the previous one has finished.
     fn report_early(&mut self, now: Time) {
         self.events.retain(|event| {
             let StorageEvent::Persisted { mark, .. } = event else { return true };

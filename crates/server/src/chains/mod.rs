@@ -1,9 +1,11 @@
 //! Runs a chain replica (`quorate_chain`) for a service, separately from the Raft groups. The
-//! replica has its own thread, directory, disk threads and connections to members. So a vote never
-//! waits behind a large value, and a failure of the replica does not stop the node.
+//! replica has its own thread, directory, disk threads and connections to members. As a result,
+//! Raft votes are never queued behind large values, and the node keeps running if the replica
+//! fails.
 //!
-//! A chain costs nothing until it is used. A node starts its replica when the first client
-//! connects. The other nodes start theirs when that replica connects to them.
+//! A chain consumes no resources until it is used. A node starts its replica when the first client
+//! connects. That replica then connects to the other nodes, which makes them start their own
+//! replicas.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -53,7 +55,7 @@ pub struct ChainName {
 pub(crate) trait Front {
     type Service: Service;
 
-    /// Creates the service for a new replica. Clients of an earlier replica are disconnected.
+    /// Creates the service for a new replica. Any clients of the previous replica are disconnected.
     fn start_service(&mut self, seed: u64) -> Self::Service;
 
     fn has_clients(&self) -> bool;
@@ -63,7 +65,7 @@ pub(crate) trait Front {
 
     fn reply(&mut self, reply: <Self::Service as Service>::Reply);
 
-    /// Sends the replies of a round.
+    /// Sends the replies that were produced in this round of the event loop.
     fn flush(&mut self);
 
     /// Reports through `answer` whether the replica has caught up with all writes acknowledged so
@@ -76,7 +78,7 @@ pub(crate) trait Front {
     /// Whether any request is still waiting for a reply.
     fn is_busy(service: &Self::Service) -> bool;
 
-    /// Publishes the replica's status to the control thread, a few times a second.
+    /// Publishes the replica's status to the control thread. This is called a few times a second.
     fn report(&self, now: Time, replica: &Replica<Self::Service>);
 }
 
@@ -101,9 +103,9 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    /// Starts the replica's thread. `front` runs on that thread and receives the notifier that
-    /// wakes its event loop. `report` runs on the control thread and is told whether the replica's
-    /// thread has exited.
+    /// Starts the replica's thread. The `front` closure is called on that thread, with the notifier
+    /// that wakes the event loop. The `report` closure is called on the control thread, with a flag
+    /// that says whether the replica's thread has exited.
     pub(crate) fn start<F: Front>(
         node: &mut Starting<'_>,
         name: ChainName,
@@ -148,8 +150,8 @@ impl Chain {
     }
 
     fn order(&self, order: Order) {
-        // If the thread has exited, the order is dropped, and a caller waiting for a reply sees a
-        // closed channel.
+        // If the thread has exited, the message is dropped. Any caller that is waiting for a reply
+        // then finds its channel closed.
         _ = self.orders.send(order);
         self.bell.notify_one();
     }
@@ -176,18 +178,18 @@ impl Chain {
     }
 }
 
-/// A callback that adds a service's status. The first argument says whether the service's thread
-/// has exited.
+/// A callback that adds a service's status to the node's status. The first argument says whether
+/// the service's thread has exited.
 type Report = Box<dyn Fn(bool, &mut NodeStatus)>;
 
-/// Represents the replica among the node's groups. It forwards the member list to the replica, and
-/// makes a graceful shutdown wait for it.
+/// A proxy for the replica, which the node hosts alongside its groups. It forwards the member list
+/// to the replica, and delays a graceful shutdown until the replica has stopped.
 struct Supervisor {
     chain: Chain,
     thread: JoinHandle<()>,
     members: BTreeMap<NodeId, String>,
     report: Report,
-    /// During a shutdown, when to check whether the thread has ended.
+    /// The next time to check whether the thread has exited. This is set only during a shutdown.
     poll_at: Option<Time>,
 }
 

@@ -1,6 +1,7 @@
-//! The syntax of `HOST:PORT`, for the configuration and the command line.
+//! Validates `HOST:PORT` addresses in the configuration and on the command line.
 
-/// Checks that `text` is one host name or IP address with a port. Does not resolve the name.
+/// Checks that `text` is a single host name or IP address followed by a port. The name is not
+/// resolved.
 pub fn check_address(text: &str) -> Result<(), &'static str> {
     match text.rsplit_once(':') {
         _ if text.contains(',') => Err("it contains a comma; write a single address as HOST:PORT"),

@@ -1,7 +1,7 @@
 //! The member list in the configuration. It is the same on every node.
 //!
-//! The list includes the client ports for ZooKeeper and etcd. Other services have `listen` in their
-//! own tables.
+//! The list includes the client ports for ZooKeeper and etcd. The other services are configured
+//! with a `listen` key in their own tables.
 
 use std::net::SocketAddr;
 
@@ -20,17 +20,17 @@ pub struct MemberAddress {
     pub id: u64,
     /// The `host:port` that the other members dial.
     pub member: String,
-    /// The address to listen on, if it differs from `member`. A host name may resolve differently
-    /// on the host itself.
+    /// The address to listen on, if it differs from `member`. This is useful when the host resolves
+    /// its own name differently than other machines do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_listen: Option<String>,
-    /// The plaintext port for ZooKeeper clients. Without it, they must use TLS.
+    /// The plaintext port for ZooKeeper clients. If it is not set, ZooKeeper clients must use TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<SocketAddr>,
     /// The TLS port for ZooKeeper clients (see `tls` in `[zookeeper]`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper_tls: Option<SocketAddr>,
-    /// The port for etcd clients. Without it, this member serves no etcd clients but still
+    /// The port for etcd clients. If it is not set, this member serves no etcd clients but still
     /// replicates the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<SocketAddr>,
@@ -39,7 +39,8 @@ pub struct MemberAddress {
     pub etcd_advertise: Option<String>,
     /// The admin port.
     pub admin: SocketAddr,
-    /// An observer replicates all data and serves clients, but does not vote.
+    /// Whether the member is an observer, which replicates all data and serves clients but does not
+    /// vote.
     #[serde(default, skip_serializing_if = "is_false")]
     pub observer: bool,
 }

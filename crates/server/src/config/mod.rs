@@ -1,6 +1,6 @@
-//! The configuration file of `quorate serve` (TOML). Only the node's id, its directory and the members are required.
-//! Unknown keys are errors, so that typos are noticed. `services::zookeeper::zoo_cfg` converts a `zoo.cfg` to the same
-//! type.
+//! The configuration file of `quorate serve` (TOML). Only the node's id, its directory and the
+//! members are required. Unknown keys are errors, so that typos are noticed.
+//! `services::zookeeper::zoo_cfg` builds the same configuration from a `zoo.cfg` file.
 
 mod address;
 mod members;
@@ -27,7 +27,8 @@ pub use members::MemberAddress;
 pub(crate) use text::parse;
 
 const SECRET_BYTES_MIN: usize = 16;
-/// The reserve must hold the term and vote of every group many times over.
+/// The minimum amount of reserved disk space. It must be enough to save every group's term and vote
+/// many times.
 const RESERVE_BYTES_MIN: u64 = 64 << 10;
 
 /// A node's configuration.
@@ -38,7 +39,7 @@ pub struct ServeConfig {
     pub node: u64,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// Every member, this one included.
+    /// All members of the cluster, including this node.
     pub members: Vec<MemberAddress>,
     /// Mutual TLS between members.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,7 +53,8 @@ pub struct ServeConfig {
     /// TLS settings for the `metrics` address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics_tls: Option<ClientTls>,
-    /// Sends traces of writes to an OpenTelemetry collector. Off by default.
+    /// Settings for sending traces of writes to an OpenTelemetry collector. Tracing is off by
+    /// default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tracing: Option<TracingConfig>,
     /// Whether this node is joining a running cluster and should wait to be added.
@@ -64,27 +66,29 @@ pub struct ServeConfig {
     pub election_timeout_min_ms: u64,
     /// The longest election timeout.
     pub election_timeout_max_ms: u64,
-    /// Lets the other members suspect this node before the election timeout. On by default, unless that timeout is
-    /// changed.
+    /// Lets the other members detect a failure of this node before the election timeout expires. It
+    /// is on by default, unless you change the election timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adaptive_failure_detection: Option<bool>,
-    /// Enables lease reads: a leader answers linearizable reads locally while no other leader can have been elected.
-    /// The value bounds the clock drift between any two members, in parts per million. It must be the same on all
-    /// members.
+    /// Enables lease reads, which let a leader answer linearizable reads locally for as long as no
+    /// other leader can be elected. The value is the maximum clock drift between any two members,
+    /// in parts per million. It must be the same on all members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_lease_drift_ppm: Option<u32>,
-    /// A group that is idle for this long stops sending heartbeats. 0 disables hibernation.
+    /// A group that is idle for this long stops sending heartbeats. Set this to 0 to disable
+    /// hibernation.
     pub hibernate_after_ms: u64,
     /// The number of threads for client connections. By default, it depends on the number of cores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection_threads: Option<u8>,
     /// The size of a log segment.
     pub segment_bytes: u64,
-    /// Space reserved so that the term and vote can still be saved on a full disk. Writes are
-    /// refused if the log has less than 1.5 times this amount left and cannot allocate more.
+    /// The amount of disk space to reserve, so that the term and vote can still be saved when the
+    /// disk is full. Writes are refused once the log's remaining space falls below 1.5 times this
+    /// amount and no more can be allocated.
     pub log_reserve_bytes: u64,
-    /// The disk counts as full when allocating the next segment would leave less than this much
-    /// free space.
+    /// The disk is considered full if allocating another segment would reduce its free space below
+    /// this value.
     pub disk_free_bytes_min: u64,
     /// A snapshot is due once this many bytes have been written to the log.
     pub snapshot_log_bytes: u64,
@@ -93,15 +97,16 @@ pub struct ServeConfig {
     /// TLS settings for the members' `admin` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_tls: Option<ClientTls>,
-    /// Access control for the admin port. Without it, anyone who can reach the port has access.
+    /// Access control for the admin port. If it is not configured, anyone who can reach the port
+    /// has access.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_access: Option<admin::AdminAccess>,
     /// Whether the dashboard shows the services' world-readable data.
     pub dashboard_data: bool,
     /// Who can edit data on the dashboard.
     pub dashboard_edits: dashboard::DashboardEdits,
-    /// A file with an extra delay in milliseconds, read at each sync of the log. Only `quorate up --playground` sets
-    /// it.
+    /// A file that contains a delay in milliseconds. Each sync of the log reads the file and is
+    /// slowed down by that amount. Only `quorate up --playground` uses this setting.
     #[serde(skip)]
     pub disk_delay_file: Option<PathBuf>,
     /// The file that these settings were read from.
@@ -111,7 +116,7 @@ pub struct ServeConfig {
     /// of a group.
     #[serde(skip_serializing_if = "is_zero")]
     pub idle_groups: u64,
-    /// The services' tables, which the `text` module parses.
+    /// The settings of each service, which the `text` module parses.
     #[serde(flatten, skip_deserializing)]
     pub services: ServicesConfig,
 }
@@ -120,7 +125,8 @@ pub struct ServeConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TracingConfig {
-    /// The collector: `http://HOST:PORT`, as in OpenTelemetry's `OTEL_EXPORTER_OTLP_ENDPOINT`.
+    /// The collector's URL, in the form `http://HOST:PORT`. It corresponds to OpenTelemetry's
+    /// `OTEL_EXPORTER_OTLP_ENDPOINT`.
     pub otlp: String,
     /// The fraction of writes to trace, from 0 to 1. It must be the same on all members.
     #[serde(default = "every_write")]
@@ -215,7 +221,7 @@ impl ServeConfig {
         self.member_secret_file.iter_mut().for_each(|file| *file = directory.join(&*file));
     }
 
-    /// Validates the values and their combinations.
+    /// Checks that the settings are valid and consistent with each other.
     pub fn check(&self) -> Result<(), ConfigError> {
         let invalid = |what: String| Err(ConfigError::Invalid(what));
         if self.node == 0 {
@@ -288,7 +294,7 @@ impl ServeConfig {
         self.members.iter().find(|member| member.id == self.node)
     }
 
-    /// The members' secret.
+    /// Reads the members' shared secret, if one is configured.
     pub(crate) fn member_secret(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.member_secret_file else { return Ok(None) };
         let text = std::fs::read(path)
@@ -302,7 +308,7 @@ impl ServeConfig {
         Ok(Some(secret.to_vec()))
     }
 
-    /// The layout of this node's logs.
+    /// The storage options for this node's logs.
     pub(crate) fn storage(&self) -> quorate_storage::StorageOptions {
         quorate_storage::StorageOptions {
             segment_bytes: self.segment_bytes,
@@ -312,9 +318,10 @@ impl ServeConfig {
         }
     }
 
-    /// The Raft configuration for this node in the incarnation `life`.
+    /// Builds this node's Raft configuration. `life` is the node's incarnation.
     pub(crate) fn raft(&self, life: Incarnation) -> quorate_raft::Config {
-        // A joining node learns the membership from the others.
+        // A joining node starts with an empty membership and learns the real one from the other
+        // members.
         let founds = !self.join && life == Incarnation::FOUNDER;
         let members = self.members.iter().filter(|_| founds);
         let (learners, voters): (Vec<_>, Vec<_>) = members.partition(|member| member.observer);
@@ -343,7 +350,8 @@ pub(crate) fn directory_of(file: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// Paths must be absolute: `quorate up --config base.toml` copies them into files in other directories.
+    /// Paths must be absolute, because `quorate up --config base.toml` copies them into files in
+    /// other directories.
     #[test]
     fn a_file_without_a_directory_is_in_the_one_where_we_are() {
         let here = std::env::current_dir().unwrap();
@@ -352,7 +360,8 @@ mod tests {
         assert_eq!(directory_of(Path::new("/etc/base.toml")), Path::new("/etc"));
     }
 
-    /// `quorate doctor` reports a missing secret before it prevents the node from starting.
+    /// The configuration check fails if the secret file is missing, so that `quorate doctor` can
+    /// report the problem before the node is started.
     #[test]
     fn a_members_secret_that_is_missing_is_a_mistake_of_the_configuration() {
         let text = "node = 1\ndata_dir = \"/x\"\nmember_secret_file = \"/nonexistent/secret\"\n\
@@ -361,7 +370,8 @@ mod tests {
         assert!(error.to_string().contains("/nonexistent/secret"), "{error}");
     }
 
-    /// KV-2: reads depend on clocks only if the configuration bounds their drift.
+    /// KV-2: lease reads, which depend on clocks, are enabled only if the configuration sets a
+    /// maximum clock drift.
     #[test]
     fn reads_by_lease_are_asked_for() {
         let raft = |text| parse(text).unwrap().raft(Incarnation::FOUNDER);

@@ -26,7 +26,8 @@ pub(crate) fn parse(text: &str) -> Result<ServeConfig, String> {
     Ok(ServeConfig { services, ..own })
 }
 
-/// Extracts the services' tables, and moves top-level aliases into them.
+/// Extracts each service's table. Settings that were written as top-level aliases are moved into
+/// the corresponding table.
 fn take_services<'i>(text: &str, file: &mut DeTable<'i>) -> Result<Spanned<DeTable<'i>>, String> {
     let mut tables = DeTable::new();
     for service in services::ALL {
@@ -63,26 +64,27 @@ fn take_outside_keys<'i>(
     Ok(())
 }
 
-/// A hint for an unknown key, which may belong in a service's table.
+/// Returns a hint that an unknown key may belong in one of the services' tables.
 fn tables() -> String {
     let names: Vec<_> =
         services::ALL.iter().map(|service| format!("`[{}]`", service.name())).collect();
     format!("each service has a table: {}\n", names.join(", "))
 }
 
-/// The line number of a byte offset.
+/// Returns the number of the line that contains this byte offset.
 fn line_of(text: &str, at: usize) -> usize {
     text.get(..at).unwrap_or(text).matches('\n').count() + 1
 }
 
 /// Formats the parser's error message, which quotes the offending line. If that line is near a
-/// secret, only its number is shown.
+/// secret, only the line number is shown.
 fn explain(text: &str, error: &Error) -> String {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let before = text.get(..at).unwrap_or(text);
     let line = line_of(text, at) - 1;
     let table = before.lines().rev().find(|line| line.trim_start().starts_with('['));
-    // The parser may report an unterminated value on the next line.
+    // Check the previous line too, because the parser may report an unterminated value one line
+    // late.
     let near = text.lines().skip(line.saturating_sub(1)).take(2).chain(table);
     let secrets: Vec<&str> =
         services::ALL.iter().flat_map(|service| service.secret_keys()).copied().collect();
@@ -92,7 +94,7 @@ fn explain(text: &str, error: &Error) -> String {
     }
 }
 
-/// A line of advice for an invalid address, or for a misspelt key or value.
+/// Suggests a fix for an invalid address, or for a misspelt key or value.
 fn hint(text: &str, error: &Error) -> Option<String> {
     let message = error.message();
     if message.contains("socket address") {
@@ -102,11 +104,11 @@ fn hint(text: &str, error: &Error) -> Option<String> {
             cause.unwrap_or("this key takes an IP address to listen on, not a host name")
         ));
     }
-    // serde writes: unknown field `a`, expected one of `b`, `c`
+    // serde's message has the form "unknown field `a`, expected one of `b`, `c`".
     let mut names = message.strip_prefix("unknown ")?.split('`').skip(1).step_by(2);
     let unknown = names.next()?;
     let mut known: Vec<&str> = names.collect();
-    // The top level also accepts the services' tables and aliases for some of their keys.
+    // At the top level, the services' table names and key aliases are valid too.
     if known.contains(&"data_dir") {
         for service in services::ALL {
             known.push(service.name());
@@ -163,7 +165,8 @@ mod tests {
             .flat_map(|service| service.outside_keys().iter().map(move |key| (service, key)))
         {
             assert!(seen.insert(outside), "{outside}");
-            // No key takes a list of lists. An unknown key is reported before its value is checked.
+            // A list of lists is invalid for every key, so parsing always fails. If the key were
+            // unknown, the parser would report that first.
             let table = format!("[{}]\n{inside} = [[]]\n", service.name());
             for text in [format!("{outside} = [[]]\n"), table] {
                 let told = wrong(&text);
@@ -172,7 +175,7 @@ mod tests {
         }
     }
 
-    /// The configuration that `quorate up` writes parses back unchanged.
+    /// A configuration is unchanged after `quorate up` writes it and the node reads it back.
     #[test]
     fn a_configuration_reads_as_it_was_written() {
         let text = "node = 3\nkv_quota_bytes = 8\nsasl_passwords = { ann = \"x\" }\nclient_tls = { certificate = \"c\", key = \"k\" }\n";

@@ -1,4 +1,5 @@
-//! Detects values in the wrong unit: seconds instead of milliseconds, or MiB instead of bytes.
+//! Detects settings that were given in the wrong unit, such as seconds instead of milliseconds or
+//! MiB instead of bytes.
 
 use super::{ConfigError, ServeConfig};
 
@@ -31,7 +32,7 @@ pub(crate) fn bytes(key: &'static str, value: u64, least: u64) -> Setting {
     Setting { key, value, least, unit: Unit::Bytes, may_be_zero: false }
 }
 
-/// Rejects a value so small that it was probably meant in another unit.
+/// Rejects any value that is so small that the user probably had a different unit in mind.
 pub(crate) fn check(settings: impl IntoIterator<Item = Setting>) -> Result<(), ConfigError> {
     match settings.into_iter().find(Setting::is_too_small) {
         None => Ok(()),
@@ -49,7 +50,7 @@ pub(crate) fn check(settings: impl IntoIterator<Item = Setting>) -> Result<(), C
 }
 
 impl Setting {
-    /// Also allows 0.
+    /// Allows the value 0, even though it is below the minimum.
     pub(crate) fn or_zero(self) -> Self {
         Self { may_be_zero: true, ..self }
     }

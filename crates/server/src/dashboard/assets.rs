@@ -23,9 +23,9 @@ pub(crate) struct Page {
     /// The page's initial HTML.
     pub(crate) html: &'static str,
     /// The page's JavaScript module, which exports either `openPage` or `updatePage`. `openPage`
-    /// runs each time the user opens the page. `updatePage` receives each new cluster state while
-    /// the page is open. The module also exports `summarize` for the overview page
-    /// (`pages/services.js`).
+    /// runs each time the user opens the page. While the page is open, `updatePage` is called with
+    /// each update of the cluster's state. The module also exports `summarize` for the overview
+    /// page (`pages/services.js`).
     pub(crate) script: &'static str,
 }
 
@@ -50,7 +50,8 @@ fn pages() -> impl Iterator<Item = &'static Page> {
     services::ALL.iter().filter_map(|service| service.page())
 }
 
-/// The main page, with the services' links and sections inserted at its marker comments.
+/// Builds the main page by inserting each service's link and section at the placeholder comments in
+/// the HTML.
 fn index() -> &'static str {
     static INDEX: OnceLock<String> = OnceLock::new();
     INDEX.get_or_init(|| {
@@ -102,8 +103,8 @@ const ASSETS: &[Asset] = &[
     asset!("player.js", "text/javascript"),
 ];
 
-/// The Content Security Policy. It allows only scripts, styles and data from this port, and forbids
-/// frames, forms and inline code.
+/// The Content Security Policy. It allows scripts, styles and data to be loaded only from this
+/// port. It also forbids frames, forms and inline code.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -112,7 +113,7 @@ pub(super) fn find(name: &str) -> Option<&'static Asset> {
     ASSETS.iter().find(|asset| asset.name == name)
 }
 
-/// Serves a static file with its security headers, or 404.
+/// Serves a static file with security headers. Responds with status 404 if the file does not exist.
 pub fn give(name: &str) -> Response {
     if let Some(page) = pages().find(|page| page.is_script(name)) {
         return (headers("text/javascript; charset=utf-8"), page.script).into_response();
@@ -124,7 +125,8 @@ pub fn give(name: &str) -> Response {
     }
 }
 
-/// Browsers must refetch files after an upgrade. That is cheap, since they are small.
+/// Returns the response headers. They make browsers refetch the files, so that an upgrade takes
+/// effect. Refetching is cheap because the files are small.
 fn headers(kind: &'static str) -> [(HeaderName, &'static str); 5] {
     [
         (header::CONTENT_TYPE, kind),
@@ -146,7 +148,8 @@ mod tests {
         files.chain(scripts).chain([("/".to_string(), index())])
     }
 
-    /// The policy forbids inline code and foreign URLs, so they would fail in the browser.
+    /// The pages must not contain inline code or external URLs, because the Content Security Policy
+    /// would block them.
     #[test]
     fn pages_hold_no_script_style_or_address_of_another_place() {
         for (name, text) in texts() {

@@ -1,8 +1,10 @@
-//! The state that all open pages show. A page receives it in full once, and then only patches.
+//! The state that the dashboard displays. Each open page receives the full state once, followed by
+//! incremental patches.
 //!
-//! In a patch ("step"), an object names the parts that changed, a one-element list is a
-//! replacement, and null is a deletion. `patched` in `pages/news.js` applies patches. This module
-//! is pure: time is an argument.
+//! A patch, called a "step" in the code, is a JSON value. An object contains patches for the parts
+//! that changed, a one-element list replaces a value, and null deletes it. The `patched` function
+//! in `pages/news.js` applies patches. This module does no I/O, and the caller passes in the
+//! current time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,13 +17,13 @@ pub(super) struct Board {
     /// The node that serves the pages.
     by: u64,
     state: Value,
-    /// The time of `state`, in milliseconds on this node's clock.
+    /// The time at which `state` was collected, in milliseconds on this node's clock.
     at_ms: u64,
     nodes: BTreeMap<u64, Curves>,
 }
 
-/// A node's data points. Each point starts with a timestamp from the clock of the node that serves
-/// the page.
+/// The time series of one node. Each data point starts with a timestamp, which uses the clock of
+/// the node that serves the dashboard.
 #[derive(Default)]
 struct Curves {
     seen: Seen,
@@ -33,19 +35,19 @@ impl Board {
         Self { by, state: Value::Null, at_ms: 0, nodes: BTreeMap::new() }
     }
 
-    /// The newest point already received from each node.
+    /// The newest data point received so far from each node.
     pub(super) fn seen(&self) -> BTreeMap<u64, Seen> {
         self.nodes.iter().map(|(id, curves)| (*id, curves.seen)).collect()
     }
 
-    /// The full state, for a newly opened page.
+    /// Returns the full state, which is sent to a newly opened page.
     pub(super) fn whole(&self) -> Value {
         let points: BTreeMap<u64, _> =
             self.nodes.iter().map(|(id, curves)| (*id, &curves.points)).collect();
         json!({ "at": self.at_ms, "whole": self.state, "points": points })
     }
 
-    /// Stores the members' answers, and returns the patch for open pages.
+    /// Stores the members' responses, and returns the patch to send to open pages.
     pub(super) fn take(&mut self, at_ms: u64, gathered: Gathered) -> Value {
         let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
         let (mut links, mut points) = (BTreeMap::new(), BTreeMap::new());
@@ -90,7 +92,7 @@ impl Curves {
     }
 }
 
-/// The patch from `old` to `new`; `None` if they are equal.
+/// Returns the patch that turns `old` into `new`, or `None` if they are equal.
 fn step(old: &Value, new: &Value) -> Option<Value> {
     match (old, new) {
         (old, new) if old == new => None,
@@ -117,7 +119,7 @@ fn step(old: &Value, new: &Value) -> Option<Value> {
 mod tests {
     use super::*;
 
-    /// Mirrors `patched` in `pages/news.js`.
+    /// Applies a patch in the same way as `patched` in `pages/news.js`.
     fn patched(old: &Value, step: &Value) -> Value {
         if let Value::Array(new) = step {
             return new[0].clone();

@@ -1,9 +1,10 @@
-//! Edits from the dashboard, if `dashboard_edits` allows them. Each edit carries the version that
-//! its author saw, and is refused if the item has changed since.
+//! Handles edits made on the dashboard, if `dashboard_edits` allows them. Each edit includes the
+//! version of the item that the user saw. The edit is refused if the item has changed since then.
 //!
-//! Each service implements its edits (`Running::edit`). Edits take the normal client path, with
-//! access control lists, quotas and the log. They run as an anonymous client, since an admin is not
-//! a user of the service. Subtrees, access control lists and leases cannot be edited.
+//! Each service implements its own edits in `Running::edit`. An edit is handled like any client
+//! request, so it is subject to access control lists and quotas and goes through the log. It runs
+//! with the permissions of an anonymous client, because admins have no account in the service.
+//! Subtrees, access control lists and leases cannot be edited.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,19 +17,20 @@ use serde_json::Value;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DashboardEdits {
-    /// Nobody.
+    /// Editing is disabled.
     #[default]
     Off,
-    /// The admins in `admin_access`.
+    /// The admins configured in `admin_access` can edit.
     Admins,
-    /// Anyone who can reach the port, which must be on loopback. For development.
+    /// Anyone who can reach the admin port can edit. This mode is meant for development, and
+    /// requires the port to listen on a loopback address.
     Everybody,
 }
 
 /// The user who makes an edit.
 #[derive(Clone, Debug)]
 pub(crate) struct Author {
-    /// The user's name on the admin port.
+    /// The name by which the admin port knows the user.
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
 }
@@ -46,15 +48,15 @@ impl Author {
 pub(crate) enum NotMade {
     /// The request is invalid.
     Malformed(String),
-    /// The item has changed since its author read it. Nothing was written.
+    /// The item has changed since the user read it. Nothing was written.
     Moved,
-    /// Nothing was changed.
+    /// The edit was refused, and nothing was changed.
     Refused(String),
     /// The edit may have been applied, or may be applied later.
     Unknown,
 }
 
-/// The result of an edit, with the new revision if the service has revisions.
+/// The result of an edit. On success, it holds the new revision if the service uses revisions.
 pub(crate) type Made = Result<Option<i64>, NotMade>;
 
 /// The timeout for an edit.

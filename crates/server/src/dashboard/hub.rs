@@ -1,6 +1,7 @@
-//! The event stream for open pages. While any page is open, one task polls the members about once a second. A page gets
-//! the full state first (`board`), and then shared patches. A slow page that misses a patch gets the full state again,
-//! and never delays the others.
+//! Streams updates to open dashboard pages. While any page is open, a single task polls the members
+//! about once a second. Each page first receives the full state (see `board`), and then the same
+//! patches as every other page. If a slow page misses a patch, it receives the full state again, so
+//! it never delays the other pages.
 
 use std::io;
 use std::pin::Pin;
@@ -36,7 +37,7 @@ struct Step {
     event: Bytes,
 }
 
-/// Fans updates out to the open pages.
+/// Broadcasts updates to the open pages.
 pub(super) struct Hub {
     latest: watch::Sender<Step>,
     board: Mutex<Board>,
@@ -100,7 +101,8 @@ impl Hub {
             let step = latest.borrow_and_update().clone();
             let follows = known.is_some_and(|known| known + 1 == step.number);
             known = Some(step.number);
-            // The board matches this step, because both change without an await between them.
+            // The board is consistent with this patch, because there is no await point between
+            // their updates.
             piece =
                 if follows { step.event } else { self.with_board(|board| event(&board.whole())) };
         }
@@ -111,7 +113,8 @@ fn event(news: &Value) -> Bytes {
     format!("data: {news}\n\n").into()
 }
 
-/// A monotonic clock in milliseconds. It starts at the Unix time, so that times before startup are positive.
+/// A monotonic clock in milliseconds. Its initial value is the current Unix time, so that
+/// timestamps from before startup are still positive.
 struct Clock {
     start: Instant,
     start_ms: u64,

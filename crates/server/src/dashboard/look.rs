@@ -1,5 +1,5 @@
-//! Dashboard queries about a service's state. Services show only world-readable data, since a user of the admin port
-//! has not authenticated with them.
+//! Dashboard queries about a service's state. A service returns only world-readable data, because
+//! dashboard users have not authenticated with the service itself.
 
 use std::any::Any;
 
@@ -13,12 +13,12 @@ pub(crate) const LISTED_MAX: usize = 500;
 
 /// A query about a group's state on this node.
 pub(crate) enum Look {
-    /// The group's clients. The answer has a `clients` list, a `clients_total` count, and other
-    /// data for the clients page.
+    /// Lists the group's clients. The response contains a `clients` list, a `clients_total` count,
+    /// and other data for the clients page.
     Clients,
-    /// The clients of this node that watch an item: see [`Watched`].
+    /// Lists the clients of this node that are watching an item. See [`Watched`].
     Watches(Bytes),
-    /// A service-specific query, which the service downcasts.
+    /// A service-specific query, which the service downcasts to its own type.
     Own(Box<dyn Any + Send>),
 }
 
@@ -29,14 +29,14 @@ impl Look {
     }
 }
 
-/// A pending query. Dropping it answers "not found".
+/// A pending query. If it is dropped without an answer, the caller gets "not found".
 pub(crate) struct Looking {
     pub(crate) look: Look,
     shown: oneshot::Sender<Value>,
 }
 
 impl Looking {
-    /// Returns the query and the receiver for its answer.
+    /// Creates a query, and returns it together with the channel on which its answer will arrive.
     pub(crate) fn at(look: Look) -> (Self, oneshot::Receiver<Value>) {
         let (shown, answer) = oneshot::channel();
         (Self { look, shown }, answer)
@@ -50,8 +50,8 @@ impl Looking {
     }
 }
 
-/// An item that clients can watch. A server knows only the watches of its own clients, so every
-/// member is asked.
+/// An item that clients can watch. Listing its watchers requires a query to every member, because
+/// each server knows only its own clients' watches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Watched {
     /// The group that holds the item.
@@ -78,7 +78,7 @@ pub(super) fn is_of_one_node(key: &str) -> bool {
     key.starts_with("clients")
 }
 
-/// Merges the answers of several services: concatenates lists and adds numbers.
+/// Merges the responses of several services by concatenating lists and summing numbers.
 pub(super) fn put_together(answers: impl IntoIterator<Item = Value>) -> Option<Value> {
     answers.into_iter().reduce(|mut all, more| {
         if let (Value::Object(all), Value::Object(more)) = (&mut all, more) {

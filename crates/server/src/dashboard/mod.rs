@@ -1,5 +1,6 @@
-//! The web dashboard on the admin port: the cluster, live figures, data, clients, and the player for simulated runs. It
-//! is plain HTML, CSS and JavaScript, all embedded in the binary.
+//! The web dashboard on the admin port. It shows the cluster's status, live metrics, data and
+//! clients, and it can play back simulated runs. It is written in plain HTML, CSS and JavaScript,
+//! all embedded in the binary.
 //!
 //! | path | response |
 //! | --- | --- |
@@ -13,8 +14,9 @@
 //! | `/dashboard/sign-in` | makes the browser prompt for an admin's token, then redirects back |
 //! | `POST /dashboard/edits` | edits a service's data (`edits`), if `dashboard_edits` allows it |
 //!
-//! A user of the admin port is not a user of the services, so only world-readable data is shown. Client data arrives as
-//! JSON and is inserted as text. The Content Security Policy allows only the embedded scripts.
+//! The dashboard shows only world-readable data, because its users have not authenticated with the
+//! services. Data written by clients is sent to the browser as JSON and inserted into the page as
+//! plain text. The Content Security Policy allows only the scripts that are embedded in the binary.
 
 mod assets;
 mod board;
@@ -56,13 +58,14 @@ pub(crate) struct Dashboard {
     /// Whether the services' data is shown.
     data: bool,
     edits: DashboardEdits,
-    /// Whether admins can take a backup, and so read everything.
+    /// Whether admins can take a backup, which gives them access to all data.
     backups: bool,
     /// Whether users can sign in.
     guarded: bool,
 }
 
-/// The routes of the dashboard. `backups` says whether admins may take a backup at this port.
+/// Builds the dashboard's routes. `backups` says whether admins may download a backup from this
+/// port.
 pub(crate) fn router(administrators: Administrators, doors: &AdminDoors, backups: bool) -> Router {
     let hub = Hub::start(administrators.clone(), doors.node);
     let (data, edits, guarded) = (doors.data, doors.edits, doors.access.is_guarded());
@@ -97,7 +100,8 @@ async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Si
     Ok((json_type(), dashboard.own_clients().await?.to_string()).into_response())
 }
 
-/// Responds with every node's clients and the sessions. The sessions are the same on all nodes.
+/// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
+/// all nodes.
 async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Silent> {
     let gathered = dashboard.administrators.gather(Wanted::Clients).await?;
     let mut told = dashboard.own_clients().await?;
@@ -108,7 +112,7 @@ async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response
     Ok((json_type(), told.to_string()).into_response())
 }
 
-/// Returns the user and their rights.
+/// Responds with the current user and their permissions.
 async fn give_rights(
     State(dashboard): State<Dashboard>,
     Extension(caller): Extension<Caller>,
@@ -122,8 +126,8 @@ async fn give_rights(
     (json_type(), rights.to_string()).into_response()
 }
 
-/// A cross-site script needs a CORS preflight to send this header, and the server never approves
-/// one.
+/// A header that protects edits against cross-site requests. A script on another site can send it
+/// only after a CORS preflight, which the server never approves.
 const EDIT_HEADER: &str = "x-quorate-edit";
 
 async fn make_edit(
@@ -148,7 +152,8 @@ async fn make_edit(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
     };
     let author = Author { name: caller.name, address: peer.address };
-    // Every outcome is sent with status 200, because browsers log other codes as page errors.
+    // Use status 200 even if a well-formed edit fails, because browsers log error statuses as page
+    // errors.
     let told = match dashboard.administrators.edit(edit, author).await {
         Err(NotMade::Malformed(why)) => return refuse(StatusCode::BAD_REQUEST, &why),
         Ok(revision) => json!({ "done": true, "revision": revision }),
@@ -165,7 +170,8 @@ async fn make_edit(
 }
 
 impl Dashboard {
-    /// Whether the user can see all data, because they could also take a backup.
+    /// Whether the user may see all data. This is allowed for users who can take a backup, because
+    /// a backup contains all data anyway.
     pub(crate) fn has_all(&self, caller: &Caller) -> bool {
         self.backups && caller.role == Role::Admin
     }
@@ -175,7 +181,8 @@ impl Dashboard {
         self.data && self.edits != DashboardEdits::Off
     }
 
-    /// Responds with a group's data, if `dashboard_data` is on. `thing` names the item in a not-found error.
+    /// Responds with a group's data, if `dashboard_data` is on. `thing` describes the item in the
+    /// error message if it is not found.
     pub(crate) async fn show_data(
         &self,
         (group, thing): (GroupId, &str),
@@ -193,7 +200,8 @@ impl Dashboard {
         })
     }
 
-    /// Lists the watchers on every member, with null for a member that does not answer.
+    /// Lists the clients that are watching an item on each member. A member that does not respond
+    /// is listed as null.
     pub(crate) async fn show_watches(&self, watched: Watched) -> Result<Response, Silent> {
         if !self.data {
             return Ok(not_shown());

@@ -1,4 +1,4 @@
-//! Builds the player for a simulated run as one self-contained HTML file.
+//! Builds a self-contained HTML file that plays back a simulated run.
 
 use super::assets;
 
@@ -8,19 +8,19 @@ const DATA: (&str, &str) = ("<script id=\"trace\" type=\"application/jsonl\">", 
 const SCRIPTS: [&str; 6] =
     ["dom.js", "members.js", "logs.js", "trace.js", "diagram.js", "player.js"];
 const STYLES: [&str; 2] = ["style.css", "player.css"];
-/// Allows only the inline scripts and styles.
+/// A Content Security Policy that allows only inline scripts and styles.
 const POLICY: &str = "<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; script-src 'unsafe-inline'; \
                       style-src 'unsafe-inline'; img-src data:\">";
 
-/// Builds a page with the given title that plays a trace. The trace is in the JSON lines format of
-/// `docs/trace.md`.
+/// Builds an HTML page that plays back a trace. The trace must be in the JSON Lines format
+/// described in `docs/trace.md`.
 pub fn player_page(title: &str, trace: &str) -> String {
     let (before, rest) = text("player.html").split_once("<!-- files -->").unwrap_or_default();
     let (_, body) = rest.split_once("<!-- end of files -->").unwrap_or_default();
     let styles: String = STYLES.map(text).concat();
     let scripts: String = SCRIPTS.map(|name| inline(text(name))).concat();
     let (open, close) = DATA;
-    // The trace must not be able to close its script element.
+    // Escape `<`, so that text in the trace cannot close the surrounding script element.
     let trace = trace.replace('<', "\\u003c");
     let title = title.replace('&', "&amp;").replace('<', "&lt;");
     let data =
@@ -34,7 +34,8 @@ fn text(name: &str) -> &'static str {
     assets::find(name).map_or("", |asset| asset.text)
 }
 
-/// Prepares a module for concatenation. Its dependencies precede it, so it needs no imports.
+/// Prepares a module for concatenation. The imports are removed, because the module's dependencies
+/// come earlier in the combined script.
 fn inline(module: &str) -> String {
     let lines = module.lines().filter(|line| !line.starts_with("import "));
     lines.map(|line| format!("{}\n", line.strip_prefix("export ").unwrap_or(line))).collect()
@@ -54,7 +55,7 @@ mod tests {
         assert_eq!(page.matches("</script>").count(), 2);
     }
 
-    /// The modules become one script, so their top-level names must be unique.
+    /// The modules are concatenated into one script, so their top-level names must be unique.
     #[test]
     fn the_modules_of_the_player_share_no_name() {
         let mut seen = std::collections::BTreeMap::new();

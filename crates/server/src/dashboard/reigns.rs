@@ -7,14 +7,15 @@ use quorate_raft::Raft;
 
 use crate::clock::unix_ms;
 
-/// A group's recent leaders, and the time of its replica's last step.
+/// A group's recent leaders, and the time at which its replica last processed an input.
 #[derive(Debug, Default)]
 pub(crate) struct Reigns {
-    /// Term, leader, and when this node learned of it, in Unix milliseconds. The newest is last.
+    /// The recent leaders, oldest first. Each tuple holds the term, the leader's id, and the Unix
+    /// time in milliseconds at which this node learned of that leader.
     last: VecDeque<(u64, u64, u64)>,
-    /// The number of leaders since startup, including those dropped from `last`.
+    /// The number of leaders seen since startup, including those dropped from `last`.
     pub(crate) heard_of: u64,
-    /// When the replica was last stepped.
+    /// The time at which the replica last processed an input.
     pub(crate) seen: Time,
 }
 
@@ -22,7 +23,7 @@ impl Reigns {
     /// The number of leaders to keep.
     const MOST: usize = 8;
 
-    /// Records the leader after a step.
+    /// Records the current leader after the replica has processed an input.
     pub(crate) fn note(&mut self, now: Time, raft: &Raft) {
         self.seen = now;
         if let Some(leader) = raft.leader() {

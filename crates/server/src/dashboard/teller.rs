@@ -1,9 +1,9 @@
-//! Provides this node's data to every member's dashboard: status, time series, round-trip times,
-//! clients and watches.
+//! Supplies this node's data to the dashboards of all members. The data includes the node's status,
+//! time series, round-trip times, clients and watches.
 //!
 //! The node takes a sample every two seconds even if no page is open, so that a new page can draw
-//! its plots immediately. That costs one status query and a few KiB. Everything else is computed on
-//! demand.
+//! its plots immediately. This costs one status query per sample and a few KiB of memory.
+//! Everything else is computed on demand.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -24,13 +24,13 @@ use crate::tls::renewal::Certificates;
 
 /// The sampling interval.
 const EVERY: Duration = Duration::from_secs(2);
-/// The number of points to keep, which covers five minutes.
+/// The number of data points to keep, enough for five minutes of history.
 pub(super) const POINTS_MAX: usize = 150;
 const FIGURES: usize = 15;
 /// The shortest interval between round-trip measurements.
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
-/// The status fields that pages use. Only these are streamed.
+/// The status fields that the dashboard uses. No other fields are sent to the browser.
 const USED: [&str; 15] = [
     "id",
     "version",
@@ -48,26 +48,26 @@ const USED: [&str; 15] = [
     "groups",
     "views",
 ];
-/// The fields that are streamed for a service whose status has a `serving` field. For other
-/// services, the whole status is streamed.
+/// If a service's status has a `serving` field, only these fields are sent to the browser.
+/// Otherwise, the whole status is sent.
 const USED_OF_SERVICES: [&str; 3] = ["serving", "connections", "alarms"];
 
 /// The newest data point that the caller has already received from a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Seen {
-    /// Identifies the run of the process that produced the point.
+    /// Identifies the process that produced the data point. The value changes with every restart.
     pub(crate) life: u64,
-    /// The point's time, in milliseconds since that run started.
+    /// The data point's timestamp, in milliseconds since that process started.
     pub(crate) through_ms: u64,
 }
 
 /// A query to all members.
 pub(crate) enum Wanted {
-    /// Each member's status, and the points newer than those given.
+    /// Each member's status, and the data points that the caller has not received yet.
     News(BTreeMap<u64, Seen>),
     /// Each member's clients.
     Clients,
-    /// The clients of each member that watch this item.
+    /// The clients that are watching this item on each member.
     Watches(Watched),
 }
 
@@ -85,11 +85,11 @@ impl Wanted {
 #[derive(Default)]
 pub(crate) struct Gathered {
     pub(crate) members: BTreeMap<u64, MemberListed>,
-    /// `None` for a member that does not answer.
+    /// Each member's response, or `None` if the member did not respond.
     pub(crate) answers: BTreeMap<u64, Option<Value>>,
 }
 
-/// One sample. NaN marks a figure without a measurement.
+/// One sample of the node's metrics. A metric that was not measured is NaN.
 struct Point {
     at_ms: u64,
     values: [f32; FIGURES],
@@ -110,7 +110,7 @@ struct Known {
 }
 
 impl Teller {
-    /// Starts sampling. `life` distinguishes this run of the process from all others.
+    /// Starts sampling. `life` must be different each time the process starts.
     pub(crate) fn start(others: Others, certificates: Certificates, life: u64) -> Self {
         let teller = Self(Rc::new(Known {
             others,
@@ -124,7 +124,7 @@ impl Teller {
         teller
     }
 
-    /// The handle for calls to the other members.
+    /// The handle used to call the other members.
     pub(crate) fn others(&self) -> &Others {
         &self.0.others
     }
@@ -149,10 +149,11 @@ impl Teller {
         points.push_back(Point { at_ms, values: values(figures) });
     }
 
-    /// This node's dashboard data; `None` if it is stopping.
+    /// Returns this node's dashboard data, or `None` if the node is shutting down.
     pub(crate) async fn news(&self, seen: Seen) -> Option<Value> {
         let status = status(&self.0.others.inbox).await?;
-        // Pages show round-trip times only from a leader to its followers.
+        // Only leaders measure round-trip times, because the dashboard shows them only between a
+        // leader and its followers.
         if status.groups.iter().any(|group| group.role == "leader") {
             self.measure();
         } else {
@@ -180,7 +181,7 @@ impl Teller {
         Some(clients)
     }
 
-    /// This node's clients that watch an item.
+    /// Lists the clients of this node that are watching an item.
     pub(crate) async fn watches(&self, watched: Watched) -> Option<Value> {
         self.look(watched.group, Look::Watches(watched.what)).await
     }
@@ -207,9 +208,10 @@ impl Teller {
         let answer = self.0.others.ask(member, Ask::Ping, STATUS_PATIENCE).await;
         let took = began.elapsed().as_micros() as u64;
         let mut trips = self.0.trips_us.borrow_mut();
-        // An older member's error reply also measures the round trip.
+        // A member that runs an older build replies with an error, which still gives a valid
+        // round-trip time.
         if matches!(answer, Ok(Ok(_) | Err(Failure::Failed(_)))) {
-            // Smooth out outliers, so that the number is readable.
+            // Use a moving average, so that the displayed number is steady enough to read.
             trips.entry(member.0).and_modify(|us| *us = (3 * *us + took) / 4).or_insert(took);
         } else {
             trips.remove(&member.0);
@@ -239,7 +241,8 @@ impl Teller {
         Gathered { members: listed, answers }
     }
 
-    /// Falls back to a status request for an older member that does not support the query.
+    /// Requests a member's status as a fallback, in case it runs an older build that does not
+    /// support the query.
     async fn ask_older(&self, member: NodeId, wanted: &Wanted) -> Option<Value> {
         let Wanted::News(_) = wanted else { return None };
         let answer = self.0.others.ask(member, Ask::Status, STATUS_PATIENCE).await.ok()?;
@@ -248,13 +251,14 @@ impl Teller {
     }
 }
 
-/// Reduces a status to the fields that pages use.
+/// Removes the status fields that the dashboard does not use.
 fn used(status: &NodeStatus) -> Value {
     let is_used = |key: &str| USED_OF_SERVICES.contains(&key);
     let is_service = |key: &str| services::ALL.iter().any(|service| service.name() == key);
     let mut value = serde_json::to_value(status).unwrap_or_default();
     if let Some(status) = value.as_object_mut() {
-        // A service's status is either a nested object or flattened into the node's.
+        // A service's fields are either in a nested object or at the top level of the node's
+        // status.
         status.retain(|key, part| {
             USED.contains(&&**key)
                 || is_used(key)
@@ -291,8 +295,8 @@ fn values(figures: &Figures) -> [f32; FIGURES] {
 }
 
 impl Point {
-    /// Encodes the point as its time followed by its values. Values below 100 are rounded to one
-    /// decimal place, and others to integers.
+    /// Encodes the data point as a timestamp followed by its values. Values below 100 are rounded
+    /// to one decimal place, and others to integers.
     fn told(&self) -> Value {
         let value = |value: &f32| match f64::from(*value) {
             value if value.is_nan() => Value::Null,
@@ -323,7 +327,8 @@ mod tests {
         assert_eq!(told, "[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3]");
     }
 
-    /// Most of a status consists of histograms and counters that no page uses.
+    /// The status is filtered because it consists mostly of histograms and counters that the
+    /// dashboard does not use.
     #[test]
     fn pages_are_told_what_they_use() {
         let mut status = NodeStatus::default();

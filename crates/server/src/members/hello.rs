@@ -1,4 +1,5 @@
-//! The handshake between members. It checks the data directory's identity and the cluster's secret.
+//! The handshake between members. It verifies the identity of the peer's data directory, and checks
+//! that the peer knows the cluster's secret.
 //!
 //! ```text
 //! dialled ◀── hello ─── dials        "QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8
@@ -9,8 +10,9 @@
 //! proof    HMAC-SHA-256(secret, who proves 1 | hello | nonce of the dialler | nonce of the dialled)
 //! ```
 //!
-//! A member that joined a running cluster sets a bit in the version. Any incarnation of it is accepted, because Raft
-//! tells incarnations apart. Raft knows founding members by id alone, so only their first incarnation is accepted.
+//! A member that joined a running cluster sets a flag in the version field. Any incarnation of such
+//! a member is accepted, because Raft can tell its incarnations apart. Raft identifies founding
+//! members only by id, so the handshake accepts only their first incarnation.
 //!
 //! The secret only authenticates the handshake. Encryption and protection against tampering require TLS.
 
@@ -30,12 +32,13 @@ use crate::channel::Channel;
 use crate::data_dir::DataDir;
 
 const MAGIC: &[u8; 4] = b"QRTM";
-/// Protocol versions: without and with a secret.
+/// The protocol versions for a handshake without a shared secret and with one.
 const PLAIN: u32 = 1;
 const WITH_SECRET: u32 = 2;
-/// A flag in the version word: the dialler joined a running cluster.
+/// A flag in the version field that is set if the connecting node joined a running cluster.
 const JOINED: u32 = 1 << 16;
-/// The highest byte of the version identifies the connection's lane.
+/// The offset of the lane number, which is stored in the most significant byte of the version
+/// field.
 const LANE_AT: usize = 4;
 const HELLO_BYTES: usize = 40;
 const NONCE_BYTES: usize = 32;
@@ -63,7 +66,8 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The side that makes a proof. It is part of the signed data, which prevents reflection attacks.
+/// Identifies which side is proving that it knows the secret. This value is included in the signed
+/// data to prevent reflection attacks.
 #[derive(Clone, Copy)]
 enum Prover {
     Dials = 1,
@@ -128,7 +132,7 @@ pub(super) enum Refused {
     Io(io::Error),
 }
 
-/// Runs the dialler's side of the handshake.
+/// Runs the handshake on an outgoing connection.
 pub(super) async fn say(
     channel: &Channel,
     own: Introduction,
@@ -152,7 +156,7 @@ pub(super) async fn say(
     channel.write_all(&secret.prove(Prover::Dials, &hello, &nonce, &theirs)).await
 }
 
-/// Runs the acceptor's side of the handshake, and returns the member's id.
+/// Runs the handshake on an incoming connection, and returns the member's id.
 pub(super) async fn hear(
     channel: &Channel,
     data_dir: &DataDir,
@@ -187,7 +191,8 @@ async fn exchange_proofs(channel: &Channel, hello: &Hello, secret: &Secret) -> R
     let answer = [&own[..], &secret.prove(Prover::Dialled, hello, &theirs, &own)].concat();
     channel.write_all(&answer).await.map_err(Refused::Silent)?;
     let mut proof = [0; PROOF_BYTES];
-    // A dialler with a different secret rejects our proof and closes the connection at this point.
+    // A read error here indicates a wrong secret, because a peer with a different secret rejects
+    // our proof and closes the connection.
     channel.read_exact(&mut proof).await.map_err(|_| Refused::WrongSecret)?;
     if secret.is_proven(&proof, Prover::Dials, hello, (&theirs, &own)) {
         Ok(())
@@ -218,7 +223,7 @@ fn hello(own: Introduction, to: NodeId, with_secret: bool) -> Hello {
     hello
 }
 
-/// Returns the protocol version, and whether the dialler joined a running cluster.
+/// Returns the protocol version, and whether the connecting node joined a running cluster.
 fn version(hello: &Hello) -> Result<(u32, bool), Refused> {
     if &hello[..4] != MAGIC {
         return Err(Refused::Stranger);
@@ -279,7 +284,8 @@ mod tests {
             Self { path, data_dir }
         }
 
-        /// Runs a handshake. Returns the acceptor's result, and whether the dialler succeeded.
+        /// Runs a handshake. Returns the result on the accepting side, and whether the connecting
+        /// side succeeded.
         fn meets(
             &self,
             identity: Identity,
@@ -328,7 +334,7 @@ mod tests {
         Identity { cluster: ClusterId(7), node: NodeId(2), incarnation: Incarnation(20) }
     }
 
-    /// RPC-8: with a secret, both sides must prove that they know it.
+    /// RPC-8: if a secret is configured, both sides must prove that they know it.
     #[test]
     fn the_secret_keeps_strangers_out() {
         let own = Own::new();
@@ -361,7 +367,8 @@ mod tests {
         }
     }
 
-    /// RPC-8, RAFT-22: a node that joined may reuse a known id. Raft decides whether its vote counts.
+    /// RPC-8, RAFT-22: a node that joined a running cluster may reuse the id of an earlier member.
+    /// Raft decides whether that node's vote counts.
     #[test]
     fn who_joined_is_let_in_under_an_id_that_another_one_had() {
         let own = Own::new();
@@ -373,7 +380,7 @@ mod tests {
         assert_eq!(own.meets(member(), None, None).0, Ok(NodeId(2)), "nor is the first forgotten");
     }
 
-    /// A proof is valid for only one side and one handshake.
+    /// A proof cannot be replayed by the other side or in another handshake.
     #[test]
     fn a_proof_cannot_be_used_again() {
         let secret = Secret::new(b"a secret of sixteen bytes");

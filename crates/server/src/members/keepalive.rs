@@ -1,10 +1,10 @@
-//! The content of a keepalive frame, which feeds the receiver's failure detector.
+//! The payload of a keepalive frame. The receiver passes it to its failure detector.
 //!
 //! ```text
 //! interval 8 | delay 8 | timestamp 8 | echo 8        nanoseconds
 //! ```
 //!
-//! The receiver of an empty keepalive uses only the fixed timeout.
+//! If a keepalive has no payload, the receiver uses only the fixed timeout to detect failures.
 
 use std::time::Duration;
 
@@ -16,11 +16,12 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct Keepalive {
     /// The time until the next keepalive.
     pub(super) interval: Duration,
-    /// How late the sender's timer was.
+    /// How late the sender's timer fired.
     pub(super) delay: Duration,
-    /// The sender's clock.
+    /// The time on the sender's clock when the keepalive was sent.
     pub(super) timestamp: Time,
-    /// The receiver's last timestamp, plus the time that the sender has held it.
+    /// The last timestamp that the sender got from the receiver, plus the time that has passed
+    /// since it arrived.
     pub(super) echo: Option<Time>,
 }
 
@@ -42,7 +43,7 @@ impl Wire for Keepalive {
     }
 }
 
-/// The clock of keepalives and failure detectors.
+/// Reads the clock that keepalives and failure detectors use.
 pub(super) fn now() -> Time {
     Time::ZERO + crate::clock::since_boot()
 }

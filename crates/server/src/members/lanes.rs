@@ -1,5 +1,6 @@
-//! Connections for bulk data. They arrive at the members' port and pass the same checks as the control connection.
-//! Then they move to the thread of their service.
+//! Additional connections for bulk data. They are accepted on the member port and pass the same
+//! checks as the control connection. Each one is then handed over to the thread that runs its
+//! service.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,8 +30,8 @@ impl Lanes {
         self.0.insert(lane, Box::new(receive));
     }
 
-    /// Passes a connection to its lane's service, or closes it if that service is disabled on this
-    /// node.
+    /// Passes a connection to the service that owns the lane. If that service is disabled on this
+    /// node, the connection is closed.
     pub(super) fn hand_over(&self, lane: Lane, member: NodeId, channel: Channel) {
         if let (Some(receive), Ok(channel)) = (self.0.get(&lane), channel.detach()) {
             receive(member, channel);

@@ -22,8 +22,8 @@ use crate::data_dir::DataDir;
 use crate::inbox::{Inbox, Incoming};
 
 const FRAME_HEADER_BYTES: usize = 16;
-/// The frame size limit. It exceeds the largest append message, even one that contains the largest
-/// entry.
+/// The maximum size of a frame. It is large enough for any append message, even one that contains
+/// an entry of the maximum size.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
 /// The maximum number of concurrent handshakes.
@@ -35,9 +35,9 @@ pub(crate) struct Line {
     member: NodeId,
     refused: Cell<Option<Malformed>>,
     over: Notify,
-    /// Whether anything arrived since the last check.
+    /// Whether any data has arrived since the last check.
     heard: Cell<bool>,
-    /// Present once the member has sent an adaptive keepalive.
+    /// The failure detector, which is created when the member sends its first adaptive keepalive.
     detector: RefCell<Option<Detector>>,
 }
 
@@ -74,7 +74,7 @@ impl Line {
         self.member
     }
 
-    /// Closes the connection after a malformed message. Nothing else is affected (RPC-7).
+    /// Closes the connection after a malformed message. The rest of the node is unaffected (RPC-7).
     pub(crate) fn refuse(&self, reason: Malformed) {
         self.refused.set(Some(reason));
         self.over.notify_one();
@@ -88,7 +88,7 @@ pub(crate) struct Acceptor {
     trust: Trust,
     inbox: Inbox,
     lanes: Lanes,
-    /// A member that is silent for this long counts as lost.
+    /// A member is considered unreachable if it sends nothing for this long.
     silence: Duration,
     traffic: Traffic,
     complaints: RefCell<Complaints<Discriminant<Refused>>>,
@@ -140,7 +140,8 @@ impl Acceptor {
     }
 
     fn complain(&self, peer: IpAddr, reason: &Refused) {
-        // Nodes that are waiting to be added, or have been removed, are expected to keep dialling.
+        // Log this only at debug level, because it is normal for a node to keep connecting before
+        // it is added or after it is removed.
         if let Refused::NotAMember(_) = reason {
             return tracing::debug!(%peer, %reason, "a member's connection is closed");
         }
@@ -180,7 +181,7 @@ pub(super) async fn listen(
     silence: Duration,
 ) -> Result<(), Refused> {
     let line = Rc::new(Line::new(member));
-    // A separate task, so that its timer is not polled for every packet.
+    // Run the detector in a separate task, so that its timer is not polled for every packet.
     let detector =
         tokio::task::spawn_local(report_suspicions(line.clone(), inbox.clone(), silence));
     let result = tokio::select! {
@@ -196,7 +197,8 @@ pub(super) async fn listen(
     }
 }
 
-/// Runs the adaptive failure detector. A suspicion leaves the connection open, because it may be wrong.
+/// Runs the adaptive failure detector. The connection stays open when the detector suspects a
+/// failure, because the member may still be alive.
 async fn report_suspicions(line: Rc<Line>, inbox: Inbox, silence: Duration) {
     loop {
         let deadline = line.detector.borrow().as_ref().and_then(Detector::deadline);
@@ -211,8 +213,9 @@ async fn report_suspicions(line: Rc<Line>, inbox: Inbox, silence: Duration) {
     }
 }
 
-/// Returns once no data has arrived for `silence`. It counts ticks instead of elapsed time, so that
-/// a process resuming from a pause reads its socket before giving up.
+/// Returns once no data has arrived for `silence`. The function counts timer ticks rather than
+/// elapsed time. If this process was paused, it therefore reads the socket before it gives up on
+/// the member.
 async fn falls_silent(line: &Line, silence: Duration) {
     let mut silent = 0;
     while silent <= SIGNS_OF_LIFE {
@@ -307,15 +310,15 @@ mod tests {
         })
     }
 
-    /// RAFT-23: a silent connection counts as lost, and keepalives prevent that.
+    /// RAFT-23: an idle connection times out unless it receives keepalives.
     #[test]
     fn a_line_that_falls_silent_is_over() {
         assert!(!passes(None, 60_000));
         assert!(passes(Some(1), 500));
     }
 
-    /// RPC-7: a frame with a bad checksum or length closes the connection. Keepalives are not
-    /// delivered to any group.
+    /// RPC-7: the connection is closed if a frame has an invalid checksum or length. Keepalives are
+    /// not delivered to any group.
     #[test]
     fn frames_are_checked_before_anything_is_made_of_them() {
         let inbox = Inbox::new(Arc::new(Notify::new()));

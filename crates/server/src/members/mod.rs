@@ -1,16 +1,17 @@
 //! Connections between members.
 //!
-//! Each member dials every other member. It writes on the connections that it dialled, and reads from those that it
-//! accepted. So simultaneous dials need no tie-break, and a dead process is noticed when its connection closes.
+//! Each member connects to every other member. It writes to its outgoing connections and reads from
+//! its incoming ones. No tie-break is therefore needed when two members connect to each other at
+//! the same time. A crashed process is detected when its connection closes.
 //!
 //! ```text
 //! hello    "QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8        (`hello`, with the secret)
 //! frame    bytes 4 | CRC-32C 4 | group 8 | message
 //! ```
 //!
-//! An idle connection carries keepalives. A connection that is silent for an election timeout
-//! counts as lost. A single keepalive therefore provides failure detection for all hibernating
-//! groups (RAFT-23).
+//! Members send keepalives on idle connections. A connection is considered lost if nothing arrives
+//! for an election timeout. One stream of keepalives is therefore enough to detect failures for all
+//! hibernating groups (RAFT-23).
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -53,32 +54,35 @@ pub(crate) use line::{Acceptor, Line};
 use rejection::{LastRejection, Rejection};
 pub(crate) use traffic::{MemberTraffic, Traffic};
 
-/// The send queue's limit for a slow member. Beyond it, messages are dropped, which Raft tolerates.
+/// The maximum number of bytes to queue for a slow member. Messages are dropped if the limit is
+/// exceeded, which is safe because Raft tolerates message loss.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// The group id of a keepalive frame.
+/// The reserved group id that marks a frame as a keepalive.
 const SIGN_OF_LIFE: GroupId = GroupId(u64::MAX - 1);
-/// The number of keepalives sent within one silence timeout.
+/// The number of keepalives to send per timeout period.
 const SIGNS_OF_LIFE: u32 = 4;
-/// Keepalives per silence timeout with adaptive failure detection.
+/// The number of keepalives to send per timeout period when adaptive failure detection is on.
 const ADAPTIVE_KEEPALIVES: u32 = 10;
 /// The handshake timeout.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
-/// A connection that closes this quickly counts as refused.
+/// A connection is treated as refused if it closes within this time.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
-/// The redial delay doubles after each refusal, at most this many times.
+/// The maximum number of times that the reconnect delay is doubled after consecutive refusals.
 const REFUSALS_MAX: u32 = 3;
 
-/// How members authenticate each other, in addition to their data directories' identities (RPC-8).
+/// The credentials that members use to authenticate each other. They are checked in addition to the
+/// identity of the data directory (RPC-8).
 #[derive(Clone, Default)]
 pub(crate) struct Trust {
     /// A secret that all members know.
     pub(crate) secret: Option<Secret>,
-    /// Mutual TLS: the configurations for accepting and for dialling.
+    /// The mutual TLS configurations for incoming and outgoing connections.
     pub(crate) tls: Option<(Renewed<ServerConfig>, Renewed<ClientConfig>)>,
 }
 
 impl Trust {
-    /// Whether members are unauthenticated, so that knowing the ids is enough to connect.
+    /// Whether authentication is disabled, in which case anyone who knows the cluster and node ids
+    /// can connect.
     pub(crate) fn is_blind(&self) -> bool {
         self.secret.is_none() && self.tls.is_none()
     }
@@ -92,7 +96,8 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// Sets the nodes that may connect: the members, and recently removed ones.
+    /// Sets the nodes that may connect. These are the current members and any that were removed
+    /// recently.
     pub(crate) fn let_in(&self, members: impl IntoIterator<Item = NodeId>) {
         *self.let_in.borrow_mut() = members.into_iter().collect();
     }
@@ -129,7 +134,7 @@ type Ways = Rc<RefCell<BTreeMap<NodeId, Rc<Way>>>>;
 struct Way {
     address: String,
     outbox: RefCell<Option<Rc<Outbox>>>,
-    /// Whether anything was sent since the last keepalive tick.
+    /// Whether anything has been sent since the keepalive timer last fired.
     used: Cell<bool>,
     /// Signalled when the member is removed or changes its address.
     closed: Notify,
@@ -137,8 +142,8 @@ struct Way {
 }
 
 impl Members {
-    /// Creates an empty set of connections. `silence` is the timeout after which other members
-    /// consider this node lost.
+    /// Creates an empty set of connections. Other members consider this node unreachable if it
+    /// sends nothing for `silence`.
     pub(crate) fn new(
         own: Introduction,
         trust: Trust,
@@ -154,7 +159,8 @@ impl Members {
         Self { own, trust, seed, ways, packets_sent, traffic }
     }
 
-    /// Sets the members to stay connected to. Ignores this node's own entry.
+    /// Sets the members that this node keeps connections to. The entry for this node itself is
+    /// ignored.
     pub(crate) fn dial(&self, mut addresses: BTreeMap<NodeId, String>) {
         addresses.remove(&self.own.identity.node);
         self.ways.borrow_mut().retain(|to, way| {
@@ -197,19 +203,20 @@ impl Members {
         self.own.identity.cluster
     }
 
-    /// The address of each member that is dialled.
+    /// The address of each member that this node connects to.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.ways.borrow().iter().map(|(to, way)| (*to, way.address.clone())).collect()
     }
 
-    /// The members with an open connection.
+    /// The members to which this node has an open connection.
     pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
         let ways = self.ways.borrow();
         let open = ways.iter().filter(|(_, way)| way.outbox.borrow().is_some());
         open.map(|(to, _)| *to).collect()
     }
 
-    /// The members that currently reject this node, each with its reason.
+    /// The members that currently reject this node's connections, and the reason that each one
+    /// gave.
     pub(crate) fn rejections(&self) -> Vec<(u64, String)> {
         let ways = self.ways.borrow();
         ways.iter()
@@ -217,7 +224,8 @@ impl Members {
             .collect()
     }
 
-    /// Adds a message to a member's batch. Without a connection, drops the message and returns false.
+    /// Adds a message to a member's batch. If the member is not connected, drops the message and
+    /// returns false.
     pub(crate) fn push(&self, to: NodeId, group: GroupId, message: &impl Wire) -> bool {
         let ways = self.ways.borrow();
         let Some(way) = ways.get(&to) else { return false };
@@ -245,18 +253,20 @@ impl Members {
         }
     }
 
-    /// Packets sent since startup. A batch for one member counts as one.
+    /// The number of packets sent since startup. Each batch of messages to a member counts as one
+    /// packet.
     pub(crate) fn packets_sent(&self) -> u64 {
         self.packets_sent.get()
     }
 
-    /// The traffic with each member since startup.
+    /// The traffic exchanged with each member since startup.
     pub(crate) fn traffic(&self) -> Vec<MemberTraffic> {
         self.traffic.counted()
     }
 }
 
-/// Sends keepalives. Adaptive ones also go to busy connections, because they measure the round trip.
+/// Sends keepalives on idle connections. With adaptive failure detection, they are sent on busy
+/// connections too, because they are used to measure the round-trip time.
 async fn send_keepalives(
     ways: Ways,
     interval: Duration,
@@ -306,7 +316,8 @@ struct Dialler {
 }
 
 impl Dialler {
-    /// Dials the member whenever there is no connection. Resolves its name each time.
+    /// Connects to the member, and reconnects whenever the connection is lost. The host name is
+    /// resolved again for each attempt.
     async fn keep_dialling(self, way: &Way, mut random: Random) {
         let mut said = None;
         let mut refused = 0;
@@ -321,7 +332,8 @@ impl Dialler {
                     let at_once = begun.elapsed() < REFUSED_WITHIN;
                     refused = if at_once { refused + 1 } else { 0 };
                 }
-                // Log a failed authentication once. Do not log a member that is merely down.
+                // Log an authentication failure only once. Log nothing if the member is simply
+                // down.
                 Err(error) => {
                     if error.kind() == io::ErrorKind::InvalidData && said != Some(error.kind()) {
                         tracing::warn!(member = %self.to, address = self.address, %error, "refused a member");
@@ -335,7 +347,7 @@ impl Dialler {
         }
     }
 
-    /// Records a rejection, and logs it unless it repeats the last one.
+    /// Records a rejection, and logs it unless the reason is the same as last time.
     fn report(&self, way: &Way, reason: Rejection) {
         if way.rejection.current() != Some(reason) {
             tracing::error!(member = %self.to, address = self.address, %reason, "rejected by a member");
@@ -344,7 +356,7 @@ impl Dialler {
     }
 }
 
-/// Opens an authenticated connection to a member, on the lane that `own` names.
+/// Opens an authenticated connection to a member, using the lane specified in `own`.
 pub(crate) async fn dial(
     own: Introduction,
     trust: &Trust,
@@ -369,11 +381,12 @@ pub(crate) async fn dial(
     tokio::time::timeout(HELLO_PATIENCE, handshakes).await?
 }
 
-/// Sends on a connection until it ends. Returns the member's reason if it rejected this node.
+/// Sends messages on a connection until it closes. If the member rejected this node, returns the
+/// reason.
 async fn use_until_closed(channel: Rc<Channel>, way: &Way) -> Option<Rejection> {
     let outbox = Outbox::start(channel.clone(), BACKLOG_BYTES_MAX);
     *way.outbox.borrow_mut() = Some(outbox.clone());
-    // After the handshake, the other end sends nothing but a rejection.
+    // After the handshake, the peer writes to this connection only to reject it.
     let mut byte = [0];
     let rejection = tokio::select! {
         biased;

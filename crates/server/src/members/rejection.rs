@@ -1,18 +1,20 @@
-//! Tells a node why a member rejects its connection, so that the cause shows up on the node that must be fixed.
+//! Tells a node why a member rejects its connection, so that the operator sees the error on the
+//! node that needs fixing.
 //!
-//! The reason is one byte, sent after the TLS handshake and the proof of the secret. A build that
-//! does not recognize the byte closes the connection.
+//! The reason is encoded in one byte, which is sent after the TLS handshake and the shared-secret
+//! check. If the receiver does not recognize the value, it closes the connection.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-/// A rejection expires if it is not repeated for this long. A rejected node redials within a
-/// second, so a lasting rejection is repeated sooner.
+/// How long a rejection is remembered. A rejected node reconnects within a second, so if the
+/// problem persists, the rejection is renewed before it expires.
 const EXPIRY: Duration = Duration::from_secs(5);
 
-/// Why a member rejects this node. The discriminant is the byte on the wire.
+/// The reason why a member rejects this node. The discriminant is the byte that is sent on the
+/// wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub(super) enum Rejection {
     #[error(
@@ -34,7 +36,7 @@ impl Rejection {
     }
 }
 
-/// The latest rejection by one member.
+/// The most recent rejection received from one member.
 #[derive(Debug, Default)]
 pub(super) struct LastRejection(Cell<Option<(Rejection, Instant)>>);
 
@@ -43,7 +45,7 @@ impl LastRejection {
         self.0.set(Some((rejection, Instant::now())));
     }
 
-    /// The rejection, unless it has expired.
+    /// Returns the rejection, or `None` if it has expired.
     pub(super) fn current(&self) -> Option<Rejection> {
         self.0.get().filter(|(_, at)| at.elapsed() < EXPIRY).map(|(rejection, _)| rejection)
     }

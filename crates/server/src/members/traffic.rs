@@ -1,4 +1,4 @@
-//! Counters of the traffic with each member since startup.
+//! Counts the traffic exchanged with each member since startup.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 use quorate_contracts::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
-/// The traffic with one member.
+/// The traffic exchanged with one member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberTraffic {
@@ -46,7 +46,7 @@ impl Traffic {
         self.timestamps.borrow_mut().insert(from, (timestamp, now));
     }
 
-    /// The echo for the next keepalive to a member.
+    /// Returns the timestamp to echo in the next keepalive to a member.
     pub(super) fn take_echo(&self, to: NodeId, now: Time) -> Option<Time> {
         let (timestamp, arrived) = self.timestamps.borrow_mut().remove(&to)?;
         Some(timestamp + now.since(arrived))
@@ -58,7 +58,7 @@ impl Traffic {
         add(members.entry(member).or_insert(new));
     }
 
-    /// The counters of every member that has had traffic.
+    /// Returns the counters for every member that this node has exchanged traffic with.
     pub(crate) fn counted(&self) -> Vec<MemberTraffic> {
         self.counters.borrow().values().copied().collect()
     }

@@ -1,5 +1,7 @@
-//! Accepts client certificates that etcd and ZooKeeper accept but rustls does not: version 1 ([`version1`]), and the
-//! CA's own certificate (`openssl req -x509`). The second is safe because its holder could sign any certificate.
+//! Adds support for two kinds of client certificate that etcd and ZooKeeper accept but rustls
+//! rejects. These are X.509 version 1 certificates ([`version1`]) and the CA's own certificate
+//! (`openssl req -x509`). Accepting the CA's certificate is safe, because anyone who holds its key
+//! could issue a valid certificate anyway.
 
 use std::sync::Arc;
 
@@ -12,8 +14,7 @@ use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
 use super::version1;
 
-/// A verifier that accepts version 1 certificates and the CA's own certificate, in addition to
-/// those that the wrapped verifier accepts.
+/// Wraps a verifier so that it also accepts version 1 certificates and the CA's own certificate.
 #[derive(Debug)]
 pub(super) struct Lenient {
     pub(super) authorities: Vec<CertificateDer<'static>>,

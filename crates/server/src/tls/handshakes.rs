@@ -1,5 +1,6 @@
-//! Runs clients' TLS handshakes on worker threads. Each costs up to a millisecond of CPU, so thousands of reconnecting
-//! clients would otherwise delay heartbeats until the members elect another leader.
+//! Runs clients' TLS handshakes on worker threads. Each handshake takes up to a millisecond of CPU
+//! time. Without the workers, thousands of reconnecting clients could delay heartbeats long enough
+//! to trigger an election.
 //!
 //! Handshakes between members do not use these workers, so they never queue behind client
 //! handshakes.
@@ -17,17 +18,18 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// How long a client may take to start its handshake. It then has the same time again to finish it.
-/// Time in the queue does not count.
+/// How long a client may take to start its handshake. A second timeout of the same length applies
+/// to finishing it. Time spent waiting in the queue does not count.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
-/// A handshake gives up its slot after this long, so that slow clients do not hold up others.
+/// After this long, a handshake no longer counts towards the concurrency limit, so that slow
+/// clients do not block others.
 const SLOT_TIME: Duration = Duration::from_millis(100);
 const WORKERS_MAX: usize = 8;
-/// Workers yield the processor to the threads that serve connected clients.
+/// The workers run at a lower priority than the threads that serve connected clients.
 const NICENESS: i32 = 5;
 
-/// Limits concurrent handshakes, so that in a reconnect storm the first clients finish before the
-/// last ones start.
+/// Limits the number of concurrent handshakes. When many clients reconnect at once, this lets the
+/// first ones finish without competing with all the others.
 static SLOTS: Semaphore = Semaphore::const_new(64);
 
 /// Completes the server's side of a handshake. The socket stays registered with the caller's runtime.

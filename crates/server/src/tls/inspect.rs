@@ -1,4 +1,5 @@
-//! Certificate checks for `quorate doctor`: syntax, matching key, issuer, host name and validity period.
+//! Certificate checks for `quorate doctor`. They verify a certificate's syntax, issuer, host name
+//! and validity period, and that its key matches.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -14,7 +15,7 @@ use super::{
 use crate::config::ServeConfig;
 use crate::services;
 
-/// One use of a certificate in the configuration.
+/// A certificate and the place where the configuration uses it.
 #[derive(Clone, Debug)]
 pub struct CertificateUse {
     /// The configuration table that refers to the certificate: `member_tls`, `client_tls`,
@@ -24,10 +25,11 @@ pub struct CertificateUse {
     pub certificate: PathBuf,
     /// The certificate's private key (PEM).
     pub key: PathBuf,
-    /// The CA that verifies peers.
+    /// The CA that peers' certificates are verified against.
     pub ca: Option<PathBuf>,
-    /// The host name that other members dial. The issuing CA is known only for member certificates,
-    /// so only those can be verified the way a peer would verify them.
+    /// The host name that other members connect to. It is set only for member certificates. Other
+    /// certificates cannot be verified from the peer's point of view, because their issuing CA is
+    /// unknown.
     pub dialled_as: Option<String>,
 }
 
@@ -61,7 +63,8 @@ impl ServeConfig {
         members.chain(clients).collect()
     }
 
-    /// The TLS settings of each client port, with their label in status and metrics.
+    /// Returns the TLS settings of each client port, together with the label that identifies the
+    /// port in the status and metrics.
     pub fn client_tls(&self) -> impl Iterator<Item = (&'static str, &ClientTls)> {
         let own = [("admin_tls", &self.admin_tls), ("metrics_tls", &self.metrics_tls)];
         let own = own.into_iter().filter_map(|(table, tls)| Some((table, tls.as_ref()?)));
@@ -70,7 +73,8 @@ impl ServeConfig {
 }
 
 impl CertificateUse {
-    /// The period in which the whole chain is valid. Errors name the unreadable file.
+    /// Returns the period during which every certificate in the chain is valid. If a file cannot be
+    /// read, the error includes its path.
     pub fn validity(&self) -> Result<Validity, TlsError> {
         let all = certificates(&self.certificate)?;
         let spans =
@@ -82,7 +86,8 @@ impl CertificateUse {
         Ok(Validity { from, until })
     }
 
-    /// Checks that the key matches the certificate, and that a peer would trust it at this time.
+    /// Checks that the key matches the certificate, and that a peer would trust the certificate at
+    /// the given time.
     pub fn verify(&self, at: SystemTime) -> Result<(), TlsError> {
         let (chain, key) = identity(&self.certificate, &self.key)?;
         certified(chain.clone(), key).map_err(|error| unusable(&self.key, error))?;
@@ -91,7 +96,7 @@ impl CertificateUse {
         };
         let since = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let now = UnixTime::since_unix_epoch(since);
-        // Also load the CA for clients, which may be the faulty file.
+        // Load the CA for client certificates too, so that errors in that file are detected.
         let clients = verifier(ca, None, false)?;
         let Some(host) = &self.dialled_as else { return Ok(()) };
         let wrong = |error| unusable(&self.certificate, error);
@@ -148,7 +153,7 @@ mod tests {
         strange.ca = Some(other.certify("x").ca);
         let strange = strange.verify(now).unwrap_err();
         let told = strange.to_string();
-        // Both CAs in this test have the same name.
+        // The error may be a bad signature, because both CAs in this test have the same name.
         assert!(told.contains("UnknownIssuer") || told.contains("BadSignature"), "{told}");
         let mut mixed = used(authority.certify("n4"), "127.0.0.1");
         mixed.key = authority.certify("n5").key;

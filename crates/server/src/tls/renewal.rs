@@ -1,8 +1,8 @@
 //! Reloads certificates and keys when their files change, or on SIGHUP. Only new connections are affected.
 //!
-//! A reload waits until the files stop changing, because a certificate and its key do not match
-//! between the two writes. If the files are invalid, the node keeps its old certificate and key,
-//! and reports the problem in its log, status and metrics.
+//! The files are reloaded only after they have stopped changing, because a certificate and its key
+//! do not match until both have been written. If the files are invalid, the node keeps its old
+//! certificate and key, and reports the problem in its log, status and metrics.
 
 use std::fmt::Display;
 use std::fs;
@@ -52,11 +52,11 @@ pub struct CertificateStatus {
     /// The configuration table that refers to the certificate: `member_tls`, `client_tls`,
     /// `etcd_tls`, `admin_tls` or `metrics_tls`.
     pub table: String,
-    /// The expiry of the certificate in use, in Unix seconds.
+    /// The time at which the current certificate expires, in Unix seconds.
     pub until_unix_s: u64,
     /// The number of reloads.
     pub renewed: u64,
-    /// Why the current files were rejected.
+    /// The reason why the files on disk could not be loaded, if the last reload failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
@@ -70,8 +70,8 @@ pub(crate) struct Certificates {
 /// The files that one configuration table refers to, and the function that reloads them.
 struct Source {
     table: &'static str,
-    /// The table's certificate and the index of its status entry; `None` if the table has only
-    /// keys.
+    /// The certificate and the index of its status entry, or `None` if the configuration table
+    /// refers only to keys.
     certificate: Option<(CertificateUse, usize)>,
     files: Vec<PathBuf>,
     renew: Box<dyn Fn() -> Result<(), String>>,
@@ -99,8 +99,8 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    /// Builds a server configuration for a client port, which is reloaded when its files change.
-    /// `adapt` applies the port's own settings.
+    /// Builds a server configuration for a client port. The configuration is rebuilt whenever its
+    /// files change. `adapt` applies any settings that are specific to the port.
     pub(crate) fn acceptor(
         &mut self,
         table: &'static str,
@@ -129,8 +129,8 @@ impl Renewal {
         Ok(server)
     }
 
-    /// Builds the configurations for accepting and dialling members, which are reloaded when their
-    /// files change.
+    /// Builds the TLS configurations for incoming and outgoing member connections. They are rebuilt
+    /// whenever their files change.
     pub(crate) fn members(
         &mut self,
         tls: &MemberTls,
@@ -155,7 +155,7 @@ impl Renewal {
         Ok((server, client))
     }
 
-    /// Builds a value from key files that have no certificate, and reloads it when they change.
+    /// Builds a value from standalone key files, and rebuilds it whenever those files change.
     pub(crate) fn keys<T: 'static, E: Display>(
         &mut self,
         table: &'static str,
@@ -201,7 +201,7 @@ impl Renewal {
         self.certificates.clone()
     }
 
-    /// Polls the files forever, and reloads at once on SIGHUP.
+    /// Polls the files for changes forever. SIGHUP triggers an immediate reload.
     pub(crate) async fn watch(mut self) {
         let Ok(mut told) = signal(SignalKind::hangup()) else { return };
         loop {
@@ -215,7 +215,7 @@ impl Renewal {
         }
     }
 
-    /// Reloads the files that have changed and then settled.
+    /// Reloads modified files once they have stopped changing.
     fn look(&mut self) {
         for source in &mut self.sources {
             let now = stamps(&source.files);
@@ -266,7 +266,7 @@ impl Certificates {
     }
 }
 
-/// A certificate's expiry in Unix seconds, or 0 if it is unreadable.
+/// Returns a certificate's expiry time in Unix seconds, or 0 if the certificate cannot be read.
 fn until(used: &CertificateUse) -> u64 {
     let until = used.validity().map(|validity| validity.until);
     until
@@ -286,7 +286,8 @@ mod tests {
     fn copy(from: &Path, to: &Path) {
         let was = fs::metadata(to).and_then(|file| file.modified()).ok();
         fs::copy(from, to).unwrap();
-        // File timestamps may be coarser than the test's duration.
+        // Advance the modification time explicitly, because the file system's timestamps may be too
+        // coarse to show the change.
         let later = was.unwrap_or(SystemTime::now()) + Duration::from_secs(1);
         fs::File::options().write(true).open(to).unwrap().set_modified(later).unwrap();
     }

@@ -1,13 +1,14 @@
-//! Extracts names from certificates exactly as etcd and ZooKeeper do, since existing users and access control lists
-//! depend on them.
+//! Extracts names from certificates exactly as etcd and ZooKeeper do, because existing user
+//! accounts and access control lists refer to those names.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// The subject's common name, or `None` if it has none or is unreadable. As in Go, the last one wins in a subject such
-/// as `DC=org, DC=example, CN=Users, CN=alice`.
+/// Returns the subject's common name, or `None` if the name is missing or unreadable. If there are
+/// several common names, as in `DC=org, DC=example, CN=Users, CN=alice`, the last one is used. This
+/// matches Go's behaviour.
 pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let last = certificate.subject().iter_common_name().filter_map(|name| text(name.attr_value()));
@@ -17,7 +18,7 @@ pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
 /// Decodes any ASN.1 string type.
 fn text(value: &Any<'_>) -> Option<String> {
     match value.tag() {
-        // Treated as Latin-1, as is customary.
+        // By convention, a Teletex string is decoded as Latin-1.
         Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let (units, _) = value.data.as_chunks::<2>();
@@ -28,8 +29,9 @@ fn text(value: &Any<'_>) -> Option<String> {
     }
 }
 
-/// The subject in Java's format (`X500Principal.getName`, RFC 2253: most specific part first), which ZooKeeper's ACL
-/// scheme `x509` compares. `None` if it is unreadable.
+/// Formats the subject like Java's `X500Principal.getName`, which follows RFC 2253 and puts the
+/// most specific part first. ZooKeeper's `x509` ACL scheme compares subjects in this format.
+/// Returns `None` if the subject cannot be read.
 pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     in_java(certificate.subject())
@@ -45,7 +47,8 @@ fn in_java(name: &X509Name<'_>) -> Option<String> {
     Some(parts.join(","))
 }
 
-/// Formats an attribute by its RFC 2253 name, or else by its OID with a hexadecimal value.
+/// Formats an attribute using its RFC 2253 name. An attribute that has no such name is written as
+/// an OID and a hexadecimal value.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (number, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
     match short_name(&number).filter(|_| is_text(value.tag())) {
@@ -116,11 +119,13 @@ mod tests {
         digits.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
     }
 
-    /// ZK-18: subjects match `getSubjectX500Principal().getName()` of Java 17, which ZooKeeper stores in ACLs.
+    /// ZK-18: subjects are formatted exactly like the result of
+    /// `getSubjectX500Principal().getName()` in Java 17, because ZooKeeper stores that string in
+    /// ACLs.
     #[test]
     fn subjects_are_written_as_java_writes_them() {
         for (der, expected) in [
-            // Attributes that RFC 2253 does not name, and an equals sign.
+            // An attribute that has no name in RFC 2253, and a value that contains an equals sign.
             (
                 "304e310b30090603550406130244453111300f060355040a0c08537065633d496e63310c300a06035504030c03617070311e301c06092a864886f70d010901160f617070406578616d706c652e6f7267",
                 r"1.2.840.113549.1.9.1=#160f617070406578616d706c652e6f7267,CN=app,O=Spec\=Inc,C=DE",
@@ -134,13 +139,13 @@ mod tests {
                 "302531163014060355040a0c0d2074776f2020626c616e6b7320310b300906035504030c022078",
                 r"CN=\ x,O=\ two  blanks\ ",
             ),
-            // Several attributes in one part.
+            // Several attributes in one component of the name.
             (
                 "3029310a3008060355040a0c0178311b300806035504030c0161300f060a0992268993f22c6401010c0162",
                 "CN=a+UID=b,O=x",
             ),
-            // A street attribute, non-ASCII letters, and Latin-1 and 16-bit strings, which Java
-            // decodes as UTF-8.
+            // These cases cover a street attribute and non-ASCII letters. They also cover Latin-1
+            // and 16-bit strings, which Java decodes as UTF-8.
             (
                 "306d310b3009060355040613024445310f300d06035504080c0642617965726e3111300f06035504070c084dc3bc6e6368656e310e300c06035504090c0557656720313110300e060355040a0c0753747261c39f65310b3009060355040b0c02c3a9310b300906035504030c02d0b6",
                 "CN=ж,OU=é,O=Straße,STREET=Weg 1,L=München,ST=Bayern,C=DE",
@@ -171,7 +176,7 @@ mod tests {
         }
     }
 
-    /// KV-8: every ASN.1 string type can hold a user's name.
+    /// KV-8: a user name can be read from any ASN.1 string type.
     #[test]
     fn names_are_read_from_every_kind_of_string() {
         let read = |tag, data: &[u8]| text(&Any::from_tag_and_data(tag, data));
@@ -184,7 +189,8 @@ mod tests {
         }
     }
 
-    /// KV-8: Active Directory writes `CN=Users, CN=alice`, and etcd identifies that user as alice.
+    /// KV-8: Active Directory issues subjects such as `CN=Users, CN=alice`, and etcd identifies
+    /// that user as alice.
     #[test]
     fn the_last_common_name_identifies_the_user() {
         let mut params = rcgen::CertificateParams::default();

@@ -1,5 +1,5 @@
-//! Logs failed TLS handshakes. Plain HTTP probes and untrusted clients keep retrying, so each reason is logged once a
-//! minute per address.
+//! Logs failed TLS handshakes. Plain HTTP probes and untrusted clients keep retrying, so each kind
+//! of error is logged at most once a minute for each address.
 
 use std::io::{self, ErrorKind};
 use std::mem::{Discriminant, discriminant};
@@ -9,10 +9,10 @@ use std::time::Instant;
 
 use crate::complaints::Complaints;
 
-/// The kind of error, without the times and names in its text.
+/// The kind of error. It excludes details that vary between messages, such as timestamps and names.
 type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
 
-/// The failed handshakes of one port.
+/// Tracks the failed handshakes on one port.
 #[derive(Debug)]
 pub(crate) struct Unsecured {
     /// The kind of peer, such as `a client`.
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// A thousand probes cause two log lines, regardless of their source ports.
+    /// A thousand probes produce only two log lines, even if they come from different source ports.
     #[test]
     fn each_reason_is_told_once_a_minute() {
         let (unsecured, began) = (Unsecured::new("a client"), Instant::now());

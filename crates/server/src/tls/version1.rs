@@ -1,8 +1,10 @@
 //! Supports X.509 version 1 client certificates, which `openssl x509 -req` creates when it is given
-//! no extension file. etcd and ZooKeeper accept them; the TLS library reads only version 3.
+//! no extension file. etcd and ZooKeeper accept these certificates, but rustls supports only
+//! version 3.
 //!
-//! Version 1 has no extensions, so it cannot mark a CA or a key usage. Such a certificate is accepted only for a
-//! client, and only if a configured CA signed it directly. It is never accepted as an intermediate.
+//! A version 1 certificate has no extensions, so it cannot state whether it belongs to a CA or how
+//! its key may be used. Such a certificate is accepted only for a client, and only if a configured
+//! CA signed it directly. It is never accepted as an intermediate.
 
 use std::sync::Arc;
 
@@ -20,8 +22,8 @@ use x509_parser::prelude::{
     X509Version,
 };
 
-/// The error for a version 1 certificate that no configured CA signed directly. It might have been
-/// accepted as version 3.
+/// The error for a version 1 certificate that was not signed directly by a configured CA. An
+/// equivalent version 3 certificate might have been accepted.
 #[derive(Debug, ThisError)]
 #[error(
     "the client's certificate is of X.509 version 1, and no authority in `ca` signed it directly; make it with extensions (version 3)"
@@ -55,7 +57,8 @@ pub(super) fn verify(
             .is_ok_and(|(_, authority)| is_signed_by(certificate, &parsed, &authority, algorithms))
     };
     if !authorities.iter().any(is_signed) {
-        // `Error::Other` prints the message. An invalid-certificate error would print only a type name.
+        // Use `Error::Other` because it displays our message, whereas an invalid-certificate error
+        // would display only a type name.
         return Err(Error::Other(OtherError(Arc::new(NotBelowAuthority))));
     }
     let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
@@ -78,7 +81,8 @@ fn is_signed_by(
     authority: &X509Certificate<'_>,
     algorithms: WebPkiSupportedAlgorithms,
 ) -> bool {
-    // Name constraints cannot be checked for a certificate that has only a subject.
+    // Reject a CA that has name constraints, because they cannot be checked against a certificate
+    // that has only a subject.
     let limits_names = !matches!(authority.name_constraints(), Ok(None));
     if certificate.issuer().as_raw() != authority.subject().as_raw()
         || certificate.signature_algorithm != certificate.signature
@@ -100,7 +104,7 @@ fn content(der: &[u8]) -> Option<&[u8]> {
     Any::from_der(der).ok().map(|(_, any)| any.data)
 }
 
-/// Whether the owner of a key has signed a message.
+/// Verifies a message's signature against a public key.
 fn has_signed(
     algorithm: &dyn SignatureVerificationAlgorithm,
     key: &SubjectPublicKeyInfo<'_>,
@@ -112,7 +116,8 @@ fn has_signed(
         && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()
 }
 
-/// A revocation list covers only certificates that its CA signed directly.
+/// Whether the certificate has been revoked. A revocation list covers only certificates that its CA
+/// signed directly.
 fn is_taken_back(
     certificate: &X509Certificate<'_>,
     list: &CertificateRevocationListDer<'_>,
@@ -217,8 +222,8 @@ pub(super) mod tests {
         ClientTls { certificate, key, ca: Some(ca), crl: None, client_certificate }
     }
 
-    /// ZK-18, KV-8: a version 1 client certificate works with every TLS version. One from another CA is refused with a
-    /// reason.
+    /// ZK-18, KV-8: a version 1 client certificate works with every TLS version. If another CA
+    /// signed it, it is refused with an error that explains why.
     #[test]
     fn a_client_may_have_a_certificate_of_version_1() {
         let (authority, other) = (Authority::new(), Authority::new());
@@ -242,8 +247,8 @@ pub(super) mod tests {
         assert!(own.dialler().is_ok());
     }
 
-    /// ZK-18: a version 1 certificate is refused outside its validity period, after revocation, and
-    /// as an intermediate.
+    /// ZK-18: a version 1 certificate is refused if it is outside its validity period, has been
+    /// revoked, or is used as an intermediate.
     #[test]
     fn a_certificate_of_version_1_is_no_exception_otherwise() {
         let authority = Authority::new();

@@ -1,7 +1,9 @@
-//! Exports spans through a bounded queue and a thread, which posts them as OTLP over HTTP about once a second. Writes
-//! never wait: if the queue is full or the collector is down, spans are dropped and counted.
+//! Exports spans to a collector. A background thread takes them from a bounded queue and sends them
+//! as OTLP over HTTP about once a second. Tracing never delays a write. If the queue is full or the
+//! collector is down, the spans are dropped and a counter is incremented.
 //!
-//! There is no TLS or authentication. A local collector can add them.
+//! The exporter supports neither TLS nor authentication. If you need them, forward the spans
+//! through a local collector.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -44,7 +46,7 @@ pub(crate) struct Span {
     pub(super) entry: EntryId,
 }
 
-/// Counters of a node's spans since startup.
+/// The number of spans that a node has sent and dropped since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpanCounts {
     /// Spans accepted by the collector.
@@ -83,7 +85,7 @@ impl Exporter {
         Ok(Self { queue, counters })
     }
 
-    /// An exporter whose spans go to the returned receiver.
+    /// Creates an exporter that sends its spans to the returned receiver.
     #[cfg(test)]
     pub(super) fn for_test(room: usize) -> (Self, Receiver<Span>) {
         let (queue, spans) = sync_channel(room);
@@ -102,7 +104,7 @@ impl Exporter {
     }
 }
 
-/// Sends spans in batches. Logs only when the collector goes down or comes back.
+/// Sends spans in batches. A message is logged only when the collector goes down or recovers.
 fn pass_on(
     spans: &Receiver<Span>,
     counters: &Counters,
@@ -171,8 +173,8 @@ fn encode(node: NodeId, spans: &[Span]) -> Vec<u8> {
     ExportTraceServiceRequest { resource_spans }.encode_to_vec()
 }
 
-/// Builds the traces URL from an endpoint, given in the format of OpenTelemetry's environment
-/// variables.
+/// Builds the URL to which traces are posted. `address` has the same format as the endpoint in
+/// OpenTelemetry's environment variables.
 pub(crate) fn collector(address: &str) -> Result<Uri, String> {
     let base = address.trim_end_matches('/');
     let uri: Uri = format!("{base}/v1/traces").parse().map_err(|error| format!("{error}"))?;
@@ -182,7 +184,8 @@ pub(crate) fn collector(address: &str) -> Result<Uri, String> {
     }
 }
 
-/// Posts a batch on a new connection, which is cheap at one request per second.
+/// Posts a batch to the collector. Each batch uses a new connection, which is cheap because there
+/// is only about one request per second.
 async fn post(collector: &Uri, body: Vec<u8>) -> Result<(), String> {
     let in_words = |error: &dyn std::fmt::Display| format!("{collector}: {error}");
     let authority = collector.authority().map_or("", |authority| authority.as_str());
@@ -231,7 +234,8 @@ mod tests {
         }
     }
 
-    /// A write does not wait for the collector: excess spans are dropped and counted.
+    /// If the queue is full, spans are dropped and counted, so that a write never waits for the
+    /// collector.
     #[test]
     fn a_full_queue_drops_and_counts() {
         let (exporter, spans) = Exporter::for_test(2);

@@ -1,6 +1,6 @@
 //! OpenTelemetry traces of writes, enabled by the `tracing` table. All members contribute spans to
-//! one trace without extra bytes on the wire. They derive the trace id and the sampling decision
-//! from the start of the log entry.
+//! the same trace, but they do not need to exchange a trace context. Instead, each member derives
+//! the trace id and the sampling decision from the first bytes of the log entry.
 //!
 //! ```text
 //!  the server with the client   write ├─propose─┤                          ├answer┤
@@ -17,7 +17,7 @@
 //! | `apply` | known to be committed | applied on this member |
 //! | `answer` | applied | the reply was sent |
 //!
-//! Reads are not traced. `exporter` sends the spans.
+//! Reads are not traced. The `exporter` module sends the spans to the collector.
 
 mod exporter;
 mod otlp;
@@ -34,7 +34,8 @@ pub(crate) use exporter::{Exporter, Span, collector};
 
 use crate::clock::since_1970;
 
-/// The maximum number of writes to track at once. Beyond that, the oldest is dropped.
+/// The maximum number of writes to track at once. If there are more, the oldest write is no longer
+/// traced.
 const FOLLOWED_MAX: usize = 16_384;
 
 /// Nanoseconds since 1970.
@@ -44,19 +45,20 @@ fn stamp() -> Stamp {
     u64::try_from(since_1970().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Identifies a write by the proposing server and its request id.
+/// Identifies a write by the server that proposed it and by its request id.
 type WriteId = (NodeId, RequestId);
 
 /// Traces the writes of one group.
 pub(crate) struct Tracer {
     group: &'static str,
     node: NodeId,
-    /// Derived from the cluster id and the group, to make trace ids unique.
+    /// A seed that makes trace ids unique. It is derived from the cluster id and the group.
     seed: u64,
     /// The sampling threshold.
     chosen: u64,
     exporter: Exporter,
-    /// When this round's requests arrived; `None` if there were none, as for internal proposals.
+    /// The time at which this round's client requests arrived. It is `None` if there were no
+    /// requests, for example when the node makes a proposal of its own.
     received: Option<Stamp>,
     /// Writes that this node has proposed but not yet appended to its log.
     proposed: BTreeMap<WriteId, Start>,
@@ -76,7 +78,8 @@ struct Start {
 struct Way {
     id: WriteId,
     entry: EntryId,
-    /// Set only on the node that received the request.
+    /// The times at which the write arrived and was proposed. They are known only on the node that
+    /// received the request.
     start: Option<Start>,
     mark: WriteMark,
     logged: Stamp,
@@ -122,14 +125,14 @@ impl Tracer {
         self.received = Some(stamp());
     }
 
-    /// Records proposals forwarded to the leader.
+    /// Records that these proposals were forwarded to the leader.
     pub(crate) fn forwarded(&mut self, proposals: &[Bytes]) {
         for proposal in proposals {
             let Some(id) = self.traced(proposal) else { continue };
             if self.proposed.len() >= FOLLOWED_MAX {
                 self.proposed.pop_first();
             }
-            // A proposal that is repeated after a leader change is the same write.
+            // If a proposal is resent after a leader change, keep its original start time.
             let start = self.start();
             self.proposed.entry(id).or_insert(start);
         }
@@ -197,7 +200,7 @@ impl Tracer {
         }
     }
 
-    /// Records that replies were sent, and exports the finished writes.
+    /// Records that replies were sent, and exports the spans of the completed writes.
     pub(crate) fn answered(&mut self) {
         self.received = None;
         if self.logged.is_empty() {
@@ -212,14 +215,15 @@ impl Tracer {
         }
     }
 
-    /// The id of the write in an entry, if it is sampled.
+    /// Returns the id of the write in a log entry, or `None` if the write is not sampled.
     fn traced(&self, data: &Bytes) -> Option<WriteId> {
         let proposal = Proposal::from_data(data.clone())?;
         let id = (proposal.origin(), proposal.id());
         (self.numbers(id).next_u64() <= self.chosen).then_some(id)
     }
 
-    /// A write's random sequence, which is the same on every member. Its first number decides the sampling.
+    /// Returns a random number generator for a write, seeded identically on every member. The first
+    /// number determines whether the write is sampled.
     fn numbers(&self, (origin, request): WriteId) -> Random {
         Random::new(self.seed ^ origin.0.rotate_left(48) ^ request.0)
     }
@@ -293,7 +297,8 @@ mod tests {
         tracer.answered();
     }
 
-    /// A follower forwards a write. Its spans and the leader's form one trace without coordination.
+    /// When a follower forwards a write to the leader, the spans from both nodes end up in the same
+    /// trace without any coordination.
     #[test]
     fn members_tell_parts_of_one_trace() {
         let ((mut follower, at_follower), (mut leader, at_leader)) =
@@ -321,7 +326,8 @@ mod tests {
         assert!(follower.iter().all(|span| write.from <= span.from && span.to <= write.to));
     }
 
-    /// An entry that a new leader replaced was never committed, and exports no spans.
+    /// No spans are exported for an entry that a new leader has overwritten, because that entry was
+    /// never committed.
     #[test]
     fn an_entry_that_is_replaced_is_forgotten() {
         let (mut tracer, spans) = tracer(1, 1.0);

@@ -30,13 +30,13 @@ pub(super) struct ScopeSpans {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Span {
-    /// 16 bytes.
+    /// The trace id, which is 16 bytes long.
     #[prost(bytes = "vec", tag = "1")]
     pub(super) trace_id: Vec<u8>,
-    /// 8 bytes.
+    /// The span id, which is 8 bytes long.
     #[prost(bytes = "vec", tag = "2")]
     pub(super) span_id: Vec<u8>,
-    /// Empty for the root span.
+    /// The id of the parent span. It is empty for the root span.
     #[prost(bytes = "vec", tag = "4")]
     pub(super) parent_span_id: Vec<u8>,
     #[prost(string, tag = "5")]
@@ -51,9 +51,9 @@ pub(super) struct Span {
     pub(super) attributes: Vec<KeyValue>,
 }
 
-/// `SpanKind`
+/// The `SpanKind` of an internal operation.
 pub(super) const INTERNAL: i32 = 1;
-/// `SpanKind`: handles a remote request.
+/// The `SpanKind` of a span that handles a remote request.
 pub(super) const SERVER: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]
