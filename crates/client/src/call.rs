@@ -14,11 +14,11 @@ pub(crate) struct Call {
     pub(crate) repeatable: bool,
     /// The watch to register when the reply arrives.
     pub(crate) watch: Option<WatchRequest>,
-    /// Credentials are sent again on each connection.
+    /// Whether the request carries credentials, which must be resent on every new connection.
     pub(crate) is_auth: bool,
 }
 
-/// A watch to register once its read has been answered.
+/// A watch that the client registers when the server answers the corresponding read.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchRequest {
     /// The watch's id.
@@ -186,7 +186,7 @@ pub(crate) fn create_opcode(mode: CreateMode, plain: i32) -> i32 {
 pub struct Acl(pub Vec<AclEntry>);
 
 impl Acl {
-    /// Sum of READ 1, WRITE 2, CREATE 4, DELETE 8, ADMIN 16.
+    /// All permission bits: READ (1), WRITE (2), CREATE (4), DELETE (8) and ADMIN (16).
     pub const ALL: i32 = 31;
 
     /// Grants all permissions to everyone.

@@ -26,12 +26,13 @@ const QUEUE_MAX: usize = 8192;
 /// Client settings.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Session timeout to ask for; servers clamp it.
+    /// The requested session timeout. The server clamps it to its configured range.
     pub session_timeout: Duration,
     /// The timeout for each connection attempt.
     pub connect_timeout: Duration,
-    /// How long [`Client::connect`] keeps trying, and how long a request waits for a connection before failing. On
-    /// certificate errors, connecting fails as soon as every server has been tried.
+    /// How long [`Client::connect`] keeps trying, and how long a request waits for a connection
+    /// before failing. If certificates are rejected, `connect` gives up after trying each server
+    /// once.
     pub patience: Duration,
     /// The maximum size of a request or reply, in bytes.
     pub packet_bytes_max: usize,
@@ -54,8 +55,8 @@ impl Default for Options {
 /// The state of the session.
 pub type SessionState = State;
 
-/// A session with a cluster. Clones share it. Call [`Client::close`] to end it. If all clones are
-/// dropped, it is closed in the background.
+/// A handle to a session with a cluster. All clones share the same session. Call [`Client::close`]
+/// to end it. If the last clone is dropped first, the session is closed in the background.
 #[derive(Clone, Debug)]
 pub struct Client {
     commands: mpsc::Sender<Command>,
@@ -107,7 +108,8 @@ impl Client {
         })
     }
 
-    /// Creates a znode. Returns its path, including any sequence suffix, and its Stat.
+    /// Creates a znode and returns its path and Stat. The path includes the sequence suffix, if
+    /// there is one.
     pub fn create(
         &self,
         path: &str,
@@ -126,7 +128,7 @@ impl Client {
         self.ask(Call::write(opcode::DELETE, &Op::Delete { path, version }), nothing)
     }
 
-    /// The Stat of a znode, or `None` if there is no such znode.
+    /// Returns a znode's Stat, or `None` if the znode does not exist.
     pub fn exists(&self, path: &str) -> Pending<Option<Stat>> {
         let decode = |body: Option<&Bytes>| body.map(|body| reply::stat(body)).transpose();
         let pending = self.send(Call::exists(path, None), None, Box::new(decode));
@@ -142,7 +144,7 @@ impl Client {
         Pending { absence_is_an_answer: true, ..pending }
     }
 
-    /// A znode's data and Stat.
+    /// Returns a znode's data and Stat.
     pub fn get_data(&self, path: &str) -> Pending<(Bytes, Stat)> {
         self.ask(Call::get_data(path, None), reply::data)
     }
@@ -166,7 +168,7 @@ impl Client {
         self.ask(Call::write(opcode::SET_DATA, &op), |body| reply::stat(body))
     }
 
-    /// The names of a znode's children, in no particular order, and its Stat.
+    /// Returns a znode's Stat and the names of its children. The names are not sorted.
     pub fn children(&self, path: &str) -> Pending<(Vec<String>, Stat)> {
         self.ask(Call::children(path, None), |body| reply::children(body))
     }
@@ -180,7 +182,7 @@ impl Client {
         })
     }
 
-    /// A znode's access control list and Stat.
+    /// Returns a znode's access control list and Stat.
     pub fn acl(&self, path: &str) -> Pending<(Vec<AclEntry>, Stat)> {
         self.ask(Call::get_acl(path), |body| reply::acl(body))
     }
@@ -191,7 +193,8 @@ impl Client {
         self.ask(Call::write(opcode::SET_ACL, &op), |body| reply::stat(body))
     }
 
-    /// Ensures that later reads see all writes that completed before this call, on any server (ZK-8).
+    /// Ensures that later reads see every write that completed before this call, regardless of
+    /// which server handled the write (ZK-8).
     pub fn sync(&self, path: &str) -> Pending<()> {
         self.ask(Call::sync(path), nothing)
     }
@@ -201,8 +204,8 @@ impl Client {
         self.ask(multi.into_call(), |body| reply::multi(body))
     }
 
-    /// Authenticates, for example with scheme `digest` and `user:password`. The credentials are resent on every
-    /// connection.
+    /// Authenticates the client. For example, the `digest` scheme takes credentials of the form
+    /// `user:password`. The credentials are resent after every reconnect.
     pub fn authenticate(&self, scheme: &str, credentials: &[u8]) -> Pending<()> {
         self.ask(Call::auth(scheme, credentials), nothing)
     }
@@ -219,7 +222,7 @@ impl Client {
         }
     }
 
-    /// Subscribes to the session's state.
+    /// Subscribes to changes in the session's state.
     pub fn state(&self) -> watch::Receiver<SessionState> {
         self.state.clone()
     }
@@ -240,7 +243,7 @@ impl Client {
         }
     }
 
-    /// How many watches of this client have fired so far.
+    /// Returns the number of watches that have fired on this client.
     pub fn notifications(&self) -> u64 {
         self.notifications.load(Ordering::Relaxed)
     }
@@ -283,7 +286,8 @@ impl Client {
     }
 }
 
-/// Decodes a reply body. The argument is `None` if the znode is missing and the operation allows that.
+/// Decodes a reply body. The argument is `None` if the znode is missing and the operation does not
+/// treat that as an error.
 type Decode<T> = Box<dyn FnOnce(Option<&Bytes>) -> Result<T, BadPacket> + Send>;
 
 fn record<T>(decode: impl FnOnce(&Bytes) -> Result<T, BadPacket> + Send + 'static) -> Decode<T> {
@@ -307,7 +311,8 @@ impl<T> Future for Pending<T> {
             return Poll::Ready(Err(Failure::Refused(refusal)));
         }
         let answer = ready!(Pin::new(&mut self.answered).poll(context));
-        // The task runs until the session ends and answers all requests before it exits.
+        // The channel should never close without a reply, because the task runs until the session
+        // ends and answers all requests before it exits.
         let answer = answer.unwrap_or(Err(Failure::Unknown(Cause::ConnectionLost)));
         Poll::Ready(self.decoded(answer))
     }
@@ -329,7 +334,8 @@ fn nothing(_: &Bytes) -> Result<(), BadPacket> {
     Ok(())
 }
 
-/// A one-shot watch (ZK-12). It survives reconnects, and ends with the session.
+/// A one-shot watch (ZK-12). It stays registered across reconnects until it fires or the session
+/// ends.
 #[derive(Debug)]
 pub struct Watch {
     fired: oneshot::Receiver<Event>,

@@ -1,4 +1,4 @@
-//! A blocking connection with a session of its own.
+//! A blocking ZooKeeper connection that manages its own session.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -17,13 +17,14 @@ use crate::tls::{Tls, Wire, through};
 /// A watch notification.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchEvent {
-    /// 1 created, 2 deleted, 3 data changed, 4 children changed.
+    /// The event type: 1 (created), 2 (deleted), 3 (data changed) or 4 (children changed).
     pub kind: i32,
     /// The znode.
     pub path: String,
 }
 
-/// A connection to one server. The session lasts until [`close`](Self::close) is called or it times out.
+/// A connection to one server. The session lasts until [`close`](Self::close) is called or the
+/// session timeout expires.
 #[derive(Debug)]
 pub struct Connection {
     stream: Box<dyn Wire>,
@@ -34,11 +35,11 @@ pub struct Connection {
     events: Vec<WatchEvent>,
 }
 
-/// Larger replies are rejected.
+/// The maximum size of a reply. Larger replies are rejected.
 const PACKET_BYTES_MAX: usize = 64 << 20;
-/// There is no such znode.
+/// The error code for a znode that does not exist.
 const NO_NODE: i32 = -101;
-/// The answer would be too long for one packet.
+/// The error code for a reply that would not fit in one packet.
 const TOO_LONG: i32 = -5;
 
 impl Connection {
@@ -107,8 +108,9 @@ impl Connection {
         }
     }
 
-    /// Returns the sorted names of a znode's children. If the list exceeds one packet, no watch is requested and the
-    /// server supports paging, it is fetched in pages. A paged list is not an atomic snapshot.
+    /// Returns the sorted names of a znode's children. A list that does not fit in one packet is
+    /// fetched in pages, provided that `watch` is false and the server supports paging. In that
+    /// case, the result is not an atomic snapshot.
     pub fn children(&mut self, path: &str, watch: bool) -> Result<Vec<String>, ClientError> {
         let listed = self.call(opcode::GET_CHILDREN, |out| {
             out.str(path);
@@ -131,7 +133,8 @@ impl Connection {
                 out.str(&last);
             });
             match piece {
-                // The child used as the cursor has been deleted.
+                // The child that served as the paging cursor was deleted, so continue from the
+                // previous name.
                 Err(ClientError::Refused(NO_NODE)) if names.pop().is_some() => {}
                 piece => {
                     let piece = names_of(&piece?)?;
@@ -210,7 +213,7 @@ impl Connection {
         reply.map(drop)
     }
 
-    /// Waits for the next event of a watch, and keeps the session alive meanwhile.
+    /// Waits for the next watch event while keeping the session alive.
     pub fn next_event(&mut self) -> Result<WatchEvent, ClientError> {
         self.socket
             .set_read_timeout(Some(self.session_timeout / 3))

@@ -1,10 +1,10 @@
-//! Errors of the blocking connection.
+//! Errors returned by the blocking connection.
 
 use std::io;
 
 use thiserror::Error;
 
-/// A request failed or has an unknown outcome.
+/// The error returned when a request fails or its outcome is unknown.
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// No server accepted the session, so the request had no effect.

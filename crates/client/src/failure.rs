@@ -5,7 +5,7 @@ use std::fmt;
 use quorate_zk::command::ErrorCode;
 use thiserror::Error;
 
-/// Why a request has no result.
+/// The reason why a request did not return a result.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Failure {
     /// The request did not take effect and never will.
@@ -22,7 +22,7 @@ pub enum Refusal {
     /// The server returned an error.
     #[error("{0}")]
     Answered(Answered),
-    /// The session is over; its ephemeral znodes are gone.
+    /// The session has expired, and its ephemeral znodes have been deleted.
     #[error("the session has expired")]
     SessionExpired,
     /// No server could be reached before the timeout.
@@ -47,7 +47,7 @@ pub enum Refusal {
 /// Why the outcome of a request is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Cause {
-    /// The connection ended before the answer came.
+    /// The connection was lost before the reply arrived.
     #[error("the connection was lost before the answer came")]
     ConnectionLost,
     /// The server gave up waiting.
@@ -58,7 +58,7 @@ pub enum Cause {
     MalformedAnswer,
 }
 
-/// An error code from a server, which this client may not recognize.
+/// An error code returned by a server. It may be a code that this client does not recognize.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Answered(pub i32);
 
@@ -84,7 +84,7 @@ pub enum ConnectError {
     Distrusted {
         /// The servers that were tried.
         servers: String,
-        /// The first certificate error, from either side.
+        /// The first certificate error reported by either the client or a server.
         cause: String,
     },
     /// The operating system could not provide random bytes or a socket.
@@ -105,14 +105,14 @@ impl Failure {
         }
     }
 
-    /// Whether the server refused with this code.
+    /// Whether the server rejected the request with the given error code.
     pub fn is(&self, code: ErrorCode) -> bool {
         *self == Self::Refused(Refusal::Answered(Answered(code as i32)))
     }
 }
 
 impl Answered {
-    /// ZooKeeper's name for the code, and what it means.
+    /// Returns ZooKeeper's name for the error code and a short description.
     fn words(self) -> Option<(&'static str, &'static str)> {
         let (_, name, meaning) = CODES.iter().find(|(code, _, _)| *code as i32 == self.0)?;
         Some((name, meaning))

@@ -1,5 +1,6 @@
-//! The Rust client library. It provides ZooKeeper sessions with pipelining, watches and reconnection, and clients for
-//! the key/value service ([`kv`]) and the file system ([`files`]).
+//! The Rust client library. It provides ZooKeeper sessions with pipelining, watches and
+//! reconnection. It also includes clients for the key/value service ([`kv`]) and the file system
+//! ([`files`]).
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -31,9 +32,10 @@
 //! | `stream`, `tls` | a connection, plain or through TLS |
 //! | `connection` | a blocking connection without pipelining, for command-line tools |
 //!
-//! **Why another ZooKeeper client?** The session is sans-IO, so simulation and production can use the same code. Errors
-//! state whether a request may have taken effect, which locks and counters need to know. The wire format is shared with
-//! the server. The existing third-party crate serves as an independent compatibility test (`interop/rust`).
+//! **Why another ZooKeeper client?** The session is sans-IO, so simulation and production can use
+//! the same code. Errors indicate whether a request may have taken effect; locks and counters
+//! depend on this information. The wire format code is shared with the server. The existing
+//! third-party crate serves as an independent compatibility test (`interop/rust`).
 //!
 //! Chroots, read-only servers, SASL and persistent watches are not supported. A write with an unknown outcome is never
 //! retried.

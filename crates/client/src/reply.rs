@@ -23,7 +23,7 @@ pub enum MultiReply {
 pub struct MultiRefused {
     /// The zero-based index of the failed operation.
     pub at: usize,
-    /// That operation's error.
+    /// The error that the failed operation returned.
     pub error: Answered,
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn stat(body: &[u8]) -> Result<Stat, BadPacket> {
     JuteReader::new(body).stat()
 }
 
-/// Null data reads as empty.
+/// Decodes a znode's data and Stat. Null data is returned as an empty buffer.
 pub(crate) fn data(body: &Bytes) -> Result<(Bytes, Stat), BadPacket> {
     data_or_null(body).map(|(data, stat)| (data.unwrap_or_default(), stat))
 }

@@ -25,7 +25,8 @@ impl Stream {
     /// Connects to `HOST:PORT`. The name is resolved each time, because a server's address can change.
     pub async fn dial(address: String, tls: Option<Tls>) -> io::Result<Self> {
         let socket = TcpStream::connect(&address).await?;
-        // Otherwise Nagle's algorithm delays a request until the previous one is acknowledged.
+        // Disable Nagle's algorithm, which would delay each request until the previous one is
+        // acknowledged.
         let _ = socket.set_nodelay(true);
         match tls {
             None => Ok(Self::Plain(socket)),

@@ -53,7 +53,7 @@ pub(crate) struct Task {
     notifications: Arc<AtomicU64>,
     /// The first certificate error.
     distrust: Arc<OnceLock<String>>,
-    /// Every handle is gone.
+    /// Whether all client handles have been dropped.
     abandoned: bool,
 }
 
@@ -64,7 +64,7 @@ enum Link {
     Up { stream: Stream, framer: Framer, input: BytesMut, unsent: BytesMut },
 }
 
-/// What woke the task.
+/// The event that woke the task.
 enum Woken {
     Wake,
     Command(Option<Command>),
@@ -142,7 +142,7 @@ impl Task {
         }
     }
 
-    /// Drains the queued commands so that they are sent in one write.
+    /// Drains the command queue, so that all pending requests go out in a single write.
     fn on_commands(&mut self, first: Option<Command>, commands: &mut mpsc::Receiver<Command>) {
         let Some(first) = first else {
             self.abandoned = true;
@@ -196,7 +196,7 @@ impl Task {
         self.step(Input::Disconnected);
     }
 
-    /// The connection could not be made, or ended with an error.
+    /// Handles a failed connection attempt or an error on an open connection.
     fn on_failed(&mut self, error: &io::Error) {
         if !is_distrust(error) {
             return self.on_down();
@@ -313,7 +313,8 @@ impl Link {
         matches!(self, Self::Up { stream, .. } if stream.may_hold_more())
     }
 
-    /// Returns whether any bytes were read. An error means that the connection has ended.
+    /// Reads from the socket without blocking, and returns whether any bytes arrived. An error
+    /// means that the connection has ended.
     fn read(&mut self) -> io::Result<bool> {
         let Self::Up { stream, input, .. } = self else { return Ok(false) };
         input.reserve(READ_BYTES);

@@ -94,7 +94,8 @@ mod tests {
         Tls { config: Arc::new(config), name }
     }
 
-    /// A server's certificate must match the dialled host or the configured name.
+    /// A server's certificate must match either the host that the client connects to or the
+    /// configured server name.
     #[test]
     fn a_certificate_is_for_the_host_that_was_dialled() {
         let name = |tls: &Tls, address| tls.name_of(address).map(|name| name.to_str().into_owned());

@@ -7,8 +7,9 @@
 //!   children   getChildren                     children changed, deleted    changed or deleted since
 //! ```
 //!
-//! Servers track watches per connection, so the client registers them again after reconnecting. It includes the highest
-//! zxid it has seen, and watches on later changes fire immediately.
+//! Servers track watches per connection, so the client registers them again after reconnecting. The
+//! request includes the highest zxid that the client has seen. If a watched znode has changed since
+//! then, the watch fires immediately.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +25,11 @@ pub(crate) struct WatchId(pub(crate) u64);
 /// The type of a watch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Table {
-    /// The data of a znode that exists.
+    /// A watch on the data of an existing znode.
     Data,
-    /// A znode that does not exist.
+    /// A watch for the creation of a znode.
     Exist,
-    /// The names of a znode's children.
+    /// A watch on a znode's list of children.
     Children,
 }
 
@@ -77,17 +78,17 @@ impl EventKind {
     }
 }
 
-/// The watches that are set.
+/// The currently registered watches.
 #[derive(Default, Debug)]
 pub(crate) struct Watches {
     set: BTreeMap<(Table, String), Vec<WatchId>>,
 }
 
-/// setWatches requests are split at this size, well below the packet limit.
+/// The size at which a `setWatches` request is split. It is well below the maximum packet size.
 const SET_WATCHES_BYTES: usize = 128 * 1024;
 
 impl Watches {
-    /// Registers a watch after its read was answered.
+    /// Registers a watch once the server has answered the read that requested it.
     pub(crate) fn add(&mut self, table: Table, path: &str, id: WatchId) {
         self.set.entry((table, path.to_owned())).or_default().push(id);
     }
@@ -149,7 +150,7 @@ mod tests {
         Event { kind, path: path.to_owned() }
     }
 
-    /// ZK-12: an event triggers only the matching watch types, and only once.
+    /// ZK-12: an event triggers only watches of the matching types, and each watch fires only once.
     #[test]
     fn an_event_fires_its_tables_once() {
         let mut watches = Watches::default();
@@ -162,7 +163,8 @@ mod tests {
         assert_eq!(watches.fire(&event(EventKind::Deleted, "/a")), [WatchId(2)]);
     }
 
-    /// ZK-12: after a reconnect, every watch is restored with its type, in packets within the size limit.
+    /// ZK-12: after a reconnect, every watch is restored with its original type, and no packet
+    /// exceeds the size limit.
     #[test]
     fn watches_are_set_again_in_packets_of_bounded_size() {
         let mut watches = Watches::default();

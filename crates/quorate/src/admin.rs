@@ -1,5 +1,6 @@
-//! Requests to the nodes' admin ports. TLS and credentials come from the environment, so that all commands share them.
-//! With `--tls`, the client commands use them too:
+//! Requests to the nodes' admin ports. TLS settings and credentials are read from environment
+//! variables, so that all commands share them. The client commands also use these variables when
+//! `--tls` is given:
 //!
 //! | variable | what it names |
 //! | --- | --- |
@@ -8,7 +9,7 @@
 //! | `QUORATE_ADMIN_NAME` | the host name in the nodes' certificates, if it differs from the address |
 //! | `QUORATE_ADMIN_TOKEN_FILE` | a file containing an access token (see `quorate token`) |
 //!
-//! The token is in a file because other users can see a process's arguments.
+//! The token is read from a file because command-line arguments are visible to other users.
 
 mod address;
 pub(crate) mod token;
@@ -49,7 +50,7 @@ struct Manner {
 }
 
 impl Manner {
-    /// Reads the environment on the first call.
+    /// Returns the settings, which are read from the environment on the first call.
     fn of_environment() -> io::Result<&'static Self> {
         static MANNER: OnceLock<Result<Manner, String>> = OnceLock::new();
         MANNER.get_or_init(Self::read).as_ref().map_err(|error| io::Error::other(error.clone()))
@@ -86,7 +87,8 @@ impl Manner {
     }
 }
 
-/// The TLS settings for client ports, from the environment; `None` unless `wanted`.
+/// Reads the TLS settings for client ports from the environment. Returns `None` if `wanted` is
+/// false.
 pub(crate) fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
     if !wanted {
         return Ok(None);
@@ -115,7 +117,7 @@ pub(crate) fn speaks_tls() -> bool {
     env::var_os(CA).is_some()
 }
 
-/// The answer to one request.
+/// The response to an admin request.
 pub(crate) struct Answer {
     status: String,
     length: Option<u64>,
@@ -165,7 +167,8 @@ pub(crate) fn request(
     send(admin.into(), request, &[], patience)
 }
 
-/// Sends a request. TLS and authentication errors are also printed, once, because most callers just try the next node.
+/// Sends a request. TLS and authentication errors are printed once in addition to being returned,
+/// because most callers discard the error and try the next node.
 pub(crate) fn send(
     admin: Address,
     request: &str,
@@ -180,7 +183,7 @@ pub(crate) fn send(
         stream.set_write_timeout(Some(patience))?;
         manner.ask(socket, request, body, through(manner.tls.as_ref(), name, stream)?)
     };
-    // The certificate may be for the host name, or for the IP address behind it.
+    // The certificate may name either the host or its IP address, so try both.
     let answer = match attempt(&admin) {
         Err(error) if is_distrust(&error) && admin != socket.to_string() => {
             attempt(&socket.to_string()).or(Err(error))
@@ -202,8 +205,8 @@ pub(crate) fn send(
     answer
 }
 
-/// Whether a node is listening but denies access: the token is missing, or only one side uses TLS. In the second case
-/// the connection may simply close.
+/// Whether the error means that a node is listening but denies access. This happens if the token is
+/// missing or if only one side uses TLS. A TLS mismatch may simply appear as a closed connection.
 pub(crate) fn is_closed(error: &io::Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
     matches!(
@@ -228,7 +231,8 @@ impl Manner {
             "{request} HTTP/1.1\r\nHost: {admin}\r\nContent-Length: {}\r\n{token}Connection: close\r\n\r\n",
             body.len()
         )?;
-        // A node that refuses a request answers without reading the body.
+        // Read the response even if the write fails, because a node can reject a request without
+        // reading its body.
         let sent = stream.write_all(body).and_then(|()| stream.flush());
         read_head(BufReader::new(stream)).map_err(|error| sent.err().unwrap_or(error))
     }

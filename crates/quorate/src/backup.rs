@@ -1,5 +1,5 @@
-//! `quorate backup` saves the znodes and keys to a file, and `quorate restore` makes a new cluster from it (ZK-19,
-//! KV-8).
+//! `quorate backup` saves the znodes and keys to a file, and `quorate restore` creates a new
+//! cluster from that file (ZK-19, KV-8).
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -98,7 +98,8 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
-/// Downloads a backup and syncs it to disk. The file is private, since it bypasses access control lists.
+/// Downloads a backup and syncs it to disk. Only the owner can read the file, because access
+/// control lists do not protect the data in a backup.
 fn fetch(admin: Address, path: &Path) -> io::Result<()> {
     let answer = admin::request(admin, "GET /backup", PATIENCE)?;
     if !answer.is_good() {
@@ -123,16 +124,18 @@ fn reason(text: &str) -> String {
 /// The contents of a backup.
 pub(crate) struct Contents {
     tree: Tree,
-    /// `None` if the backup was written by an older build that did not save keys.
+    /// The key/value store, or `None` if the backup was written by an older build that did not save
+    /// keys.
     store: Option<Store>,
-    /// `None` if no Redis client has used the cluster.
+    /// The Redis data, or `None` if no Redis client has used the cluster.
     pub(crate) redis: Option<quorate_redis::Store>,
     /// The file's size.
     bytes: u64,
 }
 
 impl Contents {
-    /// Saves a node's backup at `path` and reads it. A failure leaves no file.
+    /// Downloads a backup from a node to `path` and reads it. If this fails, no file is left
+    /// behind.
     pub(crate) fn download(admin: &str, path: &Path) -> Result<Self, Failure> {
         let fetched = fetch(Address::resolve(admin)?, path).map_err(|error| {
             let help =
@@ -142,7 +145,7 @@ impl Contents {
         fetched.and_then(|()| Self::read(path)).inspect_err(|_| drop(std::fs::remove_file(path)))
     }
 
-    /// Reads a file, and checks every byte of it.
+    /// Reads a backup file and verifies its entire contents.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let what = format!("read the backup {}", path.display());
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?.len(), file)));
@@ -182,7 +185,8 @@ impl Contents {
     }
 }
 
-/// Reads the state of every service. The znodes come last, so a truncated file always lacks them.
+/// Reads the state of every service. The znodes are stored last, so their absence reveals a
+/// truncated file.
 fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
     let (mut store, mut redis) = (None, None);
     loop {
@@ -206,7 +210,8 @@ fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
     }
 }
 
-/// Restores a state and reads to the end of its snapshot, to verify that the snapshot is complete.
+/// Restores a state machine from a snapshot, and then reads the remaining bytes to verify that the
+/// snapshot is complete.
 fn whole<S: StateMachine>(mut content: impl Read) -> io::Result<S> {
     let state = S::restore(&mut content).map_err(io::Error::other)?;
     io::copy(&mut content, &mut io::sink())?;

@@ -50,7 +50,7 @@ pub(crate) struct Certs {
     json: bool,
 }
 
-/// Checks a client's name, which becomes a file name.
+/// Validates a client name, which will be used as a file name.
 fn client(text: &str) -> Result<String, String> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     let taken = text == "ca"
@@ -86,7 +86,8 @@ impl Certs {
         Ok(Done::Yes)
     }
 
-    /// Existing certificates are kept, so they must be valid for the hosts that were asked for.
+    /// Checks that existing certificates are valid for the requested hosts, because they will not
+    /// be regenerated.
     fn check_existing(&self) -> Result<(), Failure> {
         let mut wrong = Vec::new();
         for (node, host) in
@@ -151,7 +152,8 @@ impl Certs {
     }
 }
 
-/// Whether a certificate names this host; `None` if the file or the name cannot be read.
+/// Whether a certificate is valid for this host. Returns `None` if the file cannot be read or the
+/// host name is invalid.
 fn is_valid_for(certificate: &Path, host: &str) -> Option<bool> {
     let der = CertificateDer::from_pem_file(certificate).ok()?;
     let parsed = ParsedCertificate::try_from(&der).ok()?;
@@ -171,7 +173,7 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// Loads the authority of this name, or creates it.
+    /// Loads the named certificate authority, creating it if necessary.
     fn authority(&mut self, name: &str, common_name: &str) -> io::Result<Authority> {
         let (certificate, key) = (self.path(name, "pem"), self.path(name, "key"));
         if certificate.exists() {
@@ -228,7 +230,8 @@ impl Files<'_> {
         self.directory.join(format!("{name}.{extension}"))
     }
 
-    /// Writes or replaces a file. Callers write the key first, so that every certificate has its key.
+    /// Writes or replaces a file. Callers write the key first, so that a certificate never exists
+    /// without its key.
     fn write(&mut self, path: &Path, text: &str, mode: u32) -> io::Result<()> {
         let _ = std::fs::remove_file(path);
         let mut file = OpenOptions::new()
@@ -268,7 +271,8 @@ mod tests {
         }
     }
 
-    /// A server accepts every pair, only the owner can read the keys, and a second run adds only what is missing.
+    /// Servers accept every generated certificate and key, and only the owner can read the keys. A
+    /// second run creates only the missing files.
     #[test]
     fn what_is_made_is_usable_secret_and_stays() {
         let directory =

@@ -71,7 +71,8 @@ enum Required {
     Weaker(Promise),
 }
 
-/// Parses the name of a promise. The checker defines the weaker ones.
+/// Parses the value of `--promise`. The guarantees that are weaker than linearizability are defined
+/// by the checker.
 fn required() -> impl TypedValueParser<Value = Required> {
     let meaning = "One order of all operations that respects real time";
     let linearizable = PossibleValue::new("linearizable").help(meaning);
@@ -212,7 +213,8 @@ impl Check {
         Ok(strictest(&done))
     }
 
-    /// Checks transactions by cycle detection. For them, linearizable means strictly serializable.
+    /// Checks a history of transactions by looking for dependency cycles. For transactions,
+    /// "linearizable" is interpreted as strictly serializable.
     fn judge_transactions(&self, written: Written) -> Result<Done, Failure> {
         let history = formats::understand(&Txn, written)
             .map_err(|error: ReadError| self.unreadable(&error))?;
@@ -405,7 +407,7 @@ pub(crate) fn breach_lines<M: Model>(
     lines
 }
 
-/// A diagram with more operations would not fit on a terminal.
+/// The maximum number of operations in a diagram. Larger diagrams would not fit in a terminal.
 const OPERATIONS_DRAWN: usize = 12;
 
 fn of_key(part: &Part) -> String {

@@ -1,5 +1,5 @@
-//! A cluster on this machine: a directory with one subdirectory per node, and `cluster.json` with the nodes' pids and
-//! addresses.
+//! A cluster that runs on this machine. Its directory contains one subdirectory per node and a
+//! `cluster.json` file that lists the nodes' pids and addresses.
 
 pub(crate) mod ports;
 
@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{self, Address};
 use crate::failure::{Failure, Kind};
 
-/// Where `quorate up` keeps a cluster unless `--dir` is given.
+/// The directory in which `quorate up` stores a cluster if `--dir` is not given.
 pub(crate) const DEFAULT_DIRECTORY: &str = "quorate-data";
 
-/// `cluster.json`.
+/// The contents of `cluster.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClusterFile {
     pub(crate) nodes: Vec<NodeEntry>,
-    /// The pid of `quorate up`, while it runs.
+    /// The pid of `quorate up`, if it is running.
     #[serde(default)]
     pub(crate) up_pid: Option<u32>,
 }
@@ -44,16 +44,17 @@ pub(crate) struct NodeEntry {
     pub(crate) webhdfs: Option<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) member: SocketAddr,
-    /// Where `quorate guest edge` connects.
+    /// The address that `quorate guest edge` connects to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) guests: Option<SocketAddr>,
-    /// The node's real member port, if a relay of `quorate up --playground` listens at `member`.
+    /// The address on which the node actually listens for other members. It is set when
+    /// `quorate up --playground` runs a relay on the `member` address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) member_listen: Option<SocketAddr>,
 }
 
 impl NodeEntry {
-    /// An entry whose addresses `ports::Layout` has yet to fill in.
+    /// Creates an entry with placeholder addresses, which `ports::Layout` fills in later.
     pub(crate) fn without_ports(id: u64) -> Self {
         let unset = ports::loopback(0);
         Self {
@@ -78,7 +79,8 @@ impl ClusterFile {
         directory.join("cluster.json")
     }
 
-    /// The directory given with `--dir`, or else the default one if it holds a cluster.
+    /// Returns the directory given with `--dir`. Without that option, returns the default directory
+    /// if it contains a cluster.
     pub(crate) fn locate(given: Option<&Path>) -> Option<&Path> {
         given.or_else(|| {
             Some(Path::new(DEFAULT_DIRECTORY)).filter(|default| Self::path(default).exists())
@@ -131,7 +133,8 @@ pub(crate) fn node_config(directory: &Path, id: u64) -> PathBuf {
     node_directory(directory, id).join("serve.toml")
 }
 
-/// Divides the cores among the nodes' task slots, and hides every node's data from all tasks.
+/// Configures a node to share this machine with the other nodes. Each node gets task slots for its
+/// share of the cores, and all data directories are hidden from tasks.
 fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = &mut config.services.jobs;
@@ -142,7 +145,8 @@ fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
     jobs.hidden.extend(config.source.clone());
 }
 
-/// The configuration of a local node: `base`, plus its id, its directory and the members.
+/// Builds a local node's configuration by adding its id, its data directory and the member list to
+/// `base`.
 pub(crate) fn local_config(
     base: &ServeConfig,
     directory: &Path,
@@ -201,7 +205,7 @@ pub(crate) fn ask_cluster(admin: impl Into<Address>) -> std::io::Result<ClusterS
     serde_json::from_str(&body).map_err(std::io::Error::other)
 }
 
-/// Sends a request to an admin port. Returns whether it succeeded, and the body.
+/// Sends a request to an admin port. Returns a success flag and the response body.
 pub(crate) fn ask_admin(
     admin: impl Into<Address>,
     request: &str,
@@ -216,7 +220,7 @@ pub(crate) fn is_alive(pid: u32) -> bool {
     let Some(process) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) else {
         return false;
     };
-    // A zombie still accepts signals, but has exited.
+    // Check the process state too, because signalling a zombie succeeds even though it has exited.
     let state = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let is_zombie = state.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z'));
     rustix::process::test_kill_process(process).is_ok() && !is_zombie

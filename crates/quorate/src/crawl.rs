@@ -13,9 +13,10 @@ use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::fs::{self, progress::redraw};
 use crate::servers::{Servers, listed_address, unreached};
 
-/// A page must fit into one record, even if JSON needs six bytes for each of its bytes.
+/// The maximum page size. A page must fit in one record even if JSON escaping makes it six times
+/// larger.
 const PAGE_BYTES_MAX: u32 = 2 << 20;
-/// The names in the queue must fit into one reply.
+/// The maximum number of pages. It is limited because a listing of the queue must fit in one reply.
 const PAGES_MAX: i64 = 300_000;
 
 /// `quorate crawl`
@@ -106,7 +107,7 @@ impl Crawl {
             is_verbose: self.verbose,
             counts: Mutex::default(),
         });
-        // A new file has a new id, so removing the output starts a new crawl.
+        // Name the crawl after the output file's id, so that deleting the file starts a new crawl.
         let name = format!("file-{}", file.id);
         say(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
         let (servers, options) =
@@ -189,7 +190,8 @@ impl Output for Pages {
             Outcome::Redirected => {}
             Outcome::Skipped(reason) => {
                 counts.skipped += 1;
-                // A crawl that stores nothing must say why.
+                // Report skipped pages until one is stored, so that the user can see why a crawl
+                // produces no output.
                 if self.is_verbose || counts.stored == 0 {
                     say(&format!("skipped {url}: {reason}"));
                 }

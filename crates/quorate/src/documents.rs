@@ -1,5 +1,6 @@
-//! Tests the README and `docs/`: commands parse, links resolve, and the summary lists every page. `interop/` runs the
-//! commands.
+//! Tests for the README and `docs/`. They check that example commands parse, that links resolve,
+//! and that the summary lists every page. The commands are actually executed by the tests in
+//! `interop/`.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ fn root() -> PathBuf {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).to_path_buf()
 }
 
-/// The README and every page of `docs/`, with their texts.
+/// Returns the path and contents of the README and of every page in `docs/`.
 fn pages() -> Vec<(PathBuf, String)> {
     let docs = root().join("docs");
     let files = [&docs, &docs.join("performance")].map(|folder| std::fs::read_dir(folder).unwrap());
@@ -21,7 +22,7 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.map(|path| (path.clone(), std::fs::read_to_string(path).unwrap())).collect()
 }
 
-/// A line's arguments, without comments, pipes and explanations.
+/// Splits a command line into arguments, ignoring any trailing comment, pipe or explanation.
 fn words(line: &str) -> Vec<String> {
     let words = shlex::Shlex::new(line.split("   ").next().unwrap_or_default());
     words.take_while(|word| !["|", ">", "&&"].contains(&word.as_str())).collect()
@@ -52,7 +53,8 @@ fn every_link_to_a_file_leads_somewhere() {
             }
             let found = path.parent().unwrap().join(file).canonicalize();
             let docs = root().join("docs").canonicalize().unwrap();
-            // The site contains only the pages, so other files must be named and not linked.
+            // Pages must not link to files outside `docs/`, because those files are not part of the
+            // published site.
             let leads = found
                 .is_ok_and(|at| !path.starts_with(root().join("docs")) || at.starts_with(docs));
             assert!(leads, "{}: nothing is at {target}", path.display());
@@ -70,7 +72,7 @@ fn the_summary_names_every_page() {
     }
 }
 
-/// `docs/wire.md` lists every message with the same number as the code.
+/// `docs/wire.md` lists every Raft message, and its message numbers match those in the code.
 #[test]
 fn every_raft_message_is_documented() {
     let code = std::fs::read_to_string(root().join("crates/raft/src/wire.rs")).unwrap();

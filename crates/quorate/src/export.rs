@@ -79,7 +79,8 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
 }
 
-/// Replaces `to` atomically, and returns its size.
+/// Writes the RDB data to the temporary file `aside`, and atomically renames it to `to`. Returns
+/// the file's size.
 fn write(store: &Store, aside: &Path, to: &Path) -> io::Result<u64> {
     let mut file = create_private(aside)?;
     rdb::write(store.keyspace(), &mut file)?;

@@ -1,4 +1,5 @@
-//! How a command ends: exit codes, and error messages with the action, the cause and the next step.
+//! Exit codes and error messages. Each message states what failed, why it failed and what to do
+//! next.
 
 use std::fmt::{self, Display, Formatter};
 use std::process::ExitCode;
@@ -45,7 +46,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The exit code. Codes from 64 up are those of `sysexits.h`.
+    /// The exit code. Codes of 64 and above follow `sysexits.h`.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::Refused => 1,
@@ -69,7 +70,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// `what` completes "quorate: cannot ...".
+    /// Creates a failure. `what` is the action that failed, and is printed after "quorate: cannot".
     pub(crate) fn new(
         kind: Kind,
         what: impl Display,

@@ -1,5 +1,6 @@
-//! `quorate log`: inspects a data directory and checks it for damage. It takes no lock and writes nothing, so it works
-//! on a running node. A write in progress may then look torn.
+//! `quorate log`: inspects a data directory and checks it for damage. It takes no lock and writes
+//! nothing, so it works on a running node. On a running node, a write that is still in progress may
+//! be reported as torn.
 
 use std::path::{Path, PathBuf};
 
@@ -61,7 +62,7 @@ impl Log {
     }
 }
 
-/// The log of a node's Raft groups, or that of a chain replica.
+/// The result of inspecting either a node's Raft log or a chain replica's log.
 struct Inspected {
     dir: PathBuf,
     chain: Option<&'static str>,
@@ -186,7 +187,7 @@ fn as_text(log: &Inspected) -> String {
     lines.join("\n")
 }
 
-/// Describes what would happen at the next start, and what the operator should do.
+/// Describes what would happen the next time the node starts, and what the operator should do.
 fn describe_start(start: &Start) -> String {
     match start {
         Start::Whole => "nothing is lost: the damaged data has been replaced since, or exists elsewhere in the log; the node can start".to_string(),
@@ -244,7 +245,8 @@ fn describe_problem(problem: &Problem) -> String {
     format!("{}{}", file.unwrap_or_default(), problem.what)
 }
 
-/// Each chain's report is nested in the node's, under the chain's name.
+/// Converts all reports to one JSON object. Each chain's report is nested inside the node's report,
+/// with the chain's name as the key.
 fn all_as_json(logs: &[Inspected]) -> Value {
     let mut all = Value::Null;
     for Inspected { chain, identity, found, .. } in logs {

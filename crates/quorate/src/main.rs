@@ -169,7 +169,8 @@ fn main() -> ExitCode {
         }
     };
     match arguments.verb {
-        // A node prints nothing else to stdout. Its service manager stores and rotates the log.
+        // A node logs to stdout, which it does not use for anything else. The service manager is
+        // responsible for storing and rotating the log.
         Verb::Serve(_) => start_log(arguments.log_format, std::io::stdout),
         _ => start_log(arguments.log_format, std::io::stderr),
     }
@@ -226,7 +227,8 @@ where
         .with_env_filter(filter)
         .with_writer(to)
         .with_target(false)
-        // Reporting a failed log write would panic if stderr were on the same full disk.
+        // Do not report failed log writes, because that would panic if stderr is redirected to the
+        // same full disk.
         .log_internal_errors(false)
         .with_ansi(terminal::shows_colours(&to()));
     match format {
@@ -241,13 +243,13 @@ mod tests {
 
     use super::Arguments;
 
-    /// Finds clashing argument names before a user does.
+    /// Checks the command-line definition for mistakes such as conflicting argument names.
     #[test]
     fn the_command_line_is_sound() {
         Arguments::command().debug_assert();
     }
 
-    /// RAFT-25: the replay command in a report can set the number of servers.
+    /// RAFT-25: the replay command printed in a failure report can specify the number of servers.
     #[test]
     fn a_storm_over_a_number_of_servers_is_understood() {
         let understood = |line: &str| Arguments::try_parse_from(line.split(' ')).is_ok();

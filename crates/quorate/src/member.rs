@@ -92,7 +92,7 @@ impl Act {
         }
     }
 
-    /// Sends the request and returns the resulting members.
+    /// Sends the request and returns the resulting member list.
     async fn ask(self, client: &Client, json: bool) -> Result<Vec<pb::Member>, KvError> {
         const METHOD: &str = "/etcdserverpb.Cluster/Member";
         Ok(match self {
@@ -134,8 +134,8 @@ impl Act {
     }
 }
 
-/// The API requires a URL scheme. The scheme is ignored, because TLS depends on the members'
-/// configuration.
+/// Adds a URL scheme to an address if it has none, because the API requires one. Quorate ignores
+/// the scheme, since the members' configuration determines whether they use TLS.
 fn url(address: &str) -> String {
     if address.contains("://") { address.to_string() } else { format!("http://{address}") }
 }

@@ -56,7 +56,7 @@ impl Node {
 }
 
 impl Lead {
-    /// Any node forwards the request to the leader.
+    /// Sends the request to the first node that responds, which forwards it to the leader.
     fn run(self) -> Result<Done, Failure> {
         let what = format!("make node {} the leader", self.id);
         let request = format!("POST /lead/{}", self.id);
@@ -82,7 +82,7 @@ impl Lead {
     }
 }
 
-/// A string field of a JSON object, or the whole body if the field is missing.
+/// Extracts a string field from a JSON body. Returns the whole body if the field is missing.
 fn text_of(body: &str, key: &str) -> String {
     let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
     let text = json.as_ref().and_then(|json| json[key].as_str());
@@ -122,7 +122,8 @@ impl Start {
         }
         entry.pid = pid;
         tell(&format!("node {} serves {}, as process {pid}", self.id, entry.zookeeper));
-        // Another node may have been started in the meantime, so replace only this entry.
+        // Reread the file and update only this node's entry, because another node may have been
+        // started in the meantime.
         let mut newest = ClusterFile::read(&directory)?;
         newest.nodes.iter_mut().filter(|node| node.id == self.id).for_each(|node| node.pid = pid);
         newest.write(&directory)?;

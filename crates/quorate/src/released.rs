@@ -1,5 +1,5 @@
-//! Tests that released commands, flags, flag values and exit codes still exist. `tests/up/released.rs` does the same
-//! for configuration keys and HTTP responses.
+//! Tests that the commands, flags, flag values and exit codes from earlier releases still exist.
+//! `tests/up/released.rs` does the same for configuration keys and HTTP responses.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A small client for Redis' protocol (RESP2), for `bench`, `verify` and `import`.
+//! A small client for the Redis protocol (RESP2), used by `bench`, `verify` and `import`.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read};
@@ -13,7 +13,7 @@ use crate::servers::Endpoints;
 
 const READ_BYTES: usize = 16 << 10;
 
-/// A reply, or the start of an array whose elements follow.
+/// A single RESP value or an array header. The elements of an array follow as separate tokens.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Token<'a> {
     /// A status, an integer or a string.
@@ -39,7 +39,8 @@ pub(crate) fn number(digits: &[u8]) -> Option<usize> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// The first token and its length, or `None` if it is incomplete.
+/// Parses the first token, and returns it with its length in bytes. Returns `None` if the token is
+/// incomplete.
 fn parse(input: &[u8]) -> io::Result<Option<(Token<'_>, usize)>> {
     let malformed = || io::Error::other("the server does not speak Redis' protocol");
     let Some(end) = input.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
@@ -64,12 +65,13 @@ pub(crate) struct Connection {
     /// Requests that [`Self::exchange`] has yet to send.
     pub(crate) output: BytesMut,
     input: BytesMut,
-    /// How much of `input` has been returned as tokens.
+    /// The number of bytes in `input` that have already been parsed and returned as tokens.
     parsed: usize,
 }
 
 impl Connection {
-    /// Connects a client to its server, and logs in if the environment has a password.
+    /// Connects a client to its assigned server, and authenticates if a password is set in the
+    /// environment.
     pub(crate) async fn open(servers: &Endpoints, client: usize) -> io::Result<Self> {
         let (stream, output, input) =
             (servers.dial(client).await?, BytesMut::new(), BytesMut::new());
@@ -83,8 +85,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends requests until some input arrives. It reads while it writes, so backpressure cannot
-    /// cause a deadlock. This method is cancel-safe.
+    /// Sends pending requests and waits for data from the server. Reading and writing happen
+    /// concurrently, so backpressure cannot cause a deadlock. This method is cancel-safe.
     pub(crate) async fn exchange(&mut self) -> io::Result<()> {
         self.input.advance(std::mem::take(&mut self.parsed));
         self.input.reserve(READ_BYTES);
@@ -116,7 +118,7 @@ impl Connection {
         Ok(Some(token))
     }
 
-    /// Reads bytes that are not RESP. The end of the stream is an error.
+    /// Reads raw bytes without parsing them as RESP. Returns an error at the end of the stream.
     pub(crate) async fn read_raw(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.parsed == self.input.len() {
             self.exchange().await?;

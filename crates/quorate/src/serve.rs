@@ -1,4 +1,4 @@
-//! `quorate serve` and `quorate format`: one node in production.
+//! `quorate serve` and `quorate format`: run and initialize a production node.
 
 use std::path::{Path, PathBuf};
 
@@ -117,7 +117,7 @@ impl Format {
     }
 }
 
-/// Reads a zoo.cfg, and warns about settings that behave differently here.
+/// Reads a `zoo.cfg` file, and warns about settings that behave differently in Quorate.
 pub(crate) fn read_zoo_cfg(path: &Path) -> Result<ServeConfig, Failure> {
     let ZooCfg { config, warnings } = ZooCfg::read(path).map_err(|error| {
         let what = format!("use the configuration {}", path.display());
@@ -135,8 +135,9 @@ pub(crate) fn read_config(path: &Path) -> Result<ServeConfig, Failure> {
     })
 }
 
-/// Asks the kernel to kill this process when its parent dies, even by SIGKILL. If `parent` is not
-/// the actual parent, as after `quorate node start`, `stop` polls for it instead.
+/// Asks the kernel to kill this process when its parent dies, even if the parent is killed with
+/// SIGKILL. This does nothing if `parent` is not the direct parent, as is the case after
+/// `quorate node start`. `stop` then detects the exit by polling.
 fn end_with(parent: u32) {
     if rustix::process::getppid()
         .is_none_or(|pid| pid.as_raw_nonzero().get().unsigned_abs() != parent)

@@ -9,11 +9,12 @@ use quorate_server::check_address;
 use crate::admin;
 use crate::failure::{Failure, Kind};
 
-/// Where `quorate up` serves ZooKeeper's protocol.
+/// The default ZooKeeper addresses of a cluster started by `quorate up`.
 const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:2183"];
-/// Where `quorate up` serves etcd's API. The first is also etcd's default.
+/// The default etcd addresses of a cluster started by `quorate up`. The first address is also
+/// etcd's own default.
 const ETCD: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
-/// Where `quorate up` serves Redis' protocol.
+/// The default Redis addresses of a cluster started by `quorate up`.
 const REDIS: [&str; 3] = ["127.0.0.1:6379", "127.0.0.1:6380", "127.0.0.1:6381"];
 
 /// The advice for a write that was refused because of a full disk.
@@ -80,13 +81,15 @@ impl Endpoints {
     }
 }
 
-/// The failure to open a ZooKeeper session. `what` completes "cannot ...".
+/// Builds the failure to report when a ZooKeeper session cannot be opened. `what` is the action
+/// that failed, and is printed after "cannot".
 pub(crate) fn unreached(what: &str, error: &ConnectError, if_down: &'static str) -> Failure {
     let help = next_step(matches!(error, ConnectError::Distrusted { .. }), if_down);
     Failure::new(Kind::Unreachable, what, error, help)
 }
 
-/// The advice after a failed connection: about certificates if one was rejected, otherwise `if_down`.
+/// Chooses the advice to print after a connection fails. Returns advice about certificates if a
+/// certificate was rejected, and `if_down` otherwise.
 pub(crate) fn next_step(is_distrust: bool, if_down: &'static str) -> &'static str {
     if is_distrust {
         "set QUORATE_ADMIN_CA to the authority of the servers' certificates, and QUORATE_ADMIN_CERTIFICATE to one that they accept; see `quorate --help`"
@@ -95,7 +98,8 @@ pub(crate) fn next_step(is_distrust: bool, if_down: &'static str) -> &'static st
     }
 }
 
-/// The name and password from `--user`, or else from this environment variable.
+/// Returns the user name and password from `--user`, falling back to the given environment
+/// variable.
 pub(crate) fn credentials(
     user: Option<&str>,
     variable: &str,
@@ -110,12 +114,13 @@ pub(crate) fn credentials(
     Ok(Some((name.to_owned(), password.to_owned())))
 }
 
-/// Parses an argument that is one address: `HOST:PORT`, or a URL with a port.
+/// Parses a single address, given either as `HOST:PORT` or as a URL with a port.
 pub(crate) fn address(text: &str) -> Result<String, &'static str> {
     check_address(&host_and_port(text)).map(|()| text.to_owned())
 }
 
-/// Parses one address of a comma-separated list. An empty one, as after a trailing comma, is tolerated.
+/// Parses one address in a comma-separated list. Empty entries are accepted, so a trailing comma is
+/// not an error.
 pub(crate) fn listed_address(text: &str) -> Result<String, String> {
     match text.trim() {
         "" => Ok(String::new()),

@@ -54,7 +54,7 @@ impl Man {
     }
 }
 
-/// Writes a page for each command, and returns their number.
+/// Writes a man page for each command, and returns the number of pages.
 fn write_pages(directory: &Path) -> io::Result<usize> {
     let mut command = Arguments::command().disable_help_subcommand(true);
     command.build();

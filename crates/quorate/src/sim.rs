@@ -213,7 +213,8 @@ impl Storm {
                 tell(&format!("{count:>12}  {}", situation.name()));
             }
         } else if total.situations != Default::default() {
-            // These situations are specific to Raft.
+            // These coverage counters are specific to Raft, so list the unreached cases only if the
+            // run reached at least one.
             for situation in total.situations.never() {
                 tell(&format!("never reached: {}", situation.name()));
             }

@@ -80,8 +80,9 @@ impl Status {
     }
 }
 
-/// Whether a majority of the voters serves all services and knows every group's leader. Observers count only if no
-/// voter was asked.
+/// Whether the cluster is healthy. This requires a majority of the voters to be serving all
+/// services and to know the leader of every group. Observers are considered only if no voter was
+/// queried.
 fn is_well(rows: &[Row]) -> bool {
     let members = || rows.iter().filter(|row| !row.removed);
     let groups = members().filter_map(|row| row.status.as_ref()).flat_map(|status| &status.groups);
@@ -108,7 +109,7 @@ fn is_redundant(rows: &[Row]) -> bool {
         && guests::survey(rows).values().all(is_safe)
 }
 
-/// `--watch`
+/// The live view for `--watch`.
 struct Live {
     rows: Result<Vec<Row>, Failure>,
     json: bool,
@@ -127,7 +128,7 @@ impl View for Live {
         match &self.rows {
             Ok(rows) if self.json => as_json(rows).to_string(),
             Ok(rows) => tables::text(rows, colours),
-            // Keep watching: the node may come back.
+            // Show the error and keep polling, because the node may come back.
             Err(failure) => failure.to_string(),
         }
     }
@@ -191,8 +192,8 @@ mod tests {
         Row { status: Some(status), ..Row::default() }
     }
 
-    /// Exit code 0 requires both services and a leader. Serving is not enough, since nodes keep serving without a
-    /// leader.
+    /// The exit code is 0 only if both services are available and there is a leader. The leader is
+    /// checked separately, because nodes keep serving without one.
     #[test]
     fn a_cluster_is_well_when_clients_of_every_service_get_answers() {
         let (good, down) = (|| row(true, Some(1)), Row::default);
@@ -206,7 +207,7 @@ mod tests {
         );
     }
 
-    /// A restarted node must be back in the Redis chain before the next one stops.
+    /// A restarted node must rejoin the Redis chain before it is safe to stop the next node.
     #[test]
     fn strict_status_waits_for_every_replica() {
         let node = |state| {
@@ -230,7 +231,7 @@ mod tests {
         assert!(!is_redundant(&[alone]), "two members were not asked");
     }
 
-    /// Two of three voters are a majority, however many observers are down.
+    /// Two out of three voters form a majority, regardless of how many observers are down.
     #[test]
     fn observers_are_missed_in_no_majority() {
         let voter = |id| {

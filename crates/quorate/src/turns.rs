@@ -54,7 +54,7 @@ pub(crate) struct Elect {
 const GRACE: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// How to open a ZooKeeper session.
+/// The settings for opening a ZooKeeper session.
 pub(crate) struct Session<'a> {
     pub(crate) servers: &'a [String],
     pub(crate) tls: Option<Tls>,
@@ -118,8 +118,8 @@ fn with_client(
     })
 }
 
-/// Runs the command, or waits for Ctrl-C, while the lock is held. If the lock is lost, the command is interrupted and
-/// the outcome is unknown.
+/// Holds the lock while the command runs, or until Ctrl-C if there is no command. If the lock is
+/// lost, the command is interrupted and its outcome is reported as unknown.
 async fn hold(held: Held, command: &[String]) -> Result<Done, Failure> {
     let done = tokio::select! {
         done = run(command, &held) => done?,

@@ -140,8 +140,8 @@ impl Up {
         directory.canonicalize().map_err(failed)
     }
 
-    /// Opens the playground's page and relays, which must exist before the nodes start. Without a playground, removes
-    /// leftover disk delays.
+    /// Starts the playground's web server and relays, which must be running before the nodes start.
+    /// If the playground is disabled, removes any disk delays left over from an earlier run.
     fn open_playground(
         &self,
         directory: &Path,
@@ -184,7 +184,7 @@ impl Up {
         })
     }
 
-    /// Makes the data directories of a new cluster, and writes every node's configuration.
+    /// Creates the data directories for a new cluster, and writes every node's configuration.
     fn prepare(
         &self,
         directory: &Path,
@@ -213,7 +213,8 @@ impl Up {
         })?;
         for entry in &entries {
             let node = node_directory(directory, entry.id);
-            // Opening fails if the node runs without `up`, which protects its configuration from being overwritten.
+            // Opening the directory fails if the node is already running outside `quorate up`. This
+            // prevents overwriting the configuration of a running node.
             let usable = match there {
                 0 => DataDir::format(&node, ClusterId(id), NodeId(entry.id)),
                 _ => DataDir::open(&node, NodeId(entry.id)).map(drop),
@@ -232,7 +233,9 @@ impl Up {
     }
 }
 
-/// After a membership change, nodes dial the addresses in their stored member list. So these ports must not move.
+/// Returns the first node's member port if the nodes have stored a member list, which they do after
+/// a membership change. Nodes connect to the addresses in that list, so the member ports must not
+/// change.
 fn stored_member_port(directory: &Path) -> Option<u16> {
     let nodes = ClusterFile::read(directory).ok()?.nodes;
     let is_stored =
@@ -240,12 +243,13 @@ fn stored_member_port(directory: &Path) -> Option<u16> {
     nodes.first().filter(|_| is_stored).map(|node| node.member.port())
 }
 
-/// Writes a file that only its owner can read: the settings from --config may contain passwords.
+/// Writes a file that only its owner can read, because the settings from `--config` may contain
+/// passwords.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     create_private(path)?.write_all(text.as_bytes())
 }
 
-/// Ensures that only one `up` runs in a directory.
+/// Locks the directory, so that only one `quorate up` process can use it at a time.
 fn lock(directory: &Path) -> Result<File, Failure> {
     let what = format!("start a cluster in {}", directory.display());
     lock_file(&directory.join("up.lock")).map_err(|error| match error {
@@ -260,7 +264,8 @@ fn lock(directory: &Path) -> Result<File, Failure> {
 }
 
 /// Starts a node's process, which logs to a file in its data directory. The node exits when the
-/// process `lives_for` does, which defaults to the current process. A value of 0 disables this.
+/// process with pid `lives_for` exits. `None` stands for the current process, and `Some(0)` lets
+/// the node run independently.
 pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result<Child, Failure> {
     let what = format!("start node {id}");
     let failed = |error: io::Error| {
@@ -282,12 +287,14 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
         .arg("serve")
         .arg("--config")
         .arg(node_config(directory, id))
-        // Only `up` receives Ctrl-C, and then stops its nodes.
+        // Use a separate process group, so that Ctrl-C reaches only `quorate up`, which then stops
+        // the nodes itself.
         .process_group(0)
         .stdin(Stdio::null())
         .stdout(log.try_clone().map_err(failed)?)
         .stderr(log);
-    // A node started outside `up` outlives the shell that started it.
+    // A node started without `quorate up` must outlive the shell that started it, so omit
+    // `--die-with` in that case.
     match lives_for {
         Some(0) => {}
         _ => {
@@ -301,11 +308,11 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
     command.spawn().map_err(failed)
 }
 
-/// Set by Ctrl-C or SIGTERM.
+/// A flag that is set when the process receives Ctrl-C or SIGTERM.
 struct Stop(Arc<AtomicBool>);
 
 impl Stop {
-    /// Installs the handlers. After that, the signals only set the flag.
+    /// Installs signal handlers that set the flag instead of terminating the process.
     fn heed() -> Result<Self, Failure> {
         let stop = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
@@ -326,7 +333,7 @@ impl Stop {
 struct Children(Vec<(u64, Child)>);
 
 impl Children {
-    /// Waits until all nodes serve. Returns false if a signal arrives first.
+    /// Waits until all nodes are serving requests. Returns false if a signal arrives first.
     fn wait_until_serving(
         &mut self,
         directory: &Path,
@@ -335,7 +342,7 @@ impl Children {
     ) -> Result<bool, Failure> {
         let end = Instant::now() + PATIENCE;
         for entry in &cluster.nodes {
-            // Another cluster may answer on this port, so check the pid.
+            // Check the pid, because a node from another cluster may be listening on this port.
             while !ask_status(entry.admin)
                 .is_ok_and(|status| status.serves_all() && status.pid == entry.pid)
             {
@@ -377,12 +384,12 @@ impl Children {
     }
 }
 
-/// Stops the nodes no matter how `up` exits, and kills those that take too long.
+/// Stops the nodes however `quorate up` exits, and kills any node that does not stop in time.
 impl Drop for Children {
     fn drop(&mut self) {
         for (_, child) in &self.0 {
             interrupt(child.id());
-            // A paused process would not handle the signal.
+            // Resume the node in case it is paused, so that it can handle the stop signal.
             send(child.id(), Signal::CONT);
         }
         let end = Instant::now() + Duration::from_secs(5);
@@ -397,7 +404,8 @@ impl Drop for Children {
     }
 }
 
-/// Nodes restarted by `quorate node start`. `up` monitors them like its own children.
+/// Nodes that were restarted by `quorate node start`. They are not child processes of `quorate up`,
+/// but are monitored in the same way.
 #[derive(Default)]
 struct Adopted(BTreeMap<u64, u32>);
 
@@ -420,7 +428,8 @@ impl Adopted {
     }
 }
 
-/// Sends SIGINT. A node then stops without a leadership transfer, which is pointless when all nodes stop.
+/// Sends SIGINT, which stops a node without transferring leadership. A transfer would be pointless,
+/// because the whole cluster is shutting down.
 pub(crate) fn interrupt(pid: u32) {
     send(pid, Signal::INT);
 }
@@ -431,7 +440,7 @@ fn send(pid: u32, signal: Signal) {
     }
 }
 
-/// Why a node did not come up.
+/// The reason why a node failed to start.
 pub(crate) enum NotStarted {
     /// The node's process exited.
     Ended(ExitStatus),
@@ -439,7 +448,8 @@ pub(crate) enum NotStarted {
     Late,
 }
 
-/// Builds a failure from the end of the node's log. Data and configuration errors keep the node's exit code.
+/// Builds a failure message from the last lines of the node's log. If the node exited with a data
+/// or configuration error, the failure uses the same exit code.
 pub(crate) fn did_not_start(directory: &Path, id: u64, why: NotStarted) -> Failure {
     let (kind, cause) = match why {
         Ended(status) => {
@@ -473,7 +483,8 @@ fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
     Err(Failure::new(Kind::Usage, "read the nodes' status", missing, help))
 }
 
-/// Waits for the next order from the playground. Never returns if there is no playground.
+/// Waits for the next action requested from the playground. Never returns if there is no
+/// playground.
 async fn next(playground: &mut Option<Playground>) -> Option<Order> {
     match playground {
         Some(playground) => playground.order().await,
@@ -481,7 +492,7 @@ async fn next(playground: &mut Option<Playground>) -> Option<Order> {
     }
 }
 
-/// Reports nodes that die, until told to stop.
+/// Monitors the nodes and reports any that exit, until a shutdown is requested.
 fn watch_over(
     directory: &Path,
     children: &mut Children,

@@ -57,7 +57,7 @@ impl View {
     }
 }
 
-/// Returns the newest version of each view that any node reports.
+/// Queries the nodes and returns the newest view reported for each chain.
 fn newest_views(nodes: &Nodes) -> Result<Vec<ViewStatus>, Failure> {
     let answers: Vec<_> = nodes.ask(PATIENCE)?.into_iter().filter_map(|row| row.status).collect();
     if answers.is_empty() {

@@ -1,4 +1,4 @@
-//! `quorate zk`: a ZooKeeper client on the command line.
+//! `quorate zk`: a command-line ZooKeeper client.
 
 mod acl;
 
@@ -212,7 +212,7 @@ fn explain(error: ClientError) -> Failure {
     }
 }
 
-/// The next step after the server refused a request with this error code.
+/// Returns the advice to print when the server rejects a request with this error code.
 fn advice(code: i32) -> &'static str {
     let known = [
         (ErrorCode::Throttled, IF_DISK_FULL),
@@ -335,7 +335,7 @@ fn remove(
     Ok(removed + 1)
 }
 
-/// Prints events. Watches fire once, so each round sets them again.
+/// Prints watch events. Watches fire only once, so they are registered again on each iteration.
 fn watch(
     c: &mut Connection,
     path: &str,

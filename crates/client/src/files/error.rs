@@ -1,5 +1,5 @@
-//! The errors of the file client. [`Error::Unknown`] is the only one after which a change may have
-//! taken effect.
+//! Errors returned by the file client. After [`Error::Unknown`], a change may have taken effect.
+//! Every other error means that it did not.
 
 use std::io::{self, ErrorKind};
 
@@ -14,7 +14,7 @@ pub enum Error {
     Refused {
         /// The HDFS name for this error, such as `FileNotFoundException`.
         exception: String,
-        /// The explanation.
+        /// A description of the error.
         message: String,
     },
     /// No node served the request in time, and nothing changed.
@@ -23,18 +23,18 @@ pub enum Error {
     /// The change may or may not have taken effect.
     #[error("the outcome is unknown: {0}")]
     Unknown(io::Error),
-    /// An operation on this machine failed, such as reading the source of an upload.
+    /// A local operation failed, for example reading the file to be uploaded.
     #[error(transparent)]
     Local(io::Error),
 }
 
 impl Error {
-    /// Whether the path does not exist.
+    /// Whether the operation failed because the path does not exist.
     pub fn is_not_found(&self) -> bool {
         self.exception() == Some("FileNotFoundException")
     }
 
-    /// Whether the path exists already.
+    /// Whether the operation failed because the path already exists.
     pub fn is_already_exists(&self) -> bool {
         self.exception() == Some("FileAlreadyExistsException")
     }
@@ -71,7 +71,8 @@ impl From<Error> for io::Error {
     }
 }
 
-/// Recovers the error of a [`Reader`](super::Reader) or [`Writer`](super::Writer). Any other error is local.
+/// Extracts the original error from an I/O error returned by a [`Reader`](super::Reader) or
+/// [`Writer`](super::Writer). Any other I/O error is treated as a local failure.
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
         error.downcast().unwrap_or_else(Self::Local)

@@ -1,4 +1,5 @@
-//! Hadoop's path patterns: `*`, `?`, `[a-z]`, `[^a]`, `{a,b}` and `\x`. An unclosed bracket is an ordinary character.
+//! Hadoop's path patterns: `*`, `?`, `[a-z]`, `[^a]`, `{a,b}` and `\x`. An unclosed bracket is
+//! matched literally.
 
 use super::error::{Error, Result};
 use super::path::join;
@@ -72,7 +73,7 @@ fn expand_braces(pattern: &str) -> Result<Vec<String>> {
     Ok(expanded)
 }
 
-/// Returns the positions of the first group's braces and top-level commas.
+/// Finds the first `{...}` group, and returns the positions of its braces and top-level commas.
 fn first_group(pattern: &str) -> Option<Vec<usize>> {
     let (mut marks, mut depth, mut bytes) = (Vec::new(), 0, pattern.bytes().enumerate());
     while let Some((at, byte)) = bytes.next() {
@@ -125,7 +126,8 @@ fn literal(tokens: &[Token]) -> Option<String> {
     tokens.iter().map(character).collect()
 }
 
-/// Backtracks only to the last star, so the time is at most the product of the two lengths.
+/// Whether a name matches the pattern. The search backtracks only to the most recent `*`, so it
+/// takes at most O(pattern length * name length) time.
 fn matches(tokens: &[Token], name: &str) -> bool {
     let name: Vec<char> = name.chars().collect();
     let (mut token, mut at, mut star) = (0, 0, None);

@@ -1,4 +1,5 @@
-//! One blocking HTTP/1.1 connection. Large reads bypass its buffer, so file data is copied only by the kernel.
+//! A blocking HTTP/1.1 connection. Large reads bypass the read buffer, which avoids copying file
+//! data in user space.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -24,7 +25,7 @@ pub(super) struct Response {
     pub(super) length: Option<u64>,
     pub(super) file_id: Option<u64>,
     connection: Connection,
-    /// The unread bytes of the body, or of its current chunk.
+    /// The number of bytes left in the body, or in the current chunk if the body is chunked.
     left: u64,
     has_more_chunks: bool,
     closes: bool,
@@ -66,8 +67,8 @@ impl Connection {
         self.send(b"\r\n")
     }
 
-    /// Reads the head of the response. If sending failed, the server may have answered early and
-    /// closed the connection.
+    /// Reads the response headers. This is worth trying even if the request could not be sent in
+    /// full, because the server may have replied early and closed the connection.
     pub(super) fn receive(self, sent: io::Result<()>) -> io::Result<Response> {
         match sent {
             Ok(()) => self.read_head(),
@@ -122,7 +123,7 @@ impl Response {
         self.connection.server
     }
 
-    /// Returns the connection if it can carry another request.
+    /// Returns the connection if it can be reused for another request.
     pub(super) fn into_idle(self) -> Option<Connection> {
         (self.left == 0 && !self.has_more_chunks && !self.closes).then_some(self.connection)
     }

@@ -15,8 +15,9 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Every change carries a request id, so a retry at another node takes effect only once. An [`Error`] states whether
-//! the change may have happened. Paths are absolute, and [`resolve`] converts URIs and relative paths.
+//! Every change carries a request id, so it takes effect only once even if it is retried on another
+//! node. An [`Error`] indicates whether the change may have been applied. All paths must be
+//! absolute; use [`resolve`] to convert URIs and relative paths.
 
 mod error;
 mod glob;

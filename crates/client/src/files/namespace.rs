@@ -1,4 +1,4 @@
-//! Reading and changing names and attributes.
+//! Operations on the directory tree and on file attributes.
 
 use super::error::{Error, Result};
 use super::path::join;
@@ -9,9 +9,10 @@ use super::transport::{Files, decode};
 /// Options for a deletion.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delete {
-    /// Also deletes a directory that is not empty.
+    /// Whether to allow deleting a non-empty directory.
     pub recursive: bool,
-    /// Reclaims the space at once, which rules out [`Files::undelete`].
+    /// Whether to bypass the trash and reclaim the space immediately. If set, [`Files::undelete`]
+    /// cannot restore the files.
     pub skip_trash: bool,
 }
 
@@ -21,7 +22,8 @@ impl Delete {
 }
 
 impl Files {
-    /// Asks which user the cluster takes this client for. A token or certificate overrides the configured name.
+    /// Returns the name of the user that this client is authenticated as. The identity in a token
+    /// or certificate takes precedence over the configured user name.
     pub fn authenticated_user(&self) -> Result<String> {
         let home: String = self.query(Request::new("GET", "/", "GETHOMEDIRECTORY"), "/Path")?;
         Ok(home.strip_prefix("/user/").unwrap_or(&home).to_owned())
@@ -59,8 +61,8 @@ impl Files {
         }
     }
 
-    /// Visits a tree, each directory before its entries. If a directory cannot be listed, the
-    /// iterator yields the directory and then an error.
+    /// Walks a directory tree in pre-order. If a directory cannot be listed, the iterator yields
+    /// the directory and then an error.
     pub fn walk(&self, top: Status) -> impl Iterator<Item = Result<Status>> + '_ {
         let (mut stack, mut unlisted) = (vec![top], None::<String>);
         std::iter::from_fn(move || {
@@ -75,18 +77,18 @@ impl Files {
         })
     }
 
-    /// Returns the totals and quotas of a tree.
+    /// Returns the usage totals and quotas of a directory tree.
     pub fn summary(&self, path: &str) -> Result<Summary> {
         self.query(Request::new("GET", path, "GETCONTENTSUMMARY"), "/ContentSummary")
     }
 
-    /// Returns where the parts of a file are stored.
+    /// Returns the locations of a file's blocks.
     pub fn blocks(&self, path: &str) -> Result<Vec<Block>> {
         let request = Request::new("GET", path, "GETFILEBLOCKLOCATIONS").with("nodes", true);
         self.query(request, "/BlockLocations/BlockLocation")
     }
 
-    /// Returns the checksum that HDFS would report: the algorithm's name, and the value in hexadecimal.
+    /// Returns the file's HDFS-compatible checksum as an algorithm name and a hexadecimal value.
     pub fn checksum(&self, path: &str) -> Result<(String, String)> {
         let request = Request::new("GET", path, "GETFILECHECKSUM").with("data", true);
         let mut reply = self.query(request, "/FileChecksum")?;
@@ -96,7 +98,7 @@ impl Files {
         Ok((algorithm, padded.chars().take(2 * usize::from(length)).collect()))
     }
 
-    /// Creates a directory and its parents, unless they exist.
+    /// Creates a directory and any missing parents. Succeeds if the directory already exists.
     pub fn mkdirs(&self, path: &str) -> Result<()> {
         self.apply(Request::new("PUT", path, "MKDIRS"))
     }
@@ -111,8 +113,8 @@ impl Files {
         self.apply(rename(from, to, "OVERWRITE"))
     }
 
-    /// Like [`Files::rename`], but only for the inode with this id. Also succeeds if that inode is
-    /// already at `to`.
+    /// Like [`Files::rename`], but moves the file only if its inode number is `id`. The call also
+    /// succeeds if that inode is already at `to`.
     pub fn rename_once(&self, from: &str, id: u64, to: &str) -> Result<()> {
         self.apply(rename(from, to, "NONE").with("fileid", id))
     }
@@ -137,7 +139,7 @@ impl Files {
         self.apply(Request::new("POST", target, "CONCAT").with("sources", sources.join(",")))
     }
 
-    /// Shortens a file.
+    /// Truncates a file to the given length.
     pub fn truncate(&self, path: &str, length: u64) -> Result<()> {
         self.apply(Request::new("POST", path, "TRUNCATE").with("newlength", length))
     }
@@ -154,7 +156,7 @@ impl Files {
         self.apply(request.with_some("owner", owner).with_some("group", group))
     }
 
-    /// Sets the target number of replicas of a file.
+    /// Sets a file's replication factor.
     pub fn set_replication(&self, path: &str, replication: u16) -> Result<()> {
         self.apply(Request::new("PUT", path, "SETREPLICATION").with("replication", replication))
     }
@@ -164,7 +166,8 @@ impl Files {
         self.apply(Request::new("PUT", path, "SETTIMES").with("modificationtime", unix_ms))
     }
 
-    /// Applies a change that has no result. WebHDFS reports some refusals as a plain `false`.
+    /// Applies a change that returns no value. WebHDFS reports some failures by replying `false`,
+    /// so that reply is converted to an error.
     pub(super) fn apply(&self, request: Request) -> Result<()> {
         if self.change(request, &[])?["boolean"] == false {
             let message = "the operation does not apply to this path".to_owned();

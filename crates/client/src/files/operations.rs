@@ -5,28 +5,29 @@ use super::replies::{Deleted, Fsck, Health};
 use super::request::Request;
 use super::transport::{Files, decode};
 
-/// What a quota limits.
+/// The resource that a quota limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Quota {
     /// The number of files and directories.
     Names,
-    /// The bytes in all replicas.
+    /// The total size of all replicas, in bytes.
     Space,
 }
 
 impl Files {
-    /// Lists the trash entries that were deleted at or below a path, newest first.
+    /// Lists the trash entries that were originally at or below `path`, newest first.
     pub fn trash(&self, path: &str) -> Result<Vec<Deleted>> {
         self.query(Request::new("GET", path, "LISTTRASH"), "/Trash")
     }
 
-    /// Restores the newest entry that was deleted at `path`, or the one with this id. `to` defaults to `path`.
+    /// Restores an entry from the trash. If `id` is `None`, the entry most recently deleted from
+    /// `path` is chosen. The destination `to` defaults to `path`.
     pub fn undelete(&self, path: &str, id: Option<u64>, to: Option<&str>) -> Result<()> {
         let request = Request::new("PUT", path, "UNDELETE");
         self.apply(request.with_some("id", id).with_some("destination", to))
     }
 
-    /// Permanently removes the trash entries that were deleted at or below a path.
+    /// Permanently removes the trash entries that were originally at or below `path`.
     pub fn expunge(&self, path: &str) -> Result<()> {
         self.apply(Request::new("DELETE", path, "EXPUNGE"))
     }
@@ -36,7 +37,8 @@ impl Files {
         self.apply(Request::new("PUT", directory, "ALLOWSNAPSHOT"))
     }
 
-    /// Takes a snapshot of a directory, and returns its path. The default name contains the time.
+    /// Takes a snapshot of a directory, and returns its path. The default name contains a
+    /// timestamp.
     pub fn create_snapshot(&self, directory: &str, name: Option<&str>) -> Result<String> {
         let request = Request::new("PUT", directory, "CREATESNAPSHOT");
         let mut reply = self.change(request.with_some("snapshotname", name), &[])?;
@@ -54,7 +56,7 @@ impl Files {
         self.apply(Request::new("DELETE", directory, "DELETESNAPSHOT").with("snapshotname", name))
     }
 
-    /// Sets a quota of a directory. `None` removes it.
+    /// Sets a quota on a directory, or removes the quota if `limit` is `None`.
     pub fn set_quota(&self, directory: &str, quota: Quota, limit: Option<u64>) -> Result<()> {
         let name = match quota {
             Quota::Names => "namespacequota",
@@ -69,12 +71,13 @@ impl Files {
         self.query(Request::new("GET", "/", "GETHEALTH"), "/Health")
     }
 
-    /// Counts the replicas of each chunk in a tree, without reading them.
+    /// Counts the replicas of each chunk in a directory tree. No chunk data is read.
     pub fn fsck(&self, path: &str) -> Result<Fsck> {
         self.query(Request::new("GET", path, "FSCK"), "/Fsck")
     }
 
-    /// Starts or stops moving all replicas off a node. [`Files::health`] shows the progress.
+    /// Starts or cancels draining a node, which moves all of its replicas to other nodes.
+    /// [`Files::health`] reports the progress.
     pub fn set_draining(&self, node: u64, is_draining: bool) -> Result<()> {
         self.apply(
             Request::new("PUT", "/", "DRAIN").with("node", node).with("cancel", !is_draining),

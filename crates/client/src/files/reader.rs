@@ -1,5 +1,5 @@
-//! Streaming reads. If a node fails, the read continues at the same offset on another one. The inode number ensures
-//! that both parts come from the same file.
+//! Streaming reads. If a node fails, the read continues at the same offset on another one. The new
+//! request includes the inode number, so that the rest of the data comes from the same file.
 
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
@@ -10,10 +10,12 @@ use super::replies::Status;
 use super::request::Request;
 use super::transport::{Files, RETRY_PAUSE};
 
-/// The size of the first request past the end of a split. Each further request is twice as large.
+/// The number of bytes to request when a reader first goes past the end of its split. The size
+/// doubles with each further request.
 const OVERRUN_BYTES: u64 = 64 << 10;
 
-/// Reads a range of a file. It has only a small buffer, so large reads are the fastest.
+/// A reader for a byte range of a file. Its internal buffer is small, so read in large blocks for
+/// the best throughput.
 #[derive(Debug)]
 pub struct Reader {
     files: Files,
@@ -44,12 +46,14 @@ impl Files {
         Reader::new(self, path, range).start()
     }
 
-    /// Opens a range of the file that `status` describes. Fails if another file has taken its place.
+    /// Opens a range of the file that `status` describes. Fails if the file has since been
+    /// replaced.
     pub fn open_same(&self, status: &Status, range: Range<u64>) -> Result<Reader> {
         Reader { file_id: Some(status.id), ..Reader::new(self, &status.path, range) }.start()
     }
 
-    /// Opens a range, and fetches the rest of the file on demand. This lets a task finish its last record.
+    /// Opens a byte range, but allows reading past its end by fetching more data on demand. A task
+    /// needs this when its last record crosses the end of the split.
     pub fn open_split(&self, path: &str, split: Range<u64>) -> Result<Reader> {
         Reader { overrun: OVERRUN_BYTES, ..Reader::new(self, path, split) }.start()
     }
@@ -88,7 +92,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the length of the response.
+    /// Requests up to `wanted` bytes from the current offset, and returns the length of the
+    /// response.
     fn request(&mut self, wanted: u64) -> Result<u64> {
         let (files, offset) = (&self.files, self.range.start);
         let is_bounded = i64::try_from(offset.saturating_add(wanted)).is_ok();
@@ -99,7 +104,8 @@ impl Reader {
             .with_some("fileid", self.file_id);
         let send = |connection| files.successful(files.exchange(connection, &request, &[]));
         let response = match files.retry(&request, send) {
-            // WebHDFS refuses an offset at the end of the file.
+            // WebHDFS rejects a read that starts at the end of the file, so treat this error as
+            // EOF.
             Err(Error::Refused { message, .. }) if message.starts_with("Offset=") => return Ok(0),
             response => response?,
         };

@@ -4,9 +4,10 @@
 //! F5 01 | CRC-32C of the rest: u32 | length: u32 | writer: u64 | number: u64 | data      (little-endian)
 //! ```
 //!
-//! The second byte is the format version. In the rest of the frame, each `F5` byte is escaped as
-//! `F5 00`. UTF-8 text never contains this byte. As a result, `F5 01` always marks the start of a
-//! frame, even if a record contains other frames, and a reader can start at any offset.
+//! The second byte of a frame is the format version. In the rest of the frame, each `F5` byte is
+//! escaped as `F5 00`. (UTF-8 text never contains `F5`.) The sequence `F5 01` therefore always
+//! marks the start of a frame, even if a record contains other frames. This allows a reader to
+//! start at any offset.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
@@ -18,8 +19,8 @@ use super::reader::Reader;
 use super::request::{Request, RequestId};
 use super::transport::Files;
 
-/// The maximum size of a framed record. Such a record fits in one append even if every byte must be
-/// escaped.
+/// The maximum size of a framed record. A record of this size fits in one append even if every byte
+/// must be escaped.
 pub const RECORD_BYTES_MAX: usize = 8_000_000;
 const BATCH_BYTES: usize = 512 << 10;
 const HEADER_BYTES: usize = 24;
@@ -34,7 +35,7 @@ pub struct Record {
     pub offset: u64,
     /// The random id of the [`RecordWriter`] that wrote the record.
     pub writer: u64,
-    /// The record's zero-based position among its writer's records.
+    /// The record's sequence number. Each writer numbers its records from 0.
     pub number: u64,
     /// The content.
     pub data: Vec<u8>,
@@ -48,14 +49,15 @@ impl Files {
         Ok(RecordWriter { files: self.clone(), request, id, number: 0, batch: Vec::new() })
     }
 
-    /// Reads the framed records that start within `split`. Adjacent splits never share or miss a record.
+    /// Reads the framed records that start within `split`. Reading adjacent splits yields each
+    /// record exactly once.
     pub fn records(&self, path: &str, split: Range<u64>) -> Result<RecordReader<Reader>> {
         Ok(RecordReader::new(self.open_split(path, split.clone())?, split))
     }
 }
 
-/// Appends records in order, each exactly once. Records that were not flushed are lost when the
-/// writer is dropped.
+/// A writer that appends records in order and exactly once. Records that were not flushed are lost
+/// when the writer is dropped.
 #[derive(Debug)]
 pub struct RecordWriter {
     files: Files,
@@ -72,7 +74,8 @@ impl RecordWriter {
         self.flush()
     }
 
-    /// Adds a record to the batch. A full batch is flushed first, and if that fails, the record is not added.
+    /// Adds a record to the current batch. If the batch is full, it is flushed first. If that flush
+    /// fails, the record is not added.
     pub fn push(&mut self, data: &[u8]) -> Result<()> {
         if data.len() > RECORD_BYTES_MAX {
             return Err(Error::invalid(format!("a record has at most {RECORD_BYTES_MAX} bytes")));
@@ -87,7 +90,8 @@ impl RecordWriter {
 
     /// Appends the batch atomically, and waits until it is durable.
     ///
-    /// After [`Error::Unknown`], another `flush` safely retries the same batch. Any other error discards the batch.
+    /// After [`Error::Unknown`], it is safe to call `flush` again to retry the same batch. Any
+    /// other error discards the batch.
     pub fn flush(&mut self) -> Result<()> {
         if self.batch.is_empty() {
             return Ok(());
@@ -135,7 +139,8 @@ pub struct RecordReader<R> {
 }
 
 impl<R: Read> RecordReader<R> {
-    /// Reads from `source`, which starts at `split.start` and continues past `split.end`.
+    /// Creates a reader for a split. `source` must be positioned at `split.start` and must allow
+    /// reading past `split.end`.
     pub fn new(source: R, split: Range<u64>) -> Self {
         let source = BufReader::with_capacity(128 << 10, source);
         Self { source, position: split.start, end: split.end, is_after_escape: false }
@@ -157,7 +162,7 @@ impl<R: Read> RecordReader<R> {
         Ok(None)
     }
 
-    /// Reads past the next start marker in the split, and returns its offset.
+    /// Finds and consumes the next frame marker in the split. Returns the marker's offset.
     fn find_frame(&mut self) -> io::Result<Option<u64>> {
         loop {
             let offset = self.position - u64::from(self.is_after_escape);
@@ -185,7 +190,8 @@ impl<R: Read> RecordReader<R> {
         Ok(Some(bytes))
     }
 
-    /// Reads at most `limit` bytes, and stops after an `ESCAPE`. Returns 0 at the end of the source.
+    /// Reads at most `limit` bytes, stopping early after the first `ESCAPE` byte. Returns 0 at the
+    /// end of the source.
     fn read_to_escape(&mut self, limit: usize, keep: impl FnOnce(&[u8])) -> io::Result<usize> {
         let buffer = self.source.fill_buf()?;
         let buffer = &buffer[..buffer.len().min(limit)];
@@ -215,7 +221,8 @@ impl<R: Read> RecordReader<R> {
 impl<R: Read> Iterator for RecordReader<R> {
     type Item = io::Result<Record>;
 
-    /// An error ends the iteration, because continuing would skip the interrupted record.
+    /// Returns the next record. Iteration stops after an error, because continuing would skip the
+    /// record that was being read.
     fn next(&mut self) -> Option<Self::Item> {
         self.read_record().inspect_err(|_| self.end = 0).transpose()
     }
@@ -234,7 +241,7 @@ mod tests {
     }
 
     fn read(file: &[u8], split: Range<usize>) -> Vec<Vec<u8>> {
-        // The source arrives in two reads, so that buffers end at many places.
+        // Deliver the data in two reads, so that the test covers many different buffer boundaries.
         let source = Read::chain(&file[split.clone()], &file[split.end..]);
         let records = RecordReader::new(source, split.start as u64..split.end as u64);
         records.map(|record| record.unwrap().data).collect()

@@ -16,7 +16,8 @@ pub struct Status {
     pub is_directory: bool,
     /// The size in bytes, or 0 for a directory.
     pub length: u64,
-    /// The inode number. It survives a rename, and changes when the file is overwritten.
+    /// The inode number. It stays the same when the file is renamed, but changes when the file is
+    /// overwritten.
     #[serde(alias = "fileId")]
     pub id: u64,
     /// The time of the last change.
@@ -54,13 +55,13 @@ pub struct Block {
     pub offset: u64,
     /// The size in bytes.
     pub length: u64,
-    /// The hosts of the replicas.
+    /// The hosts that store the replicas.
     pub hosts: Vec<String>,
-    /// The member ids of the replicas.
+    /// The member ids of the nodes that store the replicas.
     pub nodes: Vec<u64>,
 }
 
-/// The totals and quotas of a tree.
+/// The usage totals and quotas of a directory tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, rename_all(deserialize = "camelCase"))]
 #[non_exhaustive]
@@ -68,14 +69,14 @@ pub struct Summary {
     /// The number of files.
     #[serde(alias = "fileCount")]
     pub files: u64,
-    /// The number of directories, including the top one.
+    /// The number of directories, including the root of the tree.
     #[serde(alias = "directoryCount")]
     pub directories: u64,
     /// The sum of the files' sizes.
     pub length: u64,
-    /// The bytes in all replicas.
+    /// The total size of all replicas, in bytes.
     pub space_consumed: u64,
-    /// The limit on files plus directories.
+    /// The limit on the combined number of files and directories.
     #[serde(alias = "quota", deserialize_with = "limit")]
     pub name_quota: Option<u64>,
     /// The limit on `space_consumed`.
@@ -88,7 +89,7 @@ pub struct Summary {
 #[serde(default, rename_all(deserialize = "camelCase"))]
 #[non_exhaustive]
 pub struct Deleted {
-    /// Distinguishes entries that had the same path.
+    /// An id that distinguishes entries deleted from the same path.
     pub id: u64,
     /// The path at the time of deletion.
     pub path: String,
@@ -110,7 +111,7 @@ pub struct Deleted {
 #[serde(default, rename_all(deserialize = "camelCase"))]
 #[non_exhaustive]
 pub struct Health {
-    /// The member id of the leading master.
+    /// The member id of the master that is currently the leader.
     pub leader: Option<u64>,
     /// The number of files.
     pub files: u64,
@@ -122,7 +123,7 @@ pub struct Health {
     pub under_replicated: u64,
     /// The number of chunks without a reachable replica.
     pub missing: u64,
-    /// The bytes that repair has yet to copy.
+    /// The number of bytes that must still be copied to complete the repair.
     pub repair_bytes_left: u64,
     /// The recent repair throughput.
     pub repair_bytes_per_second: u64,
@@ -132,7 +133,7 @@ pub struct Health {
     pub servers: Vec<Chunkserver>,
 }
 
-/// A chunkserver as the leading master sees it.
+/// The state of a chunkserver, as reported by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, rename_all(deserialize = "camelCase"))]
 #[non_exhaustive]
@@ -153,7 +154,7 @@ pub struct Chunkserver {
     pub failed_disks: u64,
 }
 
-/// The result of checking the replicas of a tree.
+/// The result of a replication check on a directory tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, rename_all(deserialize = "camelCase"))]
 #[non_exhaustive]
@@ -168,16 +169,16 @@ pub struct Fsck {
     pub under_replicated: u64,
     /// The number of chunks without a reachable replica.
     pub missing: u64,
-    /// The first 1,000 chunks that lack replicas.
+    /// The chunks that have too few replicas. At most 1,000 are listed.
     pub problems: Vec<Problem>,
 }
 
-/// A chunk that lacks replicas.
+/// A chunk that has too few replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, rename_all(deserialize = "camelCase"))]
 #[non_exhaustive]
 pub struct Problem {
-    /// A file with data in the chunk.
+    /// The path of a file that uses this chunk.
     pub path: String,
     /// The chunk handle.
     pub chunk: u64,
@@ -195,7 +196,7 @@ fn octal<'de, D: Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
     u16::from_str_radix(&String::deserialize(from)?, 8).map_err(D::Error::custom)
 }
 
-/// WebHDFS writes -1 for no limit.
+/// Deserializes a quota. WebHDFS represents an unlimited quota as -1.
 fn limit<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     Ok(u64::try_from(i64::deserialize(from)?).ok())
 }

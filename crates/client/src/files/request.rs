@@ -1,12 +1,12 @@
-//! WebHDFS requests, and the ids that make their retries safe.
+//! WebHDFS requests, and the request ids that make them safe to retry.
 
 use std::fmt::{Display, Write};
 use std::io;
 
 use super::error::Result;
 
-/// Identifies a change. The cluster keeps the last outcome for each client, so a client may have
-/// only one change in flight.
+/// The unique id of a change. The cluster remembers only the latest outcome for each client, so a
+/// client must not have more than one change in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestId {
     pub(super) client: u64,
@@ -14,7 +14,7 @@ pub(super) struct RequestId {
 }
 
 impl RequestId {
-    /// Returns the first id of a new client.
+    /// Generates a random client id and returns its first request id.
     pub(super) fn random() -> Result<Self> {
         let client = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         Ok(Self { client: client.max(1), sequence: 1 })
@@ -30,7 +30,7 @@ impl RequestId {
 pub(super) struct Request {
     pub(super) method: &'static str,
     pub(super) target: String,
-    /// Whether the same change was sent before, with an unknown outcome.
+    /// Whether an earlier attempt to send this change had an unknown outcome.
     pub(super) is_in_doubt: bool,
 }
 
@@ -40,8 +40,9 @@ impl Request {
         Self { method, target: format!("/webhdfs/v1/{path}?op={op}"), is_in_doubt: false }
     }
 
-    /// The ids of appended records are stored with the file. `remember` makes the master store them
-    /// too, in case the file is rotated.
+    /// Builds a record append request. Its request id is stored with the file. The `remember`
+    /// parameter tells the master to store the id as well, so that a retry is recognized even after
+    /// the file is rotated.
     pub(super) fn record_append(path: &str) -> Self {
         Self::new("POST", path, "RECORDAPPEND").with("remember", true)
     }

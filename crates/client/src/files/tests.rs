@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::*;
 
-/// The server closes the connection without a reply.
+/// A script entry that makes the server close the connection without replying.
 const LOST: &str = "";
 
 fn reply(status: u16, body: &str) -> String {

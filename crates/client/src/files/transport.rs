@@ -16,13 +16,13 @@ use super::request::{Request, RequestId, percent_encoded};
 use crate::tls::{Tls, is_distrust};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
-/// How long an idle connection may be reused. Servers eventually close idle connections, and a
-/// change sent on a closed one would have an unknown outcome.
+/// How long a connection may sit idle and still be reused. Servers eventually close idle
+/// connections, and a change sent on a closed connection would have an unknown outcome.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: u64 = 64 << 20;
-/// A body up to this size is sent in one write with the head.
+/// A body up to this size is sent in the same write as the request headers.
 const INLINE_BYTES_MAX: usize = 32 << 10;
-/// The pause after every server has failed once.
+/// How long to wait before retrying once every server has failed.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The settings of a client.
@@ -35,7 +35,8 @@ pub struct Options {
     pub token: Option<String>,
     /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
-    /// How long a failing request is retried. A silent node is abandoned after half of this time.
+    /// How long to keep retrying a failed request. If a node does not respond within half of this
+    /// time, the client tries another node.
     pub timeout: Duration,
 }
 
@@ -47,7 +48,8 @@ impl Default for Options {
     }
 }
 
-/// Containers and cron jobs often lack the variable `USER`.
+/// Looks up the login name in `/etc/passwd`, because `USER` is often unset in containers and cron
+/// jobs.
 fn login_name() -> Option<String> {
     let uid = std::fs::metadata("/proc/self").ok()?.uid().to_string();
     let accounts = std::fs::read_to_string("/etc/passwd").ok()?;
@@ -61,7 +63,8 @@ impl fmt::Debug for Options {
     }
 }
 
-/// A client of the file system. Clones share their connections, and any number of threads can use one.
+/// A file system client. Clones share a connection pool, and a client can be used from many threads
+/// at once.
 #[derive(Clone, Debug)]
 pub struct Files(Arc<Shared>);
 
@@ -74,16 +77,16 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Pool {
-    /// The server that gets all requests until it fails.
+    /// The index of the current server. All requests go to this server until it fails.
     current: usize,
-    /// Connections to the current server, each with the time of its last use.
+    /// Idle connections to the current server, and when each was last used.
     idle: Vec<(Connection, Instant)>,
     ids: Vec<RequestId>,
     has_had_reply: bool,
 }
 
-/// The result of one attempt. The outer error is final. After an inner error, the client tries
-/// another server.
+/// The result of one attempt. An error in the outer `Result` is returned to the caller. An error in
+/// the inner `Result` makes the client try another server.
 pub(super) type Attempt<T> = Result<io::Result<T>>;
 
 impl Files {
@@ -108,7 +111,7 @@ impl Files {
         &self.0.options
     }
 
-    /// Sends a read-only request, and decodes the part of the reply at a JSON pointer.
+    /// Sends a read-only request, and decodes the part of the reply that the JSON pointer selects.
     pub(super) fn query<T: DeserializeOwned>(&self, request: Request, pointer: &str) -> Result<T> {
         decode(&mut self.call(&request, &[])?, pointer).map_err(Error::Unreachable)
     }
@@ -118,8 +121,8 @@ impl Files {
         self.with_id(|id| self.call(&request.with_id(id), body))
     }
 
-    /// Calls `send` with an unused request id. Client ids are reused, because each takes memory in
-    /// the cluster.
+    /// Calls `send` with an unused request id. Client ids are reused, because the cluster keeps
+    /// state in memory for each one.
     pub(super) fn with_id<T>(&self, send: impl FnOnce(RequestId) -> Result<T>) -> Result<T> {
         let id = self.pool().ids.pop().map_or_else(RequestId::random, Ok)?;
         let outcome = send(id);
@@ -131,7 +134,8 @@ impl Files {
         self.retry(request, |connection| self.reply(self.exchange(connection, request, body)))
     }
 
-    /// Runs `attempt` on one server after another, until it has a final result or the time is up.
+    /// Runs `attempt` against each server in turn, until an attempt returns a final result or the
+    /// timeout expires.
     pub(super) fn retry<T>(
         &self,
         request: &Request,
@@ -153,7 +157,7 @@ impl Files {
             let error = self.fail_over(server, error);
             failures += 1;
             let has_tried_all = failures % self.servers().len() == 0;
-            // If no node has ever answered, the addresses are probably wrong, and waiting would not help.
+            // Give up early if no node has ever answered, because the addresses are probably wrong.
             let is_hopeless = has_tried_all && !is_in_doubt && !self.pool().has_had_reply;
             if is_hopeless || self.record_failure_and_check_timeout(&mut failing_since) {
                 return Err(if is_in_doubt { Error::Unknown } else { Error::Unreachable }(error));
@@ -164,7 +168,8 @@ impl Files {
         }
     }
 
-    /// Starts the timer at the first failure, and returns whether it has run out.
+    /// Records a failure and returns whether the retry timeout has expired. The timeout is measured
+    /// from the first failure.
     pub(super) fn record_failure_and_check_timeout(
         &self,
         failing_since: &mut Option<Instant>,
@@ -202,7 +207,8 @@ impl Files {
         connection.receive(sent)
     }
 
-    /// Encodes the head of a request. A body of unknown length is chunked.
+    /// Encodes the request line and headers. If the body's length is unknown, the request uses
+    /// chunked encoding.
     pub(super) fn head(&self, to: &Connection, request: &Request, length: Option<u64>) -> Vec<u8> {
         let Request { method, target, .. } = request;
         let (host, user) = (&self.servers()[to.server], percent_encoded(self.user()));
@@ -243,7 +249,7 @@ impl Files {
         }
     }
 
-    /// Keeps the connection of a response for later requests, if its body has been read.
+    /// Returns the connection to the pool if the response body has been fully read.
     pub(super) fn release(&self, response: Response) {
         let mut pool = self.pool();
         if response.server() == pool.current && pool.idle.len() < IDLE_CONNECTIONS_MAX {
@@ -291,15 +297,15 @@ impl Files {
     }
 }
 
-/// Decodes the part of a reply at a JSON pointer.
+/// Decodes the part of a reply that the JSON pointer selects.
 pub(super) fn decode<T: DeserializeOwned>(reply: &mut Value, pointer: &str) -> io::Result<T> {
     let part = reply.pointer_mut(pointer).ok_or_else(malformed)?;
     Ok(serde_json::from_value(part.take())?)
 }
 
-/// Classifies an error that follows an attempt with an unknown outcome. A refusal by the master
-/// covers all attempts with the same id, but a refusal by a single node says nothing about earlier
-/// attempts.
+/// Classifies the error from a retry when an earlier attempt had an unknown outcome. If the master
+/// refused the request, no attempt with that id took effect. If only an individual node refused it,
+/// the earlier attempt may still have succeeded.
 fn after_doubt(error: Error) -> Error {
     match error.exception() {
         None | Some("IOException" | "SecurityException") => Error::Unknown(error.into()),

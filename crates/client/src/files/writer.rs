@@ -1,4 +1,5 @@
-//! Uploads and appends. Each is atomic: the cluster shows new content only after it has received the whole body.
+//! Uploads and appends. Both are atomic: new content becomes visible only after the cluster has
+//! received the whole request body.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -11,13 +12,13 @@ use super::transport::{Files, decode};
 pub const APPEND_BYTES_MAX: usize = 16 << 20;
 /// A [`Writer`] starts sending once it has buffered this many bytes.
 const BUFFER_BYTES: usize = 1 << 20;
-/// Uploads are copied in pieces that fit the CPU cache.
+/// The block size for copying upload data, chosen to fit in the CPU cache.
 const PIECE_BYTES: u64 = 256 << 10;
 
 /// Options for creating a file. Missing parent directories are always created.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Create {
-    /// Replaces an existing file.
+    /// Whether to replace an existing file.
     pub overwrite: bool,
     /// The number of replicas, or `None` for the cluster's default.
     pub replication: Option<u16>,
@@ -26,7 +27,7 @@ pub struct Create {
 }
 
 impl Create {
-    /// Replaces an existing file, and uses the defaults otherwise.
+    /// The default options, except that an existing file is replaced.
     pub const OVERWRITE: Self = Self { overwrite: true, replication: None, permission: None };
 
     fn request(self, path: &str) -> Request {
@@ -44,7 +45,8 @@ impl Files {
         self.change(how.request(path), content).map(drop)
     }
 
-    /// Creates a file from the rest of `source`. If a node fails, the upload starts over at another one.
+    /// Creates a file with the remaining contents of `source`. If a node fails, the upload restarts
+    /// on another node.
     pub fn upload(&self, path: &str, source: &mut (impl Read + Seek), how: Create) -> Result<()> {
         self.send_from(how.request(path), source)
     }
@@ -56,18 +58,19 @@ impl Files {
         Writer { files, request, buffer: Vec::new(), length: 0, state: State::Buffering }
     }
 
-    /// Adds bytes to an existing file.
+    /// Appends bytes to an existing file.
     pub fn append(&self, path: &str, bytes: &[u8]) -> Result<()> {
         self.change(append(path), bytes).map(drop)
     }
 
-    /// Adds the rest of `source` to an existing file.
+    /// Appends the remaining contents of `source` to an existing file.
     pub fn append_from(&self, path: &str, source: &mut (impl Read + Seek)) -> Result<()> {
         self.send_from(append(path), source)
     }
 
-    /// Appends bytes in one piece and exactly once, even while other clients append. Creates the file if necessary,
-    /// and returns the offset. It adds no framing, which suits formats such as lines of text (GFS-5).
+    /// Appends a record atomically and exactly once, even if other clients are appending
+    /// concurrently. Creates the file if necessary, and returns the record's offset. No framing is
+    /// added, so use a self-delimiting format such as lines of text (GFS-5).
     pub fn append_record(&self, path: &str, record: &[u8]) -> Result<u64> {
         if !(1..=APPEND_BYTES_MAX).contains(&record.len()) {
             return Err(Error::invalid(format!(
@@ -85,8 +88,8 @@ impl Files {
     }
 
     /// Like [`Files::append_record`], but with an id chosen by the caller, so that another process
-    /// can repeat the call. The file must exist. `writer` must be unique in the cluster and not 0,
-    /// and `sequence` must rise from 1.
+    /// can repeat the call. The file must exist. `writer` must be unique in the cluster and
+    /// nonzero. `sequence` must start at 1 and increase with each record.
     ///
     /// Nothing is added if the writer has already appended to this file with the same or a higher
     /// sequence number.
@@ -138,10 +141,11 @@ fn append(path: &str) -> Request {
     Request::new("POST", path, "APPEND").with("data", true)
 }
 
-/// Streams a new file. If the writer is dropped before [`Writer::finish`], nothing changes.
+/// A writer that streams data into a new file. If it is dropped before [`Writer::finish`] is
+/// called, the file system is left unchanged.
 ///
-/// The writer buffers only 1 MiB, so writing a larger file fails if the node dies. Use
-/// [`Files::upload`] if the upload must be able to restart.
+/// The writer buffers only 1 MiB, so it cannot resend a larger file if the node dies. Use
+/// [`Files::upload`] if the upload must survive a node failure.
 #[derive(Debug)]
 #[must_use = "the file appears only after `finish`"]
 pub struct Writer {
@@ -173,8 +177,8 @@ impl Writer {
         }
     }
 
-    /// Sends the buffer. The writer stays in the failed state until the caller puts the connection
-    /// back.
+    /// Sends the buffered data and returns the connection. The writer is marked as failed until the
+    /// caller stores the connection in `state` again.
     fn send_buffer(&mut self) -> Result<Connection> {
         let mut connection = match std::mem::replace(&mut self.state, State::Failed) {
             State::Buffering => self.connect()?,
@@ -192,8 +196,8 @@ impl Writer {
         Ok(connection)
     }
 
-    /// Opens a new connection with the full timeout. The node is probed first, because the body
-    /// cannot be sent twice.
+    /// Opens a new connection with the full timeout. A streamed body cannot be resent, so this
+    /// first checks that the node responds.
     fn connect(&self) -> Result<Connection> {
         let (files, probe) = (&self.files, Request::new("GET", "/", "GETFILESTATUS"));
         files.retry(&probe, |probed| {
@@ -209,7 +213,8 @@ impl Writer {
 
 impl Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // The buffer never stays empty, because an empty chunk would end the body.
+        // Send a full buffer only when more data follows. Otherwise the next chunk could be empty,
+        // which would terminate the body.
         if self.buffer.len() == BUFFER_BYTES && !bytes.is_empty() {
             self.state = State::Streaming(self.send_buffer()?);
         }
@@ -219,7 +224,7 @@ impl Write for Writer {
         Ok(count)
     }
 
-    /// Does nothing, because readers see no part of the file before `finish`.
+    /// Does nothing, because the file is not visible to readers until `finish` is called.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

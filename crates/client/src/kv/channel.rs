@@ -26,10 +26,10 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 /// The maximum size of a received message.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-/// A call's metadata, as pairs of a lowercase name and a value.
+/// A call's metadata, as name/value pairs. Names are lowercase.
 pub type Metadata = Vec<(&'static str, String)>;
 
-/// Why a call has no reply.
+/// The reason why a call did not return a reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CallError {
     /// There was no connection, so the call was not sent.
@@ -59,9 +59,9 @@ pub struct Channel {
 /// The reply to a call.
 #[derive(Debug)]
 pub struct Reply {
-    /// The message, in protobuf.
+    /// The protobuf-encoded message.
     pub message: Bytes,
-    /// The server's cached summary of the reply, if the call had already been executed.
+    /// If the server had already executed this call, its cached summary of the original reply.
     pub left: Option<quorate_etcd::grpc::Left>,
 }
 
@@ -94,7 +94,7 @@ impl Channel {
         let mut responses = self.begin(method, metadata, requests).await?;
         let left = responses.left;
         let message = responses.next().await.ok_or_else(nothing)??;
-        // The status follows the message.
+        // Read once more to get the status, which gRPC sends after the message.
         match responses.next().await {
             None => Ok(Reply { message, left }),
             Some(Err(error)) => Err(error),
@@ -171,7 +171,8 @@ where
 {
     let shaken = handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (sender, connection) = shaken.map_err(|error| error.to_string())?;
-    // The task exits when its last user is dropped. Errors are reported through the affected calls.
+    // The task exits when the last handle to the connection is dropped. Its result can be ignored,
+    // because the affected calls report any error.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
 }

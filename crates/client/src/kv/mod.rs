@@ -48,10 +48,11 @@ pub use streams::{Received, Watching};
 pub struct Options {
     /// The user name and password, if the servers require authentication.
     pub user: Option<(String, String)>,
-    /// How long a call may take, over all its attempts.
+    /// The total timeout for a call, including retries.
     pub patience: Duration,
-    /// Whether to number writes so that they take effect exactly once despite retries. Only Quorate servers support
-    /// this. If it is off, each write is sent once, and a lost reply leaves its outcome unknown.
+    /// Whether to attach sequence numbers to writes, so that a retried write takes effect exactly
+    /// once. Only Quorate servers support this. When disabled, writes are not retried, so the
+    /// outcome of a write is unknown if its reply is lost.
     pub exactly_once: bool,
     /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
@@ -63,13 +64,14 @@ impl Default for Options {
     }
 }
 
-/// Why a call has no reply.
+/// The reason why a call did not return a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum KvError {
     /// The service rejected the call. It did not take effect and never will.
     #[error("{0}")]
     Refused(Refusal),
-    /// The call had no effect. The server returned a status that is not one of the service's errors.
+    /// The call had no effect. The server returned a status that does not map to a known key/value
+    /// error.
     #[error("{0}")]
     Failed(Status),
     /// No server could be reached, so nothing happened.
@@ -78,10 +80,12 @@ pub enum KvError {
     /// A watch or a lease has ended.
     #[error("{0}")]
     Ended(String),
-    /// The call took effect once, but its reply was lost and contained too much key data for the servers to cache.
+    /// The call took effect exactly once, but its reply was lost. The servers cannot resend the
+    /// reply, because it contained too much key data to cache.
     #[error("{0}")]
     DoneBefore(DoneBefore),
-    /// The call may have taken effect or may still do so, but at most once.
+    /// The call may have taken effect, or may take effect later. It will not be applied more than
+    /// once.
     #[error("the outcome is unknown: no server answered in time")]
     Unknown,
 }
@@ -181,7 +185,8 @@ impl Kv {
         put Put(PutRequest) -> Put(PutResponse);
         /// Deletes a range of keys.
         delete_range DeleteRange(DeleteRangeRequest) -> DeleteRange(DeleteRangeResponse);
-        /// Runs a transaction, whose comparisons select one of two branches.
+        /// Runs a transaction. It evaluates its comparisons and then executes either the success or
+        /// the failure branch.
         txn Txn(TxnRequest) -> Txn(TxnResponse);
         /// Grants a lease.
         lease_grant LeaseGrant(LeaseGrantRequest) -> LeaseGrant(LeaseGrantResponse);
@@ -207,7 +212,7 @@ impl Kv {
     async fn done(&self, request: Request) -> Result<pb::ResponseHeader, KvError> {
         match self.call(request).await? {
             Response::Done(header) => Ok(header),
-            // These replies contain only a header.
+            // No information was lost, because the original reply contained only a header.
             Response::DoneBefore(left) => Ok(shell::header(&left)),
             _ => Err(KvError::Failed(Status::new(
                 Code::Internal,

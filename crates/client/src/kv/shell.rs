@@ -1,7 +1,8 @@
 //! The Clerk's network driver, which runs each call in a separate task.
 //!
-//! A paused process or vanished host can leave a call hanging without an error. During long calls, the client therefore
-//! probes the server periodically, and moves to the next server if a probe fails.
+//! If a server is paused or its host disappears, a call can hang without an error. The client
+//! therefore probes the server periodically during long calls, and switches to the next server if a
+//! probe fails.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +24,7 @@ use super::{KvError, pb};
 
 /// The capacity of a stream's send queue.
 const REQUESTS_AHEAD: usize = 16;
-/// The health check, which every server answers immediately and without authentication.
+/// The gRPC health check method. Servers answer it immediately and do not require authentication.
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
 /// A request from the caller.
@@ -36,7 +37,8 @@ pub(super) struct Asked {
 /// The servers, in the order in which they are tried.
 pub(super) struct Servers {
     channels: Vec<Arc<Channel>>,
-    /// The server that answered last. Calls that bypass the Clerk try it first.
+    /// The index of the server that responded most recently. Calls that bypass the Clerk try it
+    /// first.
     preferred: AtomicUsize,
     user: Option<(String, String)>,
     /// The cached auth token.
@@ -74,7 +76,7 @@ impl Servers {
         (1..=self.channels.len() as u64).map(NodeId).collect()
     }
 
-    /// The server indexes, starting with the server that answered last.
+    /// Returns the server indexes, starting with the server that responded most recently.
     fn in_turn(&self) -> impl Iterator<Item = usize> + use<> {
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.channels.len());
         (first..first + count).map(move |at| at % count)
@@ -88,7 +90,8 @@ impl Servers {
         Ok(metadata)
     }
 
-    /// Sends a call to the first server that accepts it, and waits for as long as that server stays responsive.
+    /// Sends a call to the first server that accepts it. There is no timeout as long as that server
+    /// remains responsive.
     pub(super) async fn once(&self, method: &str, message: &[u8]) -> Result<Bytes, CallError> {
         let mut failure = CallError::NotSent("there is no server".to_string());
         for at in self.in_turn() {
@@ -131,8 +134,9 @@ impl Servers {
         Err(failure)
     }
 
-    /// Discards the token if the server rejected it as stale, and returns whether it did. Tokens go stale when they
-    /// expire or users change; the next call fetches a new one.
+    /// Discards the cached token if the server rejected it as stale, so that the next call fetches
+    /// a new one. Returns true in that case. A token becomes stale when it expires or when user
+    /// accounts are modified.
     async fn forget_stale_token<T>(&self, done: &Result<T, CallError>) -> bool {
         let stale = [Some(Refusal::InvalidAuthToken), Some(Refusal::AuthOldRevision)];
         let is_stale = stale.contains(&refusal(done));
@@ -151,11 +155,12 @@ impl Servers {
                 name: name.clone(),
                 password: password.clone(),
             });
-            // Password verification is slow.
+            // Password verification is slow, so keep waiting as long as the server responds to
+            // probes.
             match while_alive(channel, call(channel, &Metadata::new(), &request)).await {
                 Ok(Response::Authenticate(reply)) => *token = Some(reply.token),
                 Ok(_) => return Err(CallError::NotSent("the server gave no token".to_string())),
-                // The call that needed the token was never sent.
+                // Only the authentication request was lost. The caller's request was never sent.
                 Err(CallError::Lost(cause)) => return Err(CallError::NotSent(cause)),
                 Err(error) => return Err(error),
             }
@@ -163,7 +168,8 @@ impl Servers {
         Ok(token.iter().map(|token| ("token", token.clone())).collect())
     }
 
-    /// Sends an unnumbered write to the first reachable server, without retries.
+    /// Sends a write without a sequence number to the first reachable server. The write is not
+    /// retried.
     pub(super) async fn write_once(&self, request: &Request) -> Result<Response, KvError> {
         let mut trouble = String::new();
         for at in self.in_turn() {
@@ -192,8 +198,8 @@ impl Servers {
     ) -> Result<Response, CallError> {
         let done = self.attempt_once(channel, tag.as_ref(), request).await;
         let is_stale = self.forget_stale_token(&done).await;
-        // If users changed while a numbered write was in the log, that number is permanently rejected. The Clerk will
-        // retry with a new one.
+        // If a user or role was modified while a write was in flight, the store permanently rejects
+        // that write's sequence number. The Clerk will retry with a new number.
         let is_final = tag.is_some() && refusal(&done) == Some(Refusal::AuthOldRevision);
         if !is_stale || is_final {
             return done;
@@ -239,7 +245,7 @@ async fn probe(server: &Channel) -> Result<(), CallError> {
     }
 }
 
-/// Waits for a reply for as long as the server responds to probes.
+/// Waits for a reply, and gives up if the server stops responding to probes.
 pub(super) async fn while_alive<T>(
     server: &Channel,
     answer: impl Future<Output = Result<T, CallError>>,
@@ -367,7 +373,8 @@ async fn attempt(servers: &Servers, to: NodeId, message: ClerkMessage) -> Attemp
             let unknown = opening && status.code == Code::Unimplemented;
             (Err(if unknown { Refusal::CallsNotCounted } else { meaning(&status) }), false)
         }
-        // The outcome does not matter here, because the retry uses the same sequence number.
+        // It is safe to retry whether or not the call took effect, because the retry uses the same
+        // sequence number.
         Err(CallError::NotSent(cause) | CallError::Lost(cause)) => {
             servers.note(Some(cause));
             (Err(Refusal::Timeout), true)
@@ -376,8 +383,8 @@ async fn attempt(servers: &Servers, to: NodeId, message: ClerkMessage) -> Attemp
     Attempted { from: to, message: ClerkMessage::Answer { attempt, result }, lost }
 }
 
-/// Whether a write that failed with this status may have taken effect. An overloaded server rejects a write before
-/// logging it.
+/// Whether a write that failed with this status may have taken effect. A write rejected because of
+/// overload had no effect, since it never reached the log.
 fn leaves_open(status: &Status) -> bool {
     let open = [Code::Unavailable, Code::DeadlineExceeded, Code::Canceled, Code::Unknown];
     open.contains(&status.code) && status.refusal() != Some(Refusal::TooManyRequests)
@@ -390,7 +397,7 @@ fn meaning(status: &Status) -> Refusal {
         Code::PermissionDenied => Refusal::PermissionDenied,
         Code::Unauthenticated => Refusal::InvalidAuthToken,
         Code::Unimplemented => Refusal::NotSupported,
-        // The outcome is unknown.
+        // Any other code leaves the outcome unknown, so treat it as a timeout.
         _ => Refusal::Timeout,
     })
 }

@@ -1,5 +1,5 @@
-//! Watch and keep-alive streams. A stream ends when its connection does. To resume on another server, start after the
-//! last revision received.
+//! Watch and keep-alive streams. A stream ends when its connection closes. To resume a watch on
+//! another server, open a new watch that starts after the last revision received.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,10 +7,10 @@ use prost::Message;
 use super::shell::{Stream, while_alive};
 use super::{Kv, KvError, pb};
 
-/// A stream of watches.
+/// A stream of watch events.
 pub struct Watching(Received<pb::WatchResponse>);
 
-/// A stream of replies that also accepts further requests.
+/// A bidirectional stream that yields replies and accepts further requests.
 pub struct Received<M> {
     stream: Stream,
     message: std::marker::PhantomData<fn() -> M>,
@@ -38,7 +38,7 @@ impl<M: Message + Default> Received<M> {
 }
 
 impl Watching {
-    /// Waits for the next events, or for notice that a watch has ended.
+    /// Waits for the next response, which either contains events or reports that a watch has ended.
     pub async fn next(&mut self) -> Option<Result<pb::WatchResponse, KvError>> {
         self.0.next().await
     }
@@ -52,7 +52,8 @@ impl Kv {
         self.begin("/etcdserverpb.Watch/Watch", &request).await.map(Watching)
     }
 
-    /// Renews a lease immediately, and again for each request sent on the returned stream.
+    /// Renews a lease and returns a keep-alive stream. Each request sent on the stream renews the
+    /// lease again.
     pub async fn keep_alive(
         &self,
         id: i64,

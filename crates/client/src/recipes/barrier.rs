@@ -1,5 +1,5 @@
-//! Barriers (ZK-16). A simple barrier blocks clients on one znode. A double barrier makes a fixed number of clients
-//! enter and leave together.
+//! Barriers (ZK-16). A simple barrier blocks clients until a znode is deleted. A double barrier
+//! makes a fixed number of clients enter and leave together.
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 
@@ -8,7 +8,7 @@ use crate::call::Acl;
 use crate::client::Client;
 use crate::failure::Failure;
 
-/// A barrier, which is closed while its znode exists.
+/// A barrier that blocks clients as long as its znode exists.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     client: Client,
@@ -16,7 +16,7 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    /// The barrier at `path`.
+    /// Creates a handle for the barrier at `path`.
     pub fn new(client: &Client, path: &str) -> Self {
         Self { client: client.clone(), path: path.to_owned() }
     }
@@ -31,8 +31,8 @@ impl Barrier {
         removed(&self.client, &self.path).await
     }
 
-    /// Waits until the barrier is open. This call observes any [`close`](Self::close) that has already returned, on any
-    /// client.
+    /// Waits until the barrier is open. The check reflects every [`close`](Self::close) that
+    /// completed before this call, including those made by other clients.
     pub async fn wait(&self) -> Result<(), Failure> {
         caught_up(&self.client, &self.path).await?;
         while let (Some(_), watch) = known(|| self.client.exists_and_watch(&self.path)).await? {
@@ -68,8 +68,9 @@ enum Leaving {
     Own,
 }
 
-/// The client with the lowest name waits for the one with the highest, and leaves last. All others wait for the lowest,
-/// so each client watches only one znode.
+/// Decides the next step for a client that is leaving. The client whose name sorts first waits for
+/// the client whose name sorts last, and is the last to leave. All other clients wait for the first
+/// one. Each client therefore watches only one znode.
 fn leaving(names: &[String], own: &str) -> Leaving {
     let members = || names.iter().filter(|name| name.starts_with(MEMBER));
     let (Some(first), Some(last)) = (members().min(), members().max()) else {
@@ -85,7 +86,8 @@ fn leaving(names: &[String], own: &str) -> Leaving {
 }
 
 impl DoubleBarrier {
-    /// Creates one client's handle for a barrier of `size` clients under `root`.
+    /// Creates a handle for the barrier under `root`, which synchronizes `size` clients. Each
+    /// client needs its own handle.
     pub fn new(client: &Client, root: &str, size: usize) -> Self {
         let own = format!("{MEMBER}{:016x}", drawn());
         Self { client: client.clone(), root: root.to_owned(), size, own, place: None }
@@ -102,7 +104,8 @@ impl DoubleBarrier {
         }
         let (mut stat, mut watch) = there?;
         let create = || self.client.create(&own, b"", CreateMode::Ephemeral, Acl::open());
-        // The name is unique, so an existing znode must come from an attempt whose reply was lost.
+        // Ignore `NodeExists`. The name is unique, so the znode must have been created by an
+        // earlier attempt whose reply was lost.
         unless(ErrorCode::NodeExists, known(create).await.map(drop))?;
         self.place = Some(Place::new(&self.client, own));
         let names = self.names().await?;
@@ -123,7 +126,7 @@ impl DoubleBarrier {
             let awaited = match leaving(&names, &self.own) {
                 Leaving::Done => return Ok(()),
                 Leaving::Own => {
-                    // The next round begins with a closed barrier.
+                    // Delete the ready znode, so that the barrier is closed for the next round.
                     removed(&self.client, &self.path(READY)).await?;
                     self.leave_own().await?;
                     continue;
@@ -161,7 +164,8 @@ impl DoubleBarrier {
 mod tests {
     use super::*;
 
-    /// ZK-16: each leaving client waits for one other, and the lowest name leaves last.
+    /// ZK-16: a client that is leaving waits for only one other client. The client whose name sorts
+    /// first leaves last.
     #[test]
     fn who_waits_for_whom_on_the_way_out() {
         let names =

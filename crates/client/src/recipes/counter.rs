@@ -11,7 +11,7 @@ use crate::call::Multi;
 use crate::client::Client;
 use crate::failure::Failure;
 
-/// A counter; the znode's data is the number in decimal.
+/// A counter that is stored in a znode as a decimal number.
 #[derive(Debug)]
 pub struct Counter {
     client: Client,

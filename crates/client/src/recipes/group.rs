@@ -16,14 +16,15 @@ pub struct Group {
     root: String,
 }
 
-/// A membership. It lasts until [`leave`](Self::leave) is called, the value is dropped or the session ends.
+/// A client's membership in a group. It lasts until [`leave`](Self::leave) is called, the value is
+/// dropped or the session ends.
 #[derive(Debug)]
 pub struct Member(Place);
 
 /// A snapshot of a group's members, with a watch for the next change.
 #[derive(Debug)]
 pub struct Members {
-    /// Their names.
+    /// The names of the members.
     pub names: BTreeSet<String>,
     watch: Watch,
 }
@@ -50,7 +51,8 @@ impl Group {
         }
     }
 
-    /// Whether this session created the znode, in an attempt whose reply was lost.
+    /// Whether this session owns the znode. This happens when an earlier create succeeded but its
+    /// reply was lost.
     async fn is_own(&self, path: &str) -> Result<bool, Failure> {
         let stat = known(|| self.client.exists(path)).await?;
         let session = self.client.session().map(|session| session.0);

@@ -11,7 +11,8 @@ use crate::failure::{Failure, Refusal};
 
 /// A lock that avoids the herd effect (ZK-15) and can be shared by readers (ZK-16).
 ///
-/// Contenders queue under one znode. Each watches its predecessor, so a release wakes only one client.
+/// Contenders form a queue by creating children of the lock's znode. Each contender watches its
+/// predecessor, so a release wakes only one client.
 #[derive(Clone, Debug)]
 pub struct Lock {
     client: Client,
@@ -47,7 +48,7 @@ impl Lock {
         Ok(Held { place, token })
     }
 
-    /// Acquires the lock if it is available without waiting.
+    /// Tries to acquire the lock without waiting.
     pub async fn try_acquire(&self) -> Result<Option<Held>, Failure> {
         let (place, token) = self.stand_in_line(Sharing::Alone, b"").await?;
         match self.turn_of(&place).await? {
@@ -97,8 +98,9 @@ impl Lock {
         }
     }
 
-    /// Looks for the znode with this mark after the reply to a create was lost. The result is final: the sync runs
-    /// after the session has reattached, when requests from the old connection can no longer take effect.
+    /// Checks whether a create succeeded after its reply was lost, by looking for a znode with this
+    /// mark. The result is reliable because the sync runs after the session has reconnected. By
+    /// then, requests from the old connection can no longer take effect.
     async fn find(&self, mark: &Mark) -> Result<Option<(Place, Zxid)>, Failure> {
         caught_up(&self.client, &self.root).await?;
         let names = self.names().await?;
@@ -129,15 +131,15 @@ impl Lock {
     }
 }
 
-/// A leader election (ZK-16). The first candidate in the queue leads, and the next takes over when it leaves. Each
-/// candidate's znode contains its name.
+/// A leader election (ZK-16). The first candidate in the queue is the leader. When the leader
+/// leaves, the next candidate takes over. Each candidate's znode contains its name.
 #[derive(Clone, Debug)]
 pub struct Election {
     lock: Lock,
 }
 
 impl Election {
-    /// The election held below `root`.
+    /// Creates a handle for the election under `root`.
     pub fn new(client: &Client, root: &str) -> Self {
         Self { lock: Lock::new(client, root) }
     }
@@ -163,7 +165,7 @@ impl Election {
             let Some(first) = line.first() else { return Ok(None) };
             let path = format!("{}/{first}", self.lock.root);
             match known(|| self.lock.client.get_data(&path)).await {
-                // That leader has just left, so look again.
+                // The leader's znode was deleted after it was listed, so try again.
                 Err(failure) if failure.is(ErrorCode::NoNode) => {}
                 read => return read.map(|(data, stat)| Some((data.to_vec(), stat.czxid))),
             }

@@ -10,15 +10,16 @@
 //! | group membership | `group` |
 //! | configuration under a ready znode | `ready` |
 //!
-//! The logic for queue order and backoff is pure and lives in `turn` and `back_off`.
+//! The `turn` and `back_off` modules contain the queue ordering and backoff logic, and perform no
+//! I/O.
 //!
 //! **Lost connections.** A create may have succeeded even though its reply was lost. Each contender therefore uses a
 //! unique znode name (`turn::Mark`) and looks for it before retrying. A transaction that must not run twice also
 //! updates a witness znode, which records whether it succeeded (`witness`).
 //!
-//! **Fresh reads.** Each server answers reads locally and may lag behind another client's writes. Read-only queries,
-//! such as checking a barrier or finding the leader, therefore call `sync` first (ZK-8). They see all writes that
-//! completed before the call.
+//! **Fresh reads.** Each server answers reads locally and may not yet have applied another client's
+//! writes. Read-only queries, such as checking a barrier or finding the leader, therefore call
+//! `sync` first (ZK-8). They see all writes that completed before the call.
 //!
 //! **Fencing.** A session expires on the servers before its client finds out, so a paused client may wrongly believe
 //! that it still holds a lock. [`Held::token`] increases with each holder. A resource can reject stale holders by
@@ -55,8 +56,8 @@ use crate::watches::EventKind;
 /// The delay before retrying a request with an unknown outcome. The session handles reconnection itself.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A held lock or leadership. It lasts until [`release`](Self::release) is called, the value is dropped or the session
-/// ends.
+/// A guard for an acquired lock or a won election. It remains valid until
+/// [`release`](Self::release) is called, the value is dropped or the session ends.
 #[derive(Debug)]
 pub struct Held {
     place: Place,
@@ -64,8 +65,9 @@ pub struct Held {
 }
 
 impl Held {
-    /// The fencing token: the zxid that created this holder's znode, which increases with each holder. A resource that
-    /// rejects tokens below the highest it has seen is safe from holders with expired sessions (ZK-15).
+    /// Returns the fencing token, which is the zxid that created this holder's znode. Each new
+    /// holder gets a higher token. To lock out holders whose sessions have expired, a resource
+    /// should reject any token lower than the highest it has seen (ZK-15).
     pub fn token(&self) -> Zxid {
         self.token
     }
@@ -75,7 +77,7 @@ impl Held {
         &self.place.path
     }
 
-    /// Releases the lock or leadership and waits for confirmation.
+    /// Releases the lock or resigns as leader, and waits for the server to confirm.
     pub async fn release(self) -> Result<(), Failure> {
         self.place.leave().await
     }
@@ -111,7 +113,8 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         if !self.left {
-            // This submits the delete. If it is lost, the znode is removed when the session ends.
+            // The delete is sent even though its future is dropped. If the request is lost, the
+            // znode is removed when the session ends.
             drop(self.client.delete(&self.path, -1));
         }
     }
@@ -132,12 +135,13 @@ async fn caught_up(client: &Client, path: &str) -> Result<(), Failure> {
     known(|| client.sync(path)).await
 }
 
-/// Deletes a znode that no other client creates. Succeeds if it is already gone.
+/// Deletes a znode, and succeeds if it is already gone. The caller must be the only client that
+/// creates this znode.
 async fn removed(client: &Client, path: &str) -> Result<(), Failure> {
     unless(ErrorCode::NoNode, known(|| client.delete(path, -1)).await)
 }
 
-/// Creates a persistent znode and its ancestors, unless they exist.
+/// Creates a persistent znode and its ancestors if they do not already exist.
 async fn made(client: &Client, path: &str) -> Result<(), Failure> {
     for (end, _) in path.match_indices('/').skip(1).chain([(path.len(), "")]) {
         let create = || client.create(&path[..end], b"", CreateMode::Persistent, Acl::open());

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 
 const ITEM: &str = "item-";
 
-/// A queue, for one producer or consumer.
+/// A handle to a queue, for use by a single producer or consumer.
 #[derive(Debug)]
 pub struct Queue {
     client: Client,
@@ -44,7 +44,7 @@ impl Queue {
         self.witness.carry_out(create).await?.map_err(|refused| Failure::answered(refused.error.0))
     }
 
-    /// Takes the first item, or waits for one.
+    /// Removes and returns the first item, waiting if the queue is empty.
     pub async fn take(&mut self) -> Result<QueueItem, Failure> {
         loop {
             if let Some(item) = self.poll().await? {
@@ -57,7 +57,7 @@ impl Queue {
         }
     }
 
-    /// Takes the first item, if there is one.
+    /// Removes and returns the first item, or returns `None` if the queue is empty.
     pub async fn poll(&mut self) -> Result<Option<QueueItem>, Failure> {
         caught_up(&self.client, &self.root).await?;
         let (names, _) = known(|| self.client.children(&self.root)).await?;
@@ -70,7 +70,7 @@ impl Queue {
             };
             match self.witness.carry_out(|| Multi::new().delete(&path, -1)).await? {
                 Ok(()) => return Ok(Some(QueueItem { number, data })),
-                // Another consumer was faster.
+                // Another consumer took this item first, so try the next one.
                 Err(refused) if refused.error.0 == ErrorCode::NoNode as i32 => {}
                 Err(refused) => return Err(Failure::answered(refused.error.0)),
             }
@@ -79,7 +79,7 @@ impl Queue {
     }
 }
 
-/// Selects the names that are items and sorts them in queue order.
+/// Filters out znodes that are not queue items, and sorts the rest in queue order.
 fn items(names: &[String]) -> Vec<(u64, &str)> {
     let items = names.iter().filter(|name| name.starts_with(ITEM));
     let mut items: Vec<_> =

@@ -6,8 +6,8 @@
 //! reader   exists(ready, watch), read f1, f2, ...                if the watch fired before the last answer, again
 //! ```
 //!
-//! A server delivers a watch event before any reply that reflects the change. So if the watch on `ready` has not fired
-//! by the last reply, all files belong to the same version.
+//! A server delivers a watch event before any reply that reflects the change. If the watch on
+//! `ready` has not fired by the time the last reply arrives, all files belong to the same version.
 
 use std::collections::BTreeMap;
 
@@ -43,9 +43,11 @@ impl ReadyConfig {
         Ok(Self { client: client.clone(), root: root.to_owned() })
     }
 
-    /// Replaces the current version. If this fails, readers see no version until the next successful publish.
+    /// Publishes a new version. If this fails, readers cannot read the configuration until a later
+    /// call succeeds.
     pub async fn publish(&self, files: &BTreeMap<String, Vec<u8>>) -> Result<(), Failure> {
-        // Wait for this delete. After a reconnect, queued writes would proceed even if it had been lost.
+        // Wait until the ready znode is deleted before sending any writes. Otherwise, a reconnect
+        // could lose the delete and still send the queued writes.
         removed(&self.client, &self.path(READY)).await?;
         let (there, _) = known(|| self.client.children(&self.root)).await?;
         let mut sets = Vec::new();
@@ -74,8 +76,8 @@ impl ReadyConfig {
         unless(ErrorCode::NodeExists, known(create).await.map(drop))
     }
 
-    /// Waits until a version is available and reads it. It is at least as recent as any version published before the
-    /// call.
+    /// Waits until a version is available and reads it. The result is at least as recent as any
+    /// version published before the call.
     pub async fn read(&self) -> Result<Configuration, Failure> {
         caught_up(&self.client, &self.root).await?;
         loop {

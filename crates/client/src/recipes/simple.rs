@@ -1,7 +1,9 @@
-//! Leader choice by racing to create one znode (ZK-14), and a lock built on it.
+//! A simple leader election in which clients race to create the same znode (ZK-14), and a lock that
+//! works the same way.
 //!
-//! This lock suffers from the herd effect: all waiters watch the same znode, so a release wakes them all. It exists for
-//! comparison with [`Lock`](super::Lock); `crates/quorate/tests/recipes.rs` counts the notifications of both.
+//! This lock suffers from the herd effect: all waiters watch the same znode, so a release wakes
+//! them all. It exists for comparison with [`Lock`](super::Lock). The tests in
+//! `crates/quorate/tests/recipes.rs` count the notifications that each lock causes.
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 
@@ -32,7 +34,8 @@ impl SimpleLock {
         Self { client: client.clone(), path: path.to_owned() }
     }
 
-    /// Test-and-set (ZK-14): creates the znode with `name` in its data, or returns the current owner's name.
+    /// Tries to create the znode with `name` in its data (test-and-set, ZK-14). If another client
+    /// already owns the znode, returns that client's name.
     pub async fn choose(&self, name: &[u8]) -> Result<Choice, Failure> {
         let data = [name, &drawn().to_be_bytes()[..]].concat();
         loop {
@@ -41,7 +44,8 @@ impl SimpleLock {
                     let place = Place::new(&self.client, path);
                     return Ok(Choice::Won(Held { place, token: stat.czxid }));
                 }
-                // An earlier attempt may have succeeded without a reply, so check the znode's owner.
+                // An earlier attempt may have succeeded even though its reply was lost, so check
+                // which client owns the znode.
                 Err(failure) if failure.is(ErrorCode::NodeExists) => {
                     if let Some(choice) = self.whose(&data).await? {
                         return Ok(choice);

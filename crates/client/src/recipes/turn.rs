@@ -30,7 +30,8 @@ pub(super) enum Turn {
     Gone,
 }
 
-/// A unique prefix of a znode's name, which lets its creator find it after a lost reply.
+/// A unique prefix for a znode's name. If the reply to a create is lost, the client uses the prefix
+/// to find its znode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Mark(String);
 
@@ -100,7 +101,8 @@ mod tests {
         list.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    /// ZK-15, ZK-16: the example from the module documentation, listed in arbitrary order.
+    /// ZK-15, ZK-16: checks the example from the module documentation, with the znodes in arbitrary
+    /// order.
     #[test]
     fn each_waits_for_the_one_that_blocks_it() {
         let names = names(&[

@@ -1,5 +1,5 @@
-//! Exactly-once transactions. Each also updates an ephemeral witness znode. If the reply is lost, the witness's version
-//! shows whether the transaction was applied.
+//! Exactly-once transactions. Each transaction also updates an ephemeral witness znode. If the
+//! reply is lost, the witness's version shows whether the transaction was applied.
 
 use quorate_zk::command::{CreateMode, ErrorCode};
 
@@ -9,14 +9,14 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::reply::MultiRefused;
 
-/// A caller's witness.
+/// An ephemeral znode that records whether a caller's transactions were applied.
 #[derive(Debug)]
 pub(super) struct Witness {
     place: Place,
     version: i32,
 }
 
-/// The name prefix of witnesses, used to exclude them from listings.
+/// The name prefix of witness znodes, used to filter them out of child lists.
 pub(super) const NAME: &str = "witness-";
 
 impl Witness {
@@ -27,7 +27,8 @@ impl Witness {
         loop {
             match client.create(&path, b"", CreateMode::Ephemeral, Acl::open()).await {
                 Ok(_) => break,
-                // The name is unique, so the previous attempt must have succeeded.
+                // No other client uses this name, so an earlier attempt must have created the
+                // znode.
                 Err(failure) if failure.is(ErrorCode::NodeExists) => break,
                 Err(Failure::Unknown(_)) => tokio::time::sleep(PAUSE).await,
                 Err(failure) => return Err(failure),

@@ -12,7 +12,7 @@ use crate::call::Call;
 use crate::failure::{Cause, Failure, Refusal};
 use crate::watches::{Event, EventKind};
 
-/// The range of the pause after all servers have been tried.
+/// The bounds of the random delay before reconnecting once every server has been tried.
 const ROUND_PAUSE_MIN_MS: u64 = 50;
 const ROUND_PAUSE_MAX_MS: u64 = 500;
 
@@ -96,8 +96,9 @@ impl Session {
         self.on_disconnected(now, out);
     }
 
-    /// Handles a certificate error. In TLS 1.3, the server can reject our certificate after our side of the handshake
-    /// has finished; this still counts as a failed dial.
+    /// Handles a certificate error. In TLS 1.3, the server can reject our certificate after our
+    /// side of the handshake has finished. Such a rejection still counts as a failed connection
+    /// attempt.
     pub(super) fn on_distrusted(&mut self, now: Time, out: &mut Vec<Output>) {
         self.trusted = self.trusted.or(Some(false));
         if let Phase::Greeting { since } = self.phase {
@@ -131,14 +132,16 @@ impl Session {
         self.phase = Phase::Waiting { until: now + self.pause() };
     }
 
-    /// Whether to give up on establishing the session: all servers were tried, and every reachable one failed with a
-    /// certificate error. An established session keeps retrying for as long as it lives.
+    /// Whether to give up on establishing the session. This is the case once all servers have been
+    /// tried and every reachable one has failed with a certificate error. A session that is already
+    /// established keeps retrying until it ends.
     fn is_hopeless(&self) -> bool {
         let tried_all = self.failed_attempts >= self.servers.len();
         self.id == SessionId(0) && self.trusted == Some(false) && tried_all
     }
 
-    /// The delay before the next attempt. There is none until every server has been tried.
+    /// Returns the delay before the next connection attempt. The delay is zero until every server
+    /// has been tried.
     fn pause(&mut self) -> Duration {
         if self.failed_attempts < self.servers.len() {
             return Duration::ZERO;
@@ -146,7 +149,8 @@ impl Session {
         Duration::from_millis(self.random.between(ROUND_PAUSE_MIN_MS, ROUND_PAUSE_MAX_MS))
     }
 
-    /// Requeues unanswered idempotent requests and reports an unknown outcome for the rest.
+    /// Handles requests that were in flight when the connection ended. Idempotent requests are
+    /// requeued, and all others fail with an unknown outcome.
     fn settle_in_flight(&mut self, now: Time, out: &mut Vec<Output>) {
         for auth in self.auth_in_flight.drain(..).flatten() {
             self.queue.push_front(auth);
@@ -157,7 +161,7 @@ impl Session {
             .map(|sent| sent.waiting)
             .partition(|waiting| waiting.call.repeatable);
         for mut waiting in again.into_iter().rev() {
-            // The request's timeout starts when the connection is lost.
+            // Restart the request's timeout from the moment the connection was lost.
             waiting.since = now;
             self.queue.push_front(waiting);
         }
@@ -182,7 +186,8 @@ impl Session {
         self.closing = Some((id, now));
         match self.phase {
             Phase::Serving { .. } => self.send_close(now, out),
-            // The session was never established, so no request has been sent.
+            // Close immediately, because the session was never established and no request has been
+            // sent.
             _ if self.id == SessionId(0) => {
                 out.push(Output::Disconnect);
                 self.finish(Ending::Closed, out);

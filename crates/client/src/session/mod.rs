@@ -10,10 +10,10 @@
 //! ```
 //!
 //! Invariants:
-//! - Answers come in the order of the requests (ZK-6); an answer out of order ends the connection.
+//! - Replies arrive in request order (ZK-6). An out-of-order reply closes the connection.
 //! - The client sends each server the highest zxid it has seen, so a lagging server rejects the session (ZK-7).
 //! - If the connection fails, in-flight requests fail with [`Failure::Unknown`] unless they are safe to retry.
-//! - Watches are set again before anything else is sent (ZK-12).
+//! - After a reconnect, watches are restored before any queued request is sent (ZK-12).
 //!
 //! Sockets and timers are in [`crate::task`], and reply decoding is in [`crate::reply`].
 
@@ -45,24 +45,25 @@ pub struct ServerIndex(pub usize);
 /// Session settings.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionOptions {
-    /// How many servers there are.
+    /// The number of configured servers.
     pub(crate) servers: usize,
-    /// Session timeout to ask for; servers have limits of their own.
+    /// The requested session timeout. The server clamps it to its configured range.
     pub(crate) timeout: Duration,
-    /// The timeout for connecting, and separately for the session handshake.
+    /// The timeout for opening a connection. The same timeout applies separately to the session
+    /// handshake.
     pub(crate) connect_timeout: Duration,
-    /// How long a request waits for a server before it is refused.
+    /// How long a request may wait for a connection before it fails.
     pub(crate) patience: Duration,
     /// The maximum size of a request or reply, in bytes.
     pub(crate) packet_bytes_max: usize,
-    /// Decides in which order servers are tried.
+    /// The random seed that determines the order in which servers are tried.
     pub(crate) seed: u64,
 }
 
 /// An input to the session.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
-    /// The deadline is due.
+    /// The session's deadline has been reached.
     Wake,
     /// The connection requested by [`Output::Connect`] is established.
     Connected,
@@ -74,7 +75,8 @@ pub(crate) enum Input {
     Received(Bytes),
     /// The caller submits a request.
     Call(CallId, Call),
-    /// The caller closes the session. Answered like a call.
+    /// The caller closes the session. The result is delivered in the same way as the reply to a
+    /// request.
     Close(CallId),
 }
 
@@ -115,13 +117,13 @@ pub enum State {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// Between two attempts.
+    /// The session is waiting before its next connection attempt.
     Waiting { until: Time },
     /// A connection is being made.
     Dialing { since: Time },
     /// The connect request has been sent.
     Greeting { since: Time },
-    /// Attached.
+    /// The session is attached to a server.
     Serving { heard: Time, sent: Time },
     /// The session has ended.
     Over(Ending),
@@ -155,11 +157,11 @@ pub(crate) struct Session {
     options: SessionOptions,
     random: Random,
     phase: Phase,
-    /// Servers in the order in which they are tried; the next is in front.
+    /// The servers in the order in which they will be tried.
     servers: VecDeque<ServerIndex>,
-    /// Attempts that failed since the session was last attached.
+    /// The number of failed connection attempts since the session was last attached to a server.
     failed_attempts: usize,
-    /// Whether certificates have been accepted in the attempts so far. Success with one server is enough.
+    /// Whether certificate verification has succeeded with at least one server so far.
     trusted: Option<bool>,
     id: SessionId,
     password: [u8; 16],
@@ -169,7 +171,8 @@ pub(crate) struct Session {
     last_xid: i32,
     queue: VecDeque<Waiting>,
     in_flight: VecDeque<InFlight>,
-    /// In-flight auth requests, which servers answer ahead of other requests.
+    /// In-flight auth requests. They are tracked separately because servers answer them ahead of
+    /// other requests.
     auth_in_flight: VecDeque<Option<Waiting>>,
     /// Credentials that were accepted.
     credentials: Vec<Call>,
@@ -226,7 +229,8 @@ impl Session {
         }
     }
 
-    /// When to step [`Input::Wake`], and why.
+    /// Returns the time at which the driver must deliver [`Input::Wake`], and the reason for that
+    /// deadline.
     pub(crate) fn deadline(&self) -> Option<(Time, &'static str)> {
         let phase = match self.phase {
             Phase::Waiting { until } => (until, "the next attempt"),
@@ -251,7 +255,8 @@ impl Session {
         self.timeout / 3
     }
 
-    /// The read timeout. It leaves a third of the session timeout for finding another server.
+    /// How long a server may stay silent before the client disconnects. A third of the session
+    /// timeout then remains for finding another server.
     fn silence_max(&self) -> Duration {
         self.timeout * 2 / 3
     }

@@ -33,7 +33,7 @@ impl World {
         Self { session: Session::new(options), now: Time::from_millis(1), out: Vec::new() }
     }
 
-    /// A session that is attached.
+    /// Creates a fixture with a session that is already attached to a server.
     fn attached() -> Self {
         let mut world = Self::new(3);
         world.attach();
@@ -105,7 +105,7 @@ fn set_data() -> Call {
 
 const LOST: Failure = Failure::Unknown(Cause::ConnectionLost);
 
-/// ZK-6: with many requests in flight, each reply is matched to the oldest.
+/// ZK-6: when many requests are in flight, each reply is matched to the oldest unanswered request.
 #[test]
 fn answers_go_to_requests_in_order() {
     let mut world = World::attached();
@@ -169,7 +169,8 @@ fn a_new_connection_begins_with_credentials_and_watches() {
     assert!(world.receive(notification(1, "/a", Zxid(7))).is_empty(), "a watch fires once");
 }
 
-/// ZK-11: the client pings on time, and abandons a silent server early enough to find another.
+/// ZK-11: the client sends pings on schedule. It disconnects from an unresponsive server early
+/// enough to reach another one before the session expires.
 #[test]
 fn a_silent_server_is_left_in_time() {
     let mut world = World::attached();
@@ -248,8 +249,8 @@ fn given_up_after(servers: usize, attempts: &[&[Input]]) -> Option<usize> {
     ends.map(|at| at + 1)
 }
 
-/// ZK-18: if certificates are rejected by either side on every connection, the client gives up
-/// after one round. Servers that are only down or not ready are retried.
+/// ZK-18: if every connection fails with a certificate error on either side, the client gives up
+/// after trying each server once. It keeps retrying servers that are merely down or not ready.
 #[test]
 fn certificates_that_are_not_accepted_end_the_first_round() {
     let (down, distrusted): (&[Input], &[Input]) = (&[Input::Disconnected], &[Input::Distrusted]);
@@ -263,7 +264,8 @@ fn certificates_that_are_not_accepted_end_the_first_round() {
     assert_eq!(given_up_after(2, &[not_serving, distrusted, not_serving, distrusted]), None);
 }
 
-/// ZK-11: an established session survives certificate errors, because a renewal may be in progress.
+/// ZK-11: an established session survives certificate errors, because a certificate renewal may be
+/// in progress.
 #[test]
 fn a_session_outlives_certificates_that_are_not_accepted() {
     let mut world = World::attached();

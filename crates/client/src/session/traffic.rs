@@ -1,4 +1,4 @@
-//! Requests and answers of an attached session.
+//! Request and reply handling while the session is attached to a server.
 
 use bytes::Bytes;
 use quorate_contracts::Time;

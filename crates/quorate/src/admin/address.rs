@@ -1,4 +1,4 @@
-//! The address of an admin port, and where to look for one on this machine.
+//! Resolves admin addresses and lists the likely admin addresses on this machine.
 
 use std::fmt;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -13,7 +13,8 @@ use crate::servers::host_and_port;
 
 /// The configuration file of the Debian package.
 pub(crate) const INSTALLED_CONFIG: &str = "/etc/quorate/serve.toml";
-/// Any majority of a local cluster includes one of its first three nodes.
+/// The number of local nodes to try. Any majority of a local cluster includes at least one of its
+/// first three nodes.
 const LOCAL_NODES: u16 = 3;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -53,8 +54,9 @@ impl fmt::Display for Address {
     }
 }
 
-/// Returns the local admin addresses to try. The installed node comes first, if there is one. The
-/// default ports of `quorate up` and their first fallbacks follow.
+/// Returns the local admin addresses to try. The list starts with the address in the installed
+/// configuration, if there is one. It continues with the default ports of `quorate up` and the
+/// first set of fallback ports.
 pub(crate) fn local_addresses() -> Vec<SocketAddr> {
     let config = ServeConfig::read(Path::new(INSTALLED_CONFIG)).ok();
     let installed = config.and_then(|config| Some(config.own_address()?.admin));

@@ -1,4 +1,5 @@
-//! `quorate token`: makes a token for the admin port. The token is printed once, and only its hash is stored.
+//! `quorate token`: generates an access token for the admin port. The token is printed once, and
+//! only its hash is stored.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -62,7 +63,7 @@ impl Token {
     }
 
     fn make(&self) -> io::Result<String> {
-        // 256 random bits cannot be guessed, so a fast hash is enough.
+        // A fast hash is sufficient, because a token with 256 random bits cannot be brute-forced.
         let parts = [random_u64()?, random_u64()?, random_u64()?, random_u64()?];
         let token: String = parts.iter().map(|part| format!("{part:016x}")).collect();
         let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.file)?;

@@ -1,8 +1,10 @@
-//! A minimal gRPC client. It must be cheap, because the load generator shares CPUs with the servers.
+//! A minimal gRPC client. It must use little CPU time, because the load generator shares cores with
+//! the servers.
 //!
-//! A channel is one connection. Its owner starts calls and polls for results, so it needs no tasks or queues.
+//! Each channel wraps a single connection. The caller starts calls and polls for their results, so
+//! no background tasks or queues are needed.
 //!
-//! It has no failover or retries. The client library's Clerk has those.
+//! Unlike the Clerk in the client library, this client does not retry calls or fail over.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +32,7 @@ thread_local! {
     static READ: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
 }
 
-/// An event of a call.
+/// An event received on a call's stream.
 #[derive(Debug)]
 pub(super) enum Came {
     /// A message.
@@ -45,7 +47,8 @@ pub(super) struct Channel {
     http: Connection,
     scheme: &'static str,
     authority: &'static str,
-    /// Cached request headers by method. They are needed until the process exits, and so are leaked.
+    /// Request headers, cached per method. They are deliberately leaked, because they are needed
+    /// until the process exits.
     heads: Vec<(&'static str, &'static [Field<'static>])>,
     /// Partly received messages.
     partial: BTreeMap<StreamId, Unframer>,
@@ -59,12 +62,13 @@ impl Channel {
         let (http, authority) = (Connection::client(LIMITS), servers.address(client).to_string());
         let (authority, heads) = (authority.leak(), Vec::new());
         let mut channel = Self { stream, http, scheme, authority, heads, partial: BTreeMap::new() };
-        // Wait for the server's settings, which contain its limits.
+        // Wait for the server's HTTP/2 settings to learn its limits.
         poll_fn(|context| channel.exchange(context)).await?;
         Ok(channel)
     }
 
-    /// Starts a call with its first message. Returns `None` at the server's stream limit.
+    /// Starts a call and sends its first message. Returns `None` if the server's limit on
+    /// concurrent streams has been reached.
     pub(super) fn begin(
         &mut self,
         method: &'static str,
@@ -103,7 +107,7 @@ impl Channel {
         }
     }
 
-    /// The next event that has already arrived.
+    /// Returns the next event if one has already arrived.
     pub(super) fn at_hand(&mut self) -> io::Result<Option<Came>> {
         while let Some(event) = self.http.next_event() {
             let came = match event {
@@ -130,7 +134,8 @@ impl Channel {
         Ok(None)
     }
 
-    /// Decodes at most one message. Servers send further messages in separate frames.
+    /// Decodes at most one message from a DATA frame. This is sufficient because servers send each
+    /// message in a separate frame.
     fn data(&mut self, stream: StreamId, data: &Bytes) -> io::Result<Option<Bytes>> {
         self.http.taken(stream, data.len());
         if self.partial.is_empty()
@@ -148,7 +153,7 @@ impl Channel {
         Ok(message)
     }
 
-    /// Makes a unary call. No other call may use the channel meanwhile.
+    /// Makes a unary call. No other call may use the channel until this one completes.
     pub(super) async fn call(
         &mut self,
         method: &'static str,
@@ -169,7 +174,7 @@ impl Channel {
         }
     }
 
-    /// Writes pending output and reads. Ready when data has arrived.
+    /// Writes pending output and then reads from the socket. Returns `Ready` once data has arrived.
     fn exchange(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.http.pending().is_empty() {
             match Pin::new(&mut self.stream).poll_write(context, self.http.pending())? {
@@ -194,7 +199,7 @@ impl Channel {
     }
 }
 
-/// The status in a call's trailers.
+/// Extracts the gRPC status from a call's trailers.
 fn outcome(fields: &Fields) -> Result<(), String> {
     match fields.text("grpc-status") {
         Some("0") => Ok(()),

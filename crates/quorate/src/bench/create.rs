@@ -11,9 +11,9 @@ use super::{block_on, kv, zk};
 use crate::failure::{Done, Failure, tell};
 use crate::servers::{Endpoints, Servers};
 
-/// How many connections create keys.
+/// The number of connections used to create keys.
 const CONNECTIONS: usize = 6;
-/// Servers get this long to free request buffers before their memory is measured.
+/// How long to wait before measuring memory, so that the servers can free their request buffers.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// Create znodes or keys in bulk and report throughput and memory per item
@@ -81,7 +81,7 @@ impl Count {
         kv::fill(&mut channels, self.count, self.size).await
     }
 
-    /// The resident memory of the largest server, in bytes.
+    /// Returns the highest resident memory usage among the servers, in bytes.
     fn resident(&self) -> u64 {
         self.pids.iter().map(|pid| resident_bytes(*pid)).max().unwrap_or_default()
     }

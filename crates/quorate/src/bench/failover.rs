@@ -1,5 +1,5 @@
-//! `quorate bench failover`: measures the write outage when servers die, and checks for lost writes. The user kills the
-//! servers meanwhile.
+//! `quorate bench failover`: measures how long writes are unavailable when servers die, and checks
+//! for lost writes. The user must kill the servers while the benchmark runs.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -162,7 +162,7 @@ impl Failover {
 }
 
 impl Seen {
-    /// The acknowledged writes that are missing.
+    /// Returns the writes that were acknowledged but are missing from `there`.
     fn lost(&self, there: &BTreeSet<u64>) -> Vec<u64> {
         self.acknowledged.iter().copied().filter(|number| !there.contains(number)).collect()
     }
@@ -184,7 +184,7 @@ async fn create(client: &Client, path: &str) -> Result<(), Refused> {
     client.create(path, b"", CreateMode::Persistent, Acl::open()).await.map(drop)
 }
 
-/// Finds the acknowledged writes that are missing.
+/// Finds writes that were acknowledged but are missing from the cluster.
 async fn lost(client: &Client, root: &str, seen: &Seen) -> Result<Vec<u64>, Refused> {
     client.sync(root).await?;
     let (names, _) = client.children(root).await?;
@@ -192,7 +192,7 @@ async fn lost(client: &Client, root: &str, seen: &Seen) -> Result<Vec<u64>, Refu
     Ok(seen.lost(&there))
 }
 
-/// Deletes the benchmark's znodes, with many requests in flight.
+/// Deletes the benchmark's znodes using pipelined requests.
 async fn remove(client: &Client, root: &str) -> Result<(), Refused> {
     let (names, _) = client.children(root).await?;
     for some in names.chunks(500) {

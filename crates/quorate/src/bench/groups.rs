@@ -1,4 +1,5 @@
-//! `quorate bench groups`: measures the cost of idle Raft groups, in a temporary cluster.
+//! `quorate bench groups`: starts a temporary cluster and measures the overhead of idle Raft
+//! groups.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -129,7 +130,7 @@ impl OwnCluster {
         Ok(Self { directory, up })
     }
 
-    /// Waits until every group has a leader, at every node.
+    /// Waits until every node knows the leader of every group.
     fn wait_for_leaders(&self, groups: u64) -> Result<Vec<NodeEntry>, Failure> {
         let data = self.directory.join("data");
         let end = Instant::now() + PATIENCE;

@@ -1,6 +1,6 @@
 //! `quorate bench kv`: a load generator for any server that speaks etcd's API.
 //!
-//! It runs on one thread. Each client is a task with its own connection.
+//! The benchmark runs on one thread. Each client is a task with its own connection.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -121,7 +121,7 @@ pub(super) async fn fill(channels: &mut [Channel], keys: u64, size: usize) -> io
     futures_of(fillers.collect()).await
 }
 
-/// Waits for all fillers, or for the first error.
+/// Runs the futures concurrently until all of them finish or one fails.
 async fn futures_of(fillers: Vec<impl Future<Output = io::Result<()>>>) -> io::Result<()> {
     let mut fillers: Vec<_> = fillers.into_iter().map(Box::pin).collect();
     std::future::poll_fn(|context| {
@@ -218,7 +218,8 @@ impl Client {
         }
     }
 
-    /// Handles all received events before more is sent. Returns whether all calls succeeded.
+    /// Handles `came` and any other events that have already arrived, before the client sends more
+    /// requests. Returns whether all completed calls succeeded.
     fn take(&mut self, came: Came, measured: &RefCell<Measured>) -> io::Result<bool> {
         let (mut came, mut good) = (Some(came), true);
         while let Some(one) = came {

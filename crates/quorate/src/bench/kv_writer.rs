@@ -1,4 +1,5 @@
-//! The key writer of `bench failover`. It makes one call at a time, and switches servers after a timeout.
+//! The client that `bench failover` uses to write keys. It makes one call at a time, and switches
+//! servers after a timeout.
 //!
 //! Every key is written only once. If a write's outcome is unknown, the writer moves on to the next
 //! key.
@@ -15,8 +16,8 @@ use tokio::time::timeout;
 use super::channel::Channel;
 use crate::servers::Endpoints;
 
-/// The call timeout. It is shorter than an election, so the writer soon leaves a server that has no
-/// leader.
+/// The call timeout. It is shorter than the time an election takes, so the writer quickly switches
+/// away from a server that has no leader.
 const CALL_MAX: Duration = Duration::from_millis(250);
 const CONNECT_MAX: Duration = Duration::from_millis(250);
 /// The longer timeout for reading all keys back.
@@ -25,7 +26,8 @@ const READ_MAX: Duration = Duration::from_secs(60);
 /// A writer.
 pub(super) struct KvWriter {
     servers: Endpoints,
-    /// The number of server switches so far, which selects the current server.
+    /// How many times the writer has switched servers. The current server is derived from this
+    /// count.
     at: usize,
     channel: Option<Channel>,
     prefix: String,
@@ -37,14 +39,15 @@ impl KvWriter {
         Self { servers, at: 0, channel: None, prefix }
     }
 
-    /// Puts the key with this number. After an error the outcome is unknown.
+    /// Writes the key with the given number. If this returns an error, the write may or may not
+    /// have taken effect.
     pub(super) async fn put(&mut self, number: u64) -> io::Result<()> {
         let key = format!("{}{number}", self.prefix).into();
         let put = pb::PutRequest { key, value: "x".into(), ..Default::default() };
         self.call("/etcdserverpb.KV/Put", &put, CALL_MAX).await.map(drop)
     }
 
-    /// The numbers of all existing keys.
+    /// Reads back all keys and returns their numbers.
     pub(super) async fn written(&mut self) -> io::Result<BTreeSet<u64>> {
         let request = pb::RangeRequest {
             key: self.prefix.clone().into(),
@@ -69,7 +72,8 @@ impl KvWriter {
         self.insist("/etcdserverpb.KV/DeleteRange", &request).await.map(drop)
     }
 
-    /// Tries the servers in turn, up to twice each.
+    /// Sends a request to each server in turn until it succeeds. Each server is tried at most
+    /// twice.
     async fn insist(&mut self, method: &'static str, request: &impl Message) -> io::Result<Bytes> {
         let mut answer = self.call(method, request, READ_MAX).await;
         for _ in 1..2 * self.servers.addresses.len() {

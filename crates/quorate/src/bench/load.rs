@@ -1,8 +1,8 @@
 //! The arguments, pacing and measurements that all benchmarks share.
 //!
-//! In a *closed loop*, each client sends its next request after a reply, so a stalled server gets fewer requests. In an
-//! *open loop* (`--rate`), requests are due at fixed times and latency counts from then. That avoids coordinated
-//! omission.
+//! In a *closed loop*, each client waits for a reply before sending its next request, so a stalled
+//! server receives fewer requests. In an *open loop* (`--rate`), requests follow a fixed schedule,
+//! and latency is measured from each request's scheduled time. This avoids coordinated omission.
 
 use std::cell::RefCell;
 use std::fs;
@@ -17,12 +17,13 @@ use serde_json::{Map, Value, json};
 
 use crate::failure::{Done, say, tell};
 
-/// The digits in a key's number.
+/// The number of digits in the numeric part of a key.
 const KEY_DIGITS: usize = 8;
 /// The number of distinct keys.
 pub(super) const KEYS_MAX: u64 = 10_u64.pow(KEY_DIGITS as u32);
 
-/// Avoids `format!`, which would cost a tenth of the generator's CPU time.
+/// Builds the key with the given number. This avoids `format!`, which would take a tenth of the
+/// load generator's CPU time.
 pub(super) fn key(number: u64) -> [u8; 22] {
     let (mut key, mut rest) = (*b"quorate-bench/00000000", number);
     for digit in key.iter_mut().rev().take(KEY_DIGITS) {
@@ -81,18 +82,20 @@ impl Load {
         Self { clients, in_flight: 1, reads: 0, rate, seconds, warmup: 1, pids, json }
     }
 
-    /// How many requests a client may have in flight. An open loop does not wait for replies.
+    /// How many requests a client may have in flight. In an open loop, clients keep sending without
+    /// waiting for replies.
     pub(super) fn in_flight_max(&self) -> usize {
         if self.rate.is_some() { usize::MAX } else { self.in_flight.max(1) }
     }
 
-    /// The period of a run that starts now.
+    /// Returns the measurement period for a run that starts now. The period begins after the
+    /// warm-up.
     pub(super) fn period(&self) -> Period {
         let from = Instant::now() + Duration::from_secs(self.warmup);
         Period { from, until: from + Duration::from_secs(self.seconds) }
     }
 
-    /// The schedule of one sender. Senders are staggered evenly.
+    /// Returns the request schedule for one sender. The senders' start times are staggered evenly.
     pub(super) fn pace(&self, number: usize, senders: usize, period: Period) -> Pace {
         let Some(rate) = self.rate else {
             return Pace { due: Instant::now(), every: None, period };
@@ -201,7 +204,7 @@ impl Period {
     }
 }
 
-/// When one sender's requests are due.
+/// The schedule on which one sender issues its requests.
 #[derive(Clone, Debug)]
 pub(super) struct Pace {
     due: Instant,
@@ -210,18 +213,20 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// A closed loop.
+    /// Creates a closed-loop schedule, in which the next request is always due immediately.
     pub(super) fn at_once(period: Period) -> Self {
         Self { due: period.from, every: None, period }
     }
 
-    /// The same rate, for a sender that sends `size` requests at a time.
+    /// Adjusts the schedule for sending `size` requests at a time. The overall request rate stays
+    /// the same.
     pub(super) fn in_batches(self, size: u32) -> Self {
         let due = self.due + self.due.saturating_duration_since(Instant::now()) * (size - 1);
         Self { due, every: self.every.map(|every| every * size), ..self }
     }
 
-    /// Takes the next request if it is due, and returns the time from which its latency counts.
+    /// If a request is due, advances the schedule and returns the start time for measuring that
+    /// request's latency.
     pub(super) fn take(&mut self, now: Instant) -> Option<Instant> {
         let due = if self.every.is_some() { self.due } else { now };
         if due > now || due >= self.period.until {
@@ -231,12 +236,13 @@ impl Pace {
         Some(due)
     }
 
-    /// When the next request is due; `None` in a closed loop or after the end.
+    /// Returns the time at which the next request is due. Returns `None` in a closed loop or when
+    /// the run is over.
     pub(super) fn next(&self) -> Option<Instant> {
         self.every.map(|_| self.due).filter(|due| *due < self.period.until)
     }
 
-    /// Waits for the next request; `None` when there will be no more.
+    /// Waits until the next request is due. Returns `None` when the run is over.
     pub(super) async fn wait(&mut self) -> Option<Instant> {
         if let Some(due) = self.next() {
             tokio::time::sleep_until(due.into()).await;
@@ -255,10 +261,10 @@ pub(super) async fn at(time: Option<Instant>) {
 
 /// The combined measurements of all clients.
 pub(super) struct Measured {
-    /// Latencies of all requests due within the period, even if answered later. This captures a
-    /// stall at the end of the run.
+    /// The latencies of all requests scheduled within the measurement period. Replies that arrive
+    /// after the period are included, so that a stall at the end of the run is not missed.
     latencies_us: Histogram<u64>,
-    /// Successful replies within the period.
+    /// The number of successful replies received during the measurement period.
     answers: u64,
     errors: u64,
     period: Period,
@@ -268,7 +274,8 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// Creates empty measurements. The histogram has three significant digits, up to ten minutes.
+    /// Creates an empty set of measurements. The histogram records latencies of up to ten minutes
+    /// with three significant digits.
     pub(super) fn new(period: Period) -> io::Result<Self> {
         let latencies_us =
             Histogram::new_with_bounds(1, 600_000_000, 3).map_err(io::Error::other)?;
@@ -283,7 +290,7 @@ impl Measured {
         })
     }
 
-    /// Records a reply. Errors count even outside the period.
+    /// Records a reply. Errors are counted even if they occur outside the measurement period.
     pub(super) fn answered(&mut self, due: Instant, ok: bool) {
         self.answered_batch(due, ok, 1);
     }
@@ -330,7 +337,8 @@ pub(super) async fn account(measured: Rc<RefCell<Measured>>, period: Period, ser
     measured.servers_resident = servers.iter().map(|pid| resident_bytes(*pid)).collect();
 }
 
-/// The user and system CPU time of these processes. One that has exited counts as zero.
+/// Returns the total user and system CPU time of the given processes. Processes that have exited
+/// are ignored.
 pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| cpu_time(*pid).ok()).sum::<Duration>().as_secs_f64()
 }
@@ -345,7 +353,8 @@ pub(super) fn cpu_time(pid: u32) -> io::Result<Duration> {
     Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
-/// Resident memory: the second field of `/proc/PID/statm`, in pages.
+/// Returns a process's resident memory in bytes, computed from the page count in the second field
+/// of `/proc/PID/statm`.
 pub(super) fn resident_bytes(pid: u32) -> u64 {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).unwrap_or_default();
     let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
@@ -369,7 +378,8 @@ mod tests {
         }
     }
 
-    /// Two senders share ten requests per second. Each sends every 200 ms, and they alternate.
+    /// At a total rate of ten requests per second, two senders take turns, and each sends a request
+    /// every 200 ms.
     #[test]
     fn an_open_loop_is_due_at_fixed_times_however_late_it_is() {
         let load = load(Some(10));

@@ -1,4 +1,5 @@
-//! `quorate bench`: load generators for any server that speaks the protocol of ZooKeeper, etcd or Redis.
+//! `quorate bench`: load generators for any server that speaks the ZooKeeper, etcd or Redis
+//! protocol.
 
 mod channel;
 mod create;
@@ -49,7 +50,7 @@ pub(crate) enum Bench {
 
 impl Bench {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        // Each client needs a connection.
+        // Raise the open-file limit, because each client needs its own connection.
         raise_open_files();
         match self {
             Self::Zk(load) => load.run(),

@@ -1,8 +1,8 @@
-//! `quorate bench redis`: SET and GET on any server that speaks Redis' protocol.
+//! `quorate bench redis`: benchmarks SET and GET on any server that speaks the Redis protocol.
 //!
-//! It runs on one thread. Each client is a task with its own connection. Requests are copied from
-//! templates and replies are parsed in place, so the generator leaves most of the CPU to the
-//! servers.
+//! The benchmark runs on one thread. Each client is a task with its own connection. Requests are
+//! copied from templates and replies are parsed in place, so the generator leaves most of the CPU
+//! to the servers.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -22,11 +22,11 @@ use crate::failure::{Done, Failure, say};
 use crate::resp::{Connection, Token, encode, number};
 use crate::servers::{Endpoints, Servers};
 
-/// `--fill` sends this much at a time.
+/// The number of bytes that `--fill` sends in each batch.
 const FILL_BYTES: usize = 1 << 20;
 /// The pause after an error reply.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long to wait for the first reply, and for the last ones.
+/// How long to wait for the first reply, and for outstanding replies at the end of the run.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Measure SET and GET
@@ -109,15 +109,15 @@ impl Redis {
     }
 }
 
-/// Connects and waits until the server answers reads. The chain is not formed until its first
-/// client connects.
+/// Connects and waits until the server answers reads. The wait is needed because Quorate forms its
+/// replication chain only when the first client connects.
 async fn connect(servers: &Endpoints, number: usize) -> io::Result<Connection> {
     let mut connection = Connection::open(servers, number).await?;
     connection.call(&[&b"EXISTS"[..], &key(0)]).await?.map_err(io::Error::other)?;
     Ok(connection)
 }
 
-/// An encoded command whose second word is a key.
+/// A pre-encoded command with a placeholder for the key, which is its first argument.
 struct Template {
     before_key: Vec<u8>,
     after_key: Vec<u8>,
@@ -176,7 +176,8 @@ impl Work {
         }
     }
 
-    /// Checks the reply at this index of a pipeline, and describes the error if there is one.
+    /// Checks the reply at position `index` in a pipeline. Returns an error message if the command
+    /// failed.
     fn error(&self, index: u32, reply: &Token) -> Option<String> {
         match (reply, &self.wait) {
             (Token::Error(text), _) => Some(String::from_utf8_lossy(text).into()),
@@ -194,9 +195,10 @@ struct Client {
     connection: Connection,
     work: Rc<Work>,
     random: Random,
-    /// When each unanswered pipeline was due.
+    /// The scheduled send time of each pipeline that is still waiting for replies.
     sent: VecDeque<Instant>,
-    /// The number of replies to the oldest pipeline so far, and the first error among them.
+    /// The number of replies received so far for the oldest pipeline, and the first error among
+    /// them.
     replies: u32,
     error: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! `quorate bench sessions`: opens thousands of idle sessions and kills the leader. Measures how fast they reconnect,
-//! and whether any expires.
+//! `quorate bench sessions`: opens thousands of idle sessions and kills the leader. It then
+//! measures how quickly the sessions reconnect and whether any of them expire.
 
 use std::cell::RefCell;
 use std::io;
@@ -98,12 +98,12 @@ struct Session {
 /// The results.
 struct Storm {
     opened_in: Duration,
-    /// Sessions that lost their server.
+    /// The number of sessions that lost their connection to a server.
     struck: usize,
     over_in: Duration,
     longest_gap: Duration,
     expired: usize,
-    /// The final number of sessions, according to a server.
+    /// The number of sessions that a server reports at the end of the run.
     counted: usize,
 }
 
@@ -263,7 +263,8 @@ impl Session {
         }
     }
 
-    /// Connects to the next server and attaches the session. Its id becomes 0 if it has expired.
+    /// Connects to the next server and attaches the session. If the session has expired, its id is
+    /// set to 0.
     async fn join(&mut self) -> io::Result<(Stream, Framer, BytesMut)> {
         let (server, tls, timeout_ms) = {
             let census = self.census.borrow();
@@ -327,7 +328,7 @@ impl Session {
                 return false;
             }
             if closing {
-                // Wait for the reply or for the close.
+                // Wait until the server replies or closes the connection.
                 let _ = next_packet(&mut stream, &mut framer, &mut buffer).await;
                 return true;
             }

@@ -1,7 +1,8 @@
-//! `quorate bench watch`: measures the latency from a write to its watch events.
+//! `quorate bench watch`: measures how long it takes for watchers to be notified of a write.
 //!
-//! A writer puts one key at a fixed rate, with a timestamp as the value. Each watcher records the event's age. All run
-//! in one process, and so share a clock.
+//! A writer updates one key at a fixed rate, using the current time as the value. Each watcher
+//! compares that timestamp with the time at which the event arrives. The writer and the watchers
+//! run in one process, so they share a clock.
 
 use std::cell::RefCell;
 use std::io;
@@ -129,7 +130,7 @@ async fn watch(channel: &mut Channel, watches: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Puts the key until the period ends. Returns the number of writes.
+/// Writes the key repeatedly until the measurement period ends. Returns the number of writes.
 async fn write(
     channel: &mut Channel,
     load: &Load,
@@ -163,7 +164,7 @@ async fn listen(
     }
 }
 
-/// Waits for all events. Returns how many are missing.
+/// Waits for the expected events, and returns the number that did not arrive.
 async fn settle(heard: &RefCell<u64>, expected: u64) -> u64 {
     let end = Instant::now() + PATIENCE;
     while *heard.borrow() < expected && Instant::now() < end {

@@ -1,6 +1,6 @@
 //! `quorate bench zk`: a load generator for any server that speaks ZooKeeper's protocol.
 //!
-//! It runs on one thread, with one task per client. Each client pipelines its requests.
+//! The benchmark runs on one thread, with one task per client. Each client pipelines its requests.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -54,9 +54,9 @@ const ROOT: &str = "/quorate-bench";
 const FILLERS: u64 = 6;
 const FILL_IN_FLIGHT: usize = 128;
 const FILL_MAX: Duration = Duration::from_secs(3600);
-/// Large enough to read many replies with one system call.
+/// The size of the read buffer, which is large enough to receive many replies in one system call.
 const READ_BYTES: usize = 16 << 10;
-/// The znode exists from an earlier run.
+/// The error code returned when a znode is left over from an earlier run.
 const NODE_EXISTS: i32 = -110;
 
 impl Zk {
@@ -89,7 +89,7 @@ fn key(number: u64) -> String {
     format!("{ROOT}/k{number}")
 }
 
-/// Creates the first `keys` znodes, unless they exist.
+/// Creates the first `keys` znodes, skipping any that already exist.
 pub(super) async fn fill(servers: &Endpoints, keys: u64, size: usize) -> io::Result<()> {
     let period = Period { from: Instant::now(), until: Instant::now() + FILL_MAX };
     let measured = Rc::new(RefCell::new(Measured::new(period)?));
@@ -130,7 +130,7 @@ impl Work {
         }
     }
 
-    /// Appends the next request after its xid.
+    /// Encodes the next request into `packet`, which must already contain the xid.
     fn request(&mut self, data: &[u8], packet: &mut JuteWriter) {
         match self {
             Self::Mixed { random, reads_ppm, keys } => {

@@ -1,4 +1,4 @@
-//! The ports of a local cluster. Each kind of port is one row of [`PORTS`].
+//! The ports of a local cluster. [`PORTS`] has one entry for each kind of port.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -9,15 +9,16 @@ use super::NodeEntry;
 pub(crate) struct Port {
     /// The port's name in the output of `quorate up`.
     pub(crate) name: &'static str,
-    /// The default for node 1. Node i adds i - 1, and `--port-offset` is added to all.
+    /// The default port number for node 1. Node `i` uses `first + i - 1`, plus any `--port-offset`.
     first: u16,
     is_used: fn(&Shape) -> bool,
-    /// Whether to pick a free port on a conflict even with `--port-offset`. This keeps command
-    /// lines working that were written before the port was added.
+    /// Whether to fall back to a free port after a conflict even if `--port-offset` is given. This
+    /// avoids breaking command lines that were written before this port was introduced.
     always_moves: bool,
     /// Records the address in the node's entry of `cluster.json`.
     set: fn(&mut NodeEntry, SocketAddr),
-    /// For a client port: a command to try, given the addresses of all nodes.
+    /// Builds an example command from the addresses of all nodes. Only client ports have an
+    /// example.
     pub(crate) example: Option<fn(&[SocketAddr]) -> String>,
 }
 
@@ -45,7 +46,8 @@ const WEBHDFS_PORT: u16 = 9870;
 const SENTINEL_PORT: u16 = 26379;
 const MEMBER: &str = "member";
 const PLAYGROUND: &str = "playground";
-/// Ports move in steps of this size, which exceeds the number of nodes.
+/// The amount added to a port number when the port is in use. It is larger than the number of
+/// nodes.
 pub(crate) const STEP: u16 = 10;
 
 const PORTS: &[Port] = &[
@@ -78,7 +80,7 @@ const PORTS: &[Port] = &[
 #[derive(Default)]
 pub(crate) struct Shape {
     pub(crate) nodes: u16,
-    /// The port offset. If there is none, ports that are in use are replaced by free ones.
+    /// The port offset. If no offset is given, ports that are in use are replaced by free ones.
     pub(crate) offset: Option<u16>,
     pub(crate) zookeeper_tls: bool,
     pub(crate) playground: bool,
@@ -99,9 +101,9 @@ pub(crate) struct Layout {
     nodes: u16,
     /// Each kind of port, with its number on node 1.
     ports: Vec<(&'static Port, u16)>,
-    /// One message for each kind of port that had to move.
+    /// One message for each kind of port that was reassigned because of a conflict.
     pub(crate) moves: Vec<String>,
-    /// The first port that is in use and must not move.
+    /// The first port that is already in use and cannot be reassigned.
     pub(crate) conflict: Option<SocketAddr>,
 }
 

@@ -1,4 +1,5 @@
-//! Checks that certificates parse, match their keys, are valid and will be trusted by the other members.
+//! Checks that each certificate is well formed, is valid, matches its key and will be trusted by
+//! the other members.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,5 +1,5 @@
-//! Checks the other members' clocks and cluster ids. No guarantee depends on the time of day, but znode timestamps,
-//! logs and certificates do.
+//! Checks the other members' clocks and cluster ids. Quorate's guarantees do not depend on
+//! wall-clock time, but clock skew affects znode timestamps, logs and certificate validation.
 
 use quorate_server::{DataDir, NodeStatus, ServeConfig, unix_ms};
 
@@ -7,9 +7,9 @@ use super::Findings;
 use crate::admin::is_closed;
 use crate::cluster::{ask_cluster, ask_status};
 
-/// Synchronized clocks differ by less than this.
+/// The largest skew at which two clocks are still considered synchronized.
 const APART_MS: u64 = 500;
-/// Clock sources that cost a system call or more each time they are read.
+/// Clock sources that are slow because every read requires at least a system call.
 const SLOW_SOURCES: [&str; 3] = ["hpet", "acpi_pm", "jiffies"];
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {
@@ -42,7 +42,8 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     found
 }
 
-/// Reports nodes with another cluster id, which happens if each was formatted without `--cluster`.
+/// Reports nodes that have a different cluster id. This happens if every node was formatted without
+/// `--cluster`.
 fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
     let mut found = Findings::about("members");
     let told = nodes.iter().filter(|node| !node.cluster.is_empty());
@@ -56,7 +57,8 @@ fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
     found
 }
 
-/// Fetches the other members' status, through this node if possible. Also returns whether one denied access.
+/// Fetches the other members' status, through this node if possible. Also returns whether any
+/// member denied access.
 fn others(config: &ServeConfig) -> (Vec<NodeStatus>, bool) {
     let own = config.own_address().and_then(|own| ask_cluster(own.admin).ok());
     let mut nodes = own.map(|cluster| cluster.nodes).unwrap_or_default();
@@ -74,7 +76,8 @@ fn others(config: &ServeConfig) -> (Vec<NodeStatus>, bool) {
     (nodes, closed)
 }
 
-/// The other clock was read between `began` and `ended`. Only a time outside that interval counts as skew.
+/// Compares another node's clock with the local clock. The node read its clock at some point
+/// between `began` and `ended`, so only a reading outside that interval indicates skew.
 fn compare(found: &mut Findings, node: &NodeStatus, began: u64, ended: u64) {
     let apart = began.saturating_sub(node.unix_ms).max(node.unix_ms.saturating_sub(ended));
     if apart > APART_MS {

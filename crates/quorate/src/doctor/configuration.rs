@@ -1,4 +1,4 @@
-//! Checks the configuration file, its data directory and its exposed ports.
+//! Checks a node's configuration file, data directory and exposed ports.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -73,12 +73,13 @@ fn data_directory(found: &mut Findings, config: &ServeConfig) {
     }
 }
 
-/// Finds files of another user, such as root, which the node may be unable to open.
+/// Looks for files owned by another user, such as root, because the node may be unable to open
+/// them.
 fn ownership(found: &mut Findings, directory: &Path, owner: u32) {
     let log = DataDir::log_of(directory);
     let places = [directory, log.as_path()].into_iter();
     let files = places.filter_map(|place| std::fs::read_dir(place).ok()).flatten().flatten();
-    // `lost+found` always belongs to root.
+    // Skip `lost+found`, which is always owned by root.
     let mut files = files.filter(|file| file.file_name() != "lost+found");
     let strange = files.find(|file| file.metadata().is_ok_and(|file| file.uid() != owner));
     if let Some(file) = strange {
@@ -127,7 +128,7 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
     }
 }
 
-/// The protection that an exposed admin port would lack, if any.
+/// Returns the security measure that the admin port would still need if it were exposed, if any.
 fn lack_of_administrators(config: &ServeConfig) -> Option<&'static str> {
     let Some(tls) = &config.admin_tls else { return Some("without TLS") };
     let asks = config.admin_access.is_some() || tls.client_certificate == ClientCertificate::Need;
@@ -167,7 +168,8 @@ mod tests {
         found.all.into_iter().map(|finding| finding.what).collect()
     }
 
-    /// This happens after `sudo quorate format` in a directory owned by the package's service user.
+    /// Files with the wrong owner are reported. Running `sudo quorate format` in the service user's
+    /// directory creates such files.
     #[test]
     fn files_of_another_user_are_told() {
         let directory =

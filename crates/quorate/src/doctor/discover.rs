@@ -1,4 +1,4 @@
-//! Finds the configurations to check when the command line names none.
+//! Finds the configurations to check when none is given on the command line.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) fn configs() -> Result<Vec<ServeConfig>, Failure> {
     Ok(found)
 }
 
-/// Reads the configuration that a `quorate serve` process names on its command line.
+/// Reads the configuration file given on the command line of a running `quorate serve` process.
 fn config_of(pid: u32) -> Option<Result<ServeConfig, Failure>> {
     let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
     let directory = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();

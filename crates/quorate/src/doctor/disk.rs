@@ -1,4 +1,5 @@
-//! Checks the disks of the log and of chunks: free space, file system and sync latency.
+//! Checks the free space, file system type and sync latency of the disks that store the log and the
+//! chunks.
 
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind};
@@ -10,15 +11,17 @@ use quorate_server::ServeConfig;
 
 use super::{AS_THE_NODE, Findings};
 
-/// The number of writes to time. It is enough for a percentile, and takes only seconds even on a
-/// slow disk.
+/// The number of writes in the latency test. This is enough to compute a percentile, yet takes only
+/// seconds on a slow disk.
 const WRITES: usize = 200;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The approximate size of a group commit.
 const BLOCK_BYTES: usize = 4096;
-/// Syncs above this latency count as slow, as in etcd's guide.
+/// The latency above which syncs are considered slow. The threshold comes from etcd's
+/// documentation.
 const SLOW: Duration = Duration::from_millis(10);
-/// No device syncs this fast, so some layer must be ignoring syncs.
+/// A sync latency below this value means that some layer is ignoring syncs, because no real device
+/// is this fast.
 const TOO_FAST: Duration = Duration::from_micros(8);
 /// `statfs` magic numbers (linux/magic.h).
 const KINDS: [(u64, &str); 3] = [(0x0102_1994, "tmpfs"), (0x6969, "nfs"), (0xff53_4d42, "cifs")];
@@ -45,7 +48,8 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     found
 }
 
-/// Checks a chunk disk. Problems are only warnings, because the node can start without the disk.
+/// Checks a disk that stores chunks. Problems are reported only as warnings, because the node can
+/// start without the disk.
 fn chunks(found: &mut Findings, directory: &Path, reserve_bytes: u64) {
     let writable = rustix::fs::access(directory, rustix::fs::Access::WRITE_OK);
     let space = writable.and_then(|()| rustix::fs::statvfs(directory));
@@ -77,7 +81,7 @@ fn mend(error: &io::Error, directory: &Path) -> String {
     }
 }
 
-/// The directory, or its nearest existing ancestor.
+/// Returns the path if it exists, or otherwise its nearest existing ancestor.
 fn existing(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("/")).to_path_buf()
@@ -111,8 +115,8 @@ fn kind(found: &mut Findings, directory: &Path) {
     }
 }
 
-/// Times synced writes into preallocated space, which is how the log writes. Returns sorted
-/// durations.
+/// Measures the latency of writing to preallocated space and syncing, which mimics the log's write
+/// pattern. Returns the latencies in sorted order.
 fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
     let file = OpenOptions::new().write(true).create_new(true).open(path)?;
     let bytes = (WRITES * BLOCK_BYTES) as u64;
@@ -179,7 +183,8 @@ mod tests {
         }
     }
 
-    /// The systemd unit mounts other directories read-only, so changing the owner does not help.
+    /// For a read-only directory, the advice is to set `ReadWritePaths`. Changing the owner would
+    /// not help, because the systemd unit mounts unlisted directories read-only.
     #[test]
     fn a_directory_that_the_unit_does_not_name_is_told() {
         let error = io::Error::from(ErrorKind::ReadOnlyFilesystem);

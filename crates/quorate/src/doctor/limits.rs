@@ -1,10 +1,12 @@
-//! Checks the kernel's limits for the node's process, or for this one if the node is not running.
+//! Checks the kernel limits that apply to the node's process. If the node is not running, the
+//! limits of the current process are checked instead.
 
 use quorate_server::ServeConfig;
 
 use super::{Findings, running};
 
-/// Each client needs a file descriptor. This many are enough for a small cluster.
+/// An open-file limit that is sufficient for a small cluster. Each client connection uses one file
+/// descriptor.
 const FILES_FEW: u64 = 4_096;
 const FILES_MANY: u64 = 65_536;
 /// The smallest recommended listen backlog.

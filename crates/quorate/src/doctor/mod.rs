@@ -1,4 +1,4 @@
-//! `quorate doctor`: checks a configuration and its machine, and says how to fix each problem.
+//! `quorate doctor`: checks a node's configuration and host, and suggests a fix for each problem.
 //!
 //! | file | what it checks |
 //! | --- | --- |
@@ -9,8 +9,8 @@
 //! | `certificates` | whether they parse, match their keys, are valid and are trusted |
 //! | `clocks` | the other members' clock skew and cluster id |
 //!
-//! The command writes one scratch file next to the log, and removes it. `quorate status` reports
-//! the cluster's health.
+//! The command creates one temporary file next to the log and removes it afterwards. To check the
+//! health of the cluster, use `quorate status`.
 
 mod certificates;
 mod clocks;
@@ -130,7 +130,8 @@ impl Doctor {
         Ok(if healthy { Done::Yes } else { Done::No })
     }
 
-    /// The configurations to check: one file, the local nodes, or the cluster that `up` would create.
+    /// Returns the configurations to check. They come from the given file, from the local nodes, or
+    /// from the cluster that `quorate up` would create.
     fn configs(&self) -> Result<Vec<ServeConfig>, Failure> {
         match (&self.config, &self.zoo_cfg, ClusterFile::locate(self.dir.as_deref())) {
             (Some(path), ..) => Ok(vec![read_config(path)?]),
@@ -148,7 +149,7 @@ impl Doctor {
     }
 }
 
-/// The nodes that `quorate up` would start here.
+/// Returns the configurations of the nodes that `quorate up` would start in this directory.
 fn would_be(directory: &Path) -> Result<Vec<ServeConfig>, Failure> {
     let layout = Layout::choose(&Shape { nodes: 3, ..Shape::default() }).ok_or_else(|| {
         Failure::new(Kind::Usage, "plan a local cluster", "no ports are free", "pass --config")
@@ -170,8 +171,9 @@ fn examine(config: &ServeConfig) -> Vec<Finding> {
     checks.iter().flat_map(|check| check(config).all).collect()
 }
 
-/// The node's pid, if it is running. The pid in the lock file must match the node's status, unless the admin port
-/// denies access.
+/// Returns the node's pid if the node is running. The pid is read from the lock file and compared
+/// with the pid that the node reports. If the admin port denies access, it is enough that the
+/// process exists.
 fn running(config: &ServeConfig) -> Option<u32> {
     let lock = std::fs::read_to_string(config.data_dir.join("lock")).ok()?;
     let pid = lock.trim().parse().ok()?;
@@ -217,7 +219,7 @@ mod tests {
         findings.all.iter().find(|finding| finding.what.contains(word)).map(|found| found.level)
     }
 
-    /// Each mistake has its own message.
+    /// Each configuration mistake is reported with a specific message.
     #[test]
     fn mistakes_of_a_configuration_are_told() {
         let directory = std::env::temp_dir().join("quorate-doctor-nowhere");
@@ -258,7 +260,8 @@ mod tests {
         assert_eq!(level_of(&found, "member.pem"), Some(Level::Bad), "{found:?}");
     }
 
-    /// A port that requires client certificates needs a CA, or `serve` refuses to start.
+    /// A missing CA is reported for a port that requires client certificates, because `serve` would
+    /// refuse to start.
     #[test]
     fn a_missing_authority_of_clients_is_told() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);

@@ -61,7 +61,8 @@ fn mend(error: &io::Error, address: &str) -> String {
     }
 }
 
-/// Checks that another member's port is reachable. A member that is down is only a warning.
+/// Checks that another member's port is reachable. If the member is down, this reports only a
+/// warning.
 fn reach(found: &mut Findings, member: &MemberAddress) {
     let who = format!("member {} at {}", member.id, member.member);
     let mut addresses = match member.member.to_socket_addrs() {

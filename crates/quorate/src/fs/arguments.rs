@@ -1,4 +1,4 @@
-//! The verbs and flags of `quorate fs`.
+//! The subcommands and flags of `quorate fs`.
 
 use clap::{Args, Subcommand, value_parser};
 

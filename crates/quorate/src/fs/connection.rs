@@ -1,4 +1,4 @@
-//! How commands find the file system, and how they report its errors.
+//! Connection setup and error reporting for the file system commands.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::servers::{host_and_port, listed_address, next_step};
 
 const SERVERS: &str = "QUORATE_FILES";
 const TOKEN: &str = "QUORATE_FILES_TOKEN";
-/// Where `quorate up` serves WebHDFS.
+/// The default WebHDFS addresses of a cluster started by `quorate up`.
 const USUAL: &str = "127.0.0.1:9870,127.0.0.1:9871,127.0.0.1:9872";
 
 /// Returns a client for these nodes. If the list is empty, the nodes are taken from the
@@ -29,7 +29,8 @@ pub(crate) fn client(
     let timeout = timeout_s.map_or(usual.timeout, Duration::from_secs);
     let servers: Vec<String> = servers.iter().map(|server| host_and_port(server)).collect();
     let mut options = Options { tls, timeout, token: variable(TOKEN), ..usual };
-    // If this request fails, the command's own request reports the reason.
+    // An error can be ignored here, because the command's main request will report the same
+    // problem.
     if (options.token.is_some() || options.tls.is_some())
         && let Ok(user) = Files::new(&servers, options.clone()).authenticated_user()
     {
@@ -46,8 +47,8 @@ fn default_servers() -> Result<Vec<String>, Failure> {
     })
 }
 
-/// The ports of the `quorate up` cluster in the current directory. They differ from the defaults if
-/// another program was using those.
+/// Returns the addresses of the `quorate up` cluster in the current directory. They differ from the
+/// defaults if the default ports were already in use.
 fn local_cluster() -> Option<String> {
     let nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
     let ports = nodes.iter().map(|node| Some(node.webhdfs?.to_string()));
@@ -58,7 +59,8 @@ fn variable(name: &str) -> Option<String> {
     Some(std::env::var(name).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-/// Adds the exit code and the next step to an error. `what` completes "cannot ...".
+/// Converts a file system error to a failure with an exit code and advice for the user. `what` is
+/// the action that failed, and is printed after "cannot".
 pub(crate) fn failure(what: &str, error: &Error) -> Failure {
     let if_down = "start a cluster with `quorate up`, or name its WebHDFS ports in --servers or QUORATE_FILES";
     let (kind, help) = match error {

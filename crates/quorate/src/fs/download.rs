@@ -55,7 +55,8 @@ impl Direction for Download<'_> {
     fn is_directory(&self, path: &str) -> Result<Option<bool>> {
         match fs::metadata(path) {
             Ok(found) if found.is_dir() => Ok(Some(true)),
-            // The final rename would replace a device, or a link such as /dev/stdout.
+            // Accept only regular files, because the final rename would replace a device or a
+            // symlink such as /dev/stdout.
             Ok(found) if found.is_file() && fs::read_link(path).is_err() => Ok(Some(false)),
             Ok(_) => Err(invalid(path, "Is not a regular file; use cat to write to it")),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

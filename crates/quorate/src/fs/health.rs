@@ -1,4 +1,4 @@
-//! The verbs for operators: `health`, `fsck` and `drain`.
+//! The administrative subcommands: `health`, `fsck` and `drain`.
 
 use std::io;
 use std::sync::mpsc::channel;
@@ -16,7 +16,7 @@ use crate::failure::{Done, say};
 use crate::terminal::{Cell, Table, Tone, bytes, colours, duration, left, right};
 
 const POLL: Duration = Duration::from_millis(500);
-/// After this many polls without progress, `drain` names the usual cause.
+/// After this many polls without progress, `drain` prints a hint about the likely cause.
 const STALLED_POLLS: u32 = 30;
 
 pub(super) fn health(session: &Session) -> Result<Done> {
@@ -103,7 +103,8 @@ pub(super) fn fsck(session: &Session, path: &str, read: bool) -> Result<Done> {
     Ok(if is_sound { Done::Yes } else { Done::No })
 }
 
-/// Reads every file of a tree, and returns those that failed, each with the cause.
+/// Reads every file in a directory tree, and returns the path and error of each file that could not
+/// be read.
 fn unreadable(files: &Files, path: &str) -> Result<Vec<(String, String)>> {
     let entries: Vec<Status> = files.walk(files.status(path)?).collect::<Result<_>>()?;
     let entries: Vec<&Status> = entries.iter().filter(|entry| entry.length > 0).collect();
@@ -144,7 +145,8 @@ fn wait_until_drained(files: &Files, node: u64) -> Result<()> {
     loop {
         let health = files.health()?;
         redraw("");
-        // A new leader lists a chunkserver only after its first heartbeat.
+        // The chunkserver may be missing from the list, because a new leader learns about it only
+        // from its next heartbeat.
         if let Some(server) = health.servers.iter().find(|server| server.node == node) {
             if server.state == "drained" {
                 return Ok(());

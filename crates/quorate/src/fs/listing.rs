@@ -1,4 +1,4 @@
-//! The tables of `ls`, `du`, `stat`, `trash` and `quota`.
+//! The tables printed by `ls`, `du`, `stat`, `trash` and `quota`.
 
 use quorate_client::files::{Block, Result, Status};
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! `quorate fs`: the file system's command line. `quorate hadoop fs` shares its transfers and formats.
+//! `quorate fs`: the command-line client for the file system. Its transfer and formatting code is
+//! also used by `quorate hadoop fs`.
 
 mod arguments;
 mod connection;

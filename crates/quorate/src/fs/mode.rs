@@ -8,7 +8,7 @@ const ALL: u16 = 0o1777;
 const STICKY: u16 = 0o1000;
 const EXECUTE: u16 = 0o111;
 
-/// An octal or symbolic change of permissions.
+/// A permission change in octal or symbolic notation.
 #[derive(Clone, Debug)]
 pub(crate) struct Mode(Vec<Clause>);
 

@@ -1,4 +1,4 @@
-//! Parallel work on files, with a progress bar if stderr is a terminal.
+//! Processes files in parallel, and shows a progress bar if stderr is a terminal.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,14 +17,15 @@ const BAR_WIDTH: usize = 16;
 #[derive(Default)]
 pub(crate) struct Progress {
     pub(super) files: AtomicU64,
-    /// The bytes that this run transferred.
+    /// The number of bytes transferred in this run.
     pub(super) moved: AtomicU64,
-    /// The bytes that were at the destination already.
+    /// The number of bytes skipped because they were already at the destination.
     pub(super) skipped: AtomicU64,
 }
 
 impl Progress {
-    /// Runs `work` for the index of each file, on several threads. The first error stops new work from starting.
+    /// Calls `work` with the index of each file, using several threads. After the first error, no
+    /// more files are started.
     pub(super) fn run(
         files: &[&Status],
         threads: u8,
@@ -82,7 +83,8 @@ impl Progress {
     }
 }
 
-/// Replaces the current line of a terminal. Line wrap is off meanwhile, so a narrow window does not scroll.
+/// Replaces the current line of a terminal. Line wrapping is disabled during the write, so that a
+/// narrow window does not scroll.
 pub(crate) fn redraw(line: &str) {
     if stderr().is_terminal() {
         let _ = stderr().write_all(format!("\r\x1b[K\x1b[?7l{line}\x1b[?7h").as_bytes());

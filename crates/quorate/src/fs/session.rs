@@ -8,14 +8,15 @@ use serde_json::Value;
 
 use crate::failure::tell;
 
-/// One run of a file command.
+/// The state of one invocation of a file command.
 pub(crate) struct Session {
     pub(crate) files: Files,
     pub(crate) json: bool,
 }
 
 impl Session {
-    /// The absolute path for an argument. An empty one is probably an unset variable, not the home directory.
+    /// Converts an argument to an absolute path. An empty argument is rejected rather than treated
+    /// as the home directory, because it probably comes from an unset shell variable.
     pub(crate) fn path(&self, argument: &str) -> Result<String> {
         if argument.is_empty() {
             return Err(invalid(argument, "The path is empty"));
@@ -29,7 +30,8 @@ impl Session {
         Ok(resolve(argument, self.files.user()))
     }
 
-    /// Resolves an argument to the file with exactly this name, or else the matches of the pattern.
+    /// Returns the files that an argument refers to. The argument is treated as a glob pattern only
+    /// if no file has exactly that name.
     pub(crate) fn matches(&self, argument: &str) -> Result<Vec<Status>> {
         let path = self.path(argument)?;
         match self.files.status(&path) {
@@ -42,7 +44,7 @@ impl Session {
         }
     }
 
-    /// Resolves the arguments to files. Each argument must match at least one.
+    /// Resolves the arguments to files. Each argument must match at least one file.
     pub(crate) fn existing(&self, arguments: &[String]) -> Result<Vec<Status>> {
         let mut all = Vec::new();
         for argument in arguments {
@@ -65,7 +67,7 @@ impl Session {
         if recursive { self.files.walk(top).try_for_each(|entry| act(entry?)) } else { act(top) }
     }
 
-    /// The entries of a directory, or the file itself.
+    /// Returns the entries of `top` if it is a directory, or `top` itself if it is a file.
     pub(crate) fn contents(&self, top: Status, recursive: bool) -> Result<Vec<Status>> {
         match (top.is_directory, recursive) {
             (false, _) => Ok(vec![top]),
@@ -81,7 +83,8 @@ impl Session {
         self.files.delete(path, how).map(drop)
     }
 
-    /// Takes a snapshot of a directory, and returns its path. Allows snapshots there if necessary.
+    /// Takes a snapshot of a directory, and returns the snapshot's path. If snapshots are not yet
+    /// enabled for the directory, this enables them first.
     pub(crate) fn snapshot(&self, path: &str, name: Option<&str>) -> Result<String> {
         match self.files.create_snapshot(path, name) {
             Err(error) if error.exception() == Some("SnapshotException") => {
@@ -128,7 +131,8 @@ pub(crate) fn invalid(path: &str, reason: &str) -> Error {
     refusal("IllegalArgumentException", path, reason)
 }
 
-/// Builds an error with Hadoop's wording and quotes, because scripts match on them.
+/// Builds an error that uses Hadoop's exact wording and quoting, because scripts parse these
+/// messages.
 fn refusal(exception: &str, path: &str, reason: &str) -> Error {
     Error::Refused { exception: exception.to_owned(), message: format!("`{path}': {reason}") }
 }

@@ -1,4 +1,4 @@
-//! File contents on stdin and stdout: `cat`, `tail` and `append`.
+//! The subcommands that stream file contents to stdout or from stdin: `cat`, `tail` and `append`.
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
@@ -19,7 +19,7 @@ pub(crate) fn is_broken_pipe(error: &Error) -> bool {
     matches!(error, Error::Local(cause) if cause.kind() == ErrorKind::BrokenPipe)
 }
 
-/// Copies a stream in large pieces, and returns its length.
+/// Copies a stream in large blocks, and returns the number of bytes copied.
 pub(super) fn pump(
     from: &mut dyn Read,
     to: &mut dyn Write,
@@ -34,13 +34,13 @@ pub(super) fn pump(
     Ok(length)
 }
 
-/// Copies a stream to stdout, bypassing its line buffer.
+/// Copies a stream to stdout, without line buffering.
 pub(crate) fn print(from: &mut dyn Read) -> Result<u64> {
     let mut stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     Ok(pump(from, &mut stdout, &Progress::default())?)
 }
 
-/// Opens a file from an offset up to the length in its status.
+/// Opens a file for reading from `offset` up to the length recorded in `file`.
 pub(crate) fn open(files: &Files, file: &Status, offset: u64) -> Result<Reader> {
     if file.is_directory {
         return Err(invalid(&file.path, "Is a directory"));
@@ -61,12 +61,12 @@ pub(super) fn print_records(files: &Files, file: &Status) -> Result<()> {
     Ok(stdout.flush()?)
 }
 
-/// Returns the offset of a file's last lines.
+/// Returns the offset at which the last `lines` lines of a file begin.
 pub(super) fn start_of_last(files: &Files, file: &Status, mut lines: usize) -> Result<u64> {
     if lines == 0 {
         return Ok(file.length);
     }
-    // A final newline does not start another line.
+    // Skip the last byte, because a trailing newline does not start another line.
     let mut end = file.length.saturating_sub(1);
     while end > 0 {
         let (start, mut piece) = (end.saturating_sub(PIECE_BYTES as u64), Vec::new());
@@ -117,8 +117,8 @@ pub(crate) fn append_file(files: &Files, from: &str, path: &str) -> Result<u64> 
     files.append_from(path, &mut file).map(|()| found.len())
 }
 
-/// Appends stdin as it arrives, and returns its length. A line is split only if it is too large for
-/// one append.
+/// Appends data from stdin as it arrives, and returns the number of bytes appended. A line is split
+/// only if it is too large for a single append.
 pub(crate) fn append_lines(files: &Files, path: &str) -> Result<u64> {
     files.create_if_missing(path)?;
     read_lines(&mut io::stdin(), &mut |lines| files.append_record(path, lines).map(drop))
@@ -135,7 +135,8 @@ pub(super) fn append_records(files: &Files, path: &str) -> Result<u64> {
     })
 }
 
-/// Passes on the complete lines after each read, so a slow source is not delayed and a fast one is batched.
+/// After each read, passes all complete lines to `take`. Lines from a slow source are therefore
+/// delivered promptly, while lines from a fast source are batched.
 fn read_lines(from: &mut dyn Read, take: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<u64> {
     let (mut buffer, mut held, mut length) = (vec![0; APPEND_BYTES_MAX], 0, 0);
     loop {

@@ -1,4 +1,4 @@
-//! Sizes and times as text.
+//! Parsing and formatting of sizes, and formatting of timestamps.
 
 use time::OffsetDateTime;
 
@@ -33,12 +33,12 @@ pub(crate) fn second(unix_ms: u64) -> String {
     format!("{}:{:02}", minute(unix_ms), unix_ms / 1_000 % 60)
 }
 
-/// Formats a count with its noun.
+/// Formats a count followed by a noun in the singular or plural.
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Replaces control characters, so that a file's name cannot send commands to the terminal.
+/// Replaces control characters, so that a file name cannot inject terminal escape sequences.
 pub(crate) fn printable(path: &str) -> String {
     path.replace(char::is_control, "?")
 }

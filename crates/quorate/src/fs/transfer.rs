@@ -1,7 +1,8 @@
 //! Copies trees to or from the cluster.
 //!
-//! A file or a new directory gets its name only when it is complete. Until then it has a hidden name, which contains a
-//! fingerprint of the source. A repeated command therefore continues the same copy, unless the source has changed.
+//! Each file or new directory is copied under a hidden name and renamed once it is complete. The
+//! hidden name includes a fingerprint of the source. Running the command again therefore resumes
+//! the copy, unless the source has changed.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +15,9 @@ use super::session::{exists, invalid};
 /// How many files are transferred at once by default.
 pub(crate) const THREADS: u8 = 16;
 
-/// The operations of an upload or a download. All paths are absolute.
+/// The operations that differ between uploads and downloads. All paths are absolute.
 pub(crate) trait Direction: Sync {
-    /// Lists a tree at the source, each directory before its entries.
+    /// Lists a source directory tree in pre-order.
     fn scan(&self, top: Status) -> Result<Vec<Status>>;
     /// Whether a path at the destination is a directory, or `None` if it does not exist.
     fn is_directory(&self, path: &str) -> Result<Option<bool>>;
@@ -50,8 +51,8 @@ struct Plan {
 }
 
 impl Transfer<'_> {
-    /// Copies the sources into `to` if it is a directory or the user wrote it as one. Otherwise
-    /// `to` is the name of the copy.
+    /// Copies the sources into the directory `to`. If there is only one source, and `to` is neither
+    /// an existing directory nor written like one (`dir/` or `.`), the copy itself is named `to`.
     pub(crate) fn run(&self, sources: Vec<Status>, to: &str, typed: &str) -> Result<Progress> {
         let is_inside = typed.ends_with('/')
             || typed == "."
@@ -90,7 +91,7 @@ impl Transfer<'_> {
             if !entry.is_directory {
                 plan.files.push((entry, to, existing));
             } else if entries.peek().is_none_or(|next| parent(&next.path) != entry.path) {
-                // Other directories are created with their first entry.
+                // Non-empty directories are created implicitly when their first entry is copied.
                 self.direction.mkdirs(&to)?;
             }
         }
@@ -113,7 +114,8 @@ impl Transfer<'_> {
     }
 }
 
-/// The hidden path beside `target` for its incomplete copy. Jobs and Spark ignore names that start with a dot.
+/// Returns a hidden path next to `target`, where the copy is kept until it is complete. MapReduce
+/// jobs and Spark ignore names that start with a dot.
 pub(crate) fn staging_path(target: &str) -> String {
     join(parent(target), &format!(".partial-{}", digest([target.to_owned()])))
 }

@@ -1,4 +1,5 @@
-//! Uploads. A large file is sent as numbered parts, which the master joins without copying.
+//! Uploads. A large file is sent as numbered parts, which the master concatenates without copying
+//! any data.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,7 +15,8 @@ use super::session::{at, invalid};
 use super::transfer::{Direction, fingerprint, staging_path};
 
 const PARTS_MAX: u64 = 10_000;
-/// Limits the paths in one CONCAT, because they are part of its URL.
+/// The maximum total length of the source paths in a CONCAT request. The limit is needed because
+/// the paths are sent in the URL.
 const SOURCES_BYTES_MAX: usize = 4_000;
 
 /// A transfer from this machine to the cluster.
@@ -28,7 +30,7 @@ impl Upload<'_> {
     /// The default size of a part: four chunks.
     pub(crate) const PART_BYTES: u64 = 256 << 20;
 
-    /// Describes local files and directories.
+    /// Returns the status of each local file or directory.
     pub(crate) fn sources(paths: &[String]) -> Result<Vec<Status>> {
         let source = |given: &String| {
             let path = Path::new(given);
@@ -69,7 +71,8 @@ impl Upload<'_> {
             .map_err(|error| at(from)(error.into()))
     }
 
-    /// Uploads the missing parts into `staging`, joins them all to the first one, and returns its path.
+    /// Uploads any missing parts into `staging`, and concatenates the parts onto the first one.
+    /// Returns the path of the combined file.
     fn send_parts(&self, file: &Status, staging: &str, progress: &Progress) -> Result<String> {
         let size = self.part_bytes.max(file.length.div_ceil(PARTS_MAX));
         let stem = join(staging, &fingerprint(std::slice::from_ref(file)));
@@ -131,7 +134,8 @@ impl Direction for Upload<'_> {
     }
 
     fn copy(&self, file: &Status, to: &str, overwrite: bool, progress: &Progress) -> Result<()> {
-        // CONCAT separates its sources with commas.
+        // If the directory's path contains a comma, upload the file in one piece, because CONCAT
+        // uses commas to separate paths.
         if file.length <= self.part_bytes || parent(to).contains(',') {
             return self.send(&file.path, 0..file.length, to, overwrite, progress);
         }
@@ -142,7 +146,7 @@ impl Direction for Upload<'_> {
     }
 }
 
-/// Describes a local file or directory. Symbolic links are followed.
+/// Returns the status of a local file or directory. Symbolic links are followed.
 fn describe(path: &Path) -> Result<Status> {
     let not_text = || invalid(&path.to_string_lossy(), "The name is not UTF-8");
     let path = path.to_str().ok_or_else(not_text)?;
@@ -162,7 +166,8 @@ fn describe(path: &Path) -> Result<Status> {
     Ok(status)
 }
 
-/// A range of a local file. Each byte counts as progress once, even if the upload starts over.
+/// A range of a local file. Progress reporting counts each byte only once, even if the upload
+/// restarts.
 struct Part<'a> {
     bytes: io::Take<File>,
     uncounted: u64,

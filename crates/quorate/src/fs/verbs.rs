@@ -1,4 +1,5 @@
-//! Runs the verbs of `quorate fs`. Most changes print nothing; with `--json` they print the paths that changed.
+//! Runs the subcommands of `quorate fs`. Most subcommands that modify files print nothing by
+//! default. With `--json`, they print the paths that changed.
 
 use std::time::Instant;
 

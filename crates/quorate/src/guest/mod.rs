@@ -128,8 +128,8 @@ fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints a guest's output. Offsets are specific to a node, so recent output is printed again after
-/// a switch to another node.
+/// Prints a guest's output. Recent output is repeated after switching to another node, because each
+/// node has its own output offsets.
 fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
     let from_start = || target.call("read the logs of", ("GET", "/logs/0"), &[]);
     let (mut node, mut answer) = from_start()?;

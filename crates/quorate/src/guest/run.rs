@@ -15,9 +15,10 @@ use super::target::{Target, placement};
 use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::status::guests::Survey;
 
-/// Compiling a large module takes minutes on a small machine.
+/// How long to wait for a guest to start. Compiling a large module can take minutes on a small
+/// machine.
 const START_PATIENCE: Duration = Duration::from_secs(600);
-/// How long a start may take when no node is compiling.
+/// How long to keep waiting for a guest to start while no node is compiling its module.
 const STALL_PATIENCE: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
@@ -78,7 +79,8 @@ impl Run {
             if guest.reports.values().any(|report| report.role == "compiling") {
                 progress_at = Instant::now();
             }
-            // A lower epoch belongs to an earlier guest of this name.
+            // Ignore records with a lower epoch, because they describe an earlier guest with the
+            // same name.
             let is_current = Some(guest.record.epoch) >= answer["epoch"].as_u64();
             let verdict = is_current.then(|| self.judge(guest, is_alone)).flatten();
             verdict.or((progress_at.elapsed() > STALL_PATIENCE)

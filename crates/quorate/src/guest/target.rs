@@ -1,4 +1,4 @@
-//! Requests about one guest, to any node that answers.
+//! Sends requests about a guest to whichever node responds.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,8 @@ use crate::status::guests::{Survey, survey};
 use crate::status::nodes::{Nodes, Row};
 
 pub(super) const STATUS_PATIENCE: Duration = Duration::from_secs(2);
-/// Long enough for an election, or for the start of the guests' group in a new cluster.
+/// The request timeout. It allows time for an election, or for a new cluster to start the Raft
+/// group that manages guests.
 const CALL_PATIENCE: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -117,8 +118,8 @@ impl Target {
         Err((kind, error.into()))
     }
 
-    /// Polls until `judge` returns a result. Its second argument is true if the cluster has only
-    /// one member.
+    /// Polls the guest's status until `judge` returns a result. The second argument to `judge` is
+    /// true if the cluster has only one member.
     pub(super) fn wait<T>(
         &self,
         patience: Duration,

@@ -1,4 +1,5 @@
-//! One call of `hadoop fs`. As in Hadoop, an error with one path is reported, and the command goes on to the next.
+//! A single invocation of `hadoop fs`. As in Hadoop, if an operation fails for one path, the
+//! command reports the error and continues with the next path.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -13,13 +14,14 @@ use crate::fs::streams::is_broken_pipe;
 /// A parsed command line.
 #[derive(Default)]
 pub(super) struct Words {
-    /// The flags, keyed by name including the dash, and the `-D` settings.
+    /// The flags and `-D` settings, keyed by name. Flag names include the leading dash.
     options: BTreeMap<String, String>,
     pub(super) operands: Vec<String>,
 }
 
 impl Words {
-    /// Parses the generic options before the command, and returns the rest.
+    /// Parses the generic options that precede the command name, and returns the remaining
+    /// arguments.
     pub(super) fn take_generic<'a>(&mut self, mut words: &'a [String]) -> &'a [String] {
         loop {
             let (setting, rest) = match words {
@@ -35,7 +37,7 @@ impl Words {
         }
     }
 
-    /// Parses the flags and operands that a usage text allows.
+    /// Parses flags and operands according to the command's usage string.
     pub(super) fn parse(
         &mut self,
         form: &str,
@@ -87,7 +89,7 @@ impl Call {
         Self { name, session, words, has_failed: Cell::new(false) }
     }
 
-    /// Returns the exit code.
+    /// Runs the command and returns its exit code.
     pub(super) fn run(&self, command: fn(&Self) -> Result<()>) -> u8 {
         match command(self) {
             Err(error) if !is_broken_pipe(&error) => self.report(&error),
@@ -105,7 +107,8 @@ impl Call {
         &self.words.operands
     }
 
-    /// The sources and the destination, which defaults to the current directory.
+    /// Returns the source operands and the destination. The destination defaults to the current
+    /// directory.
     pub(super) fn route(&self) -> (&[String], &str) {
         match self.operands() {
             [sources @ .., to] if !sources.is_empty() => (sources, to),
@@ -122,13 +125,13 @@ impl Call {
         self.words.value(name).map(|text| parsed(text, name)).transpose()
     }
 
-    /// Sets the exit code without a message.
+    /// Marks the command as failed without printing a message.
     pub(super) fn fail(&self) {
         self.has_failed.set(true);
     }
 
-    /// Reports a refusal and continues. Other errors are returned, because they would also affect
-    /// the next path.
+    /// If the request was refused, prints the error and lets the command continue. Other errors are
+    /// returned, because they would also affect the next path.
     pub(super) fn tolerate(&self, outcome: Result<()>) -> Result<()> {
         if let Err(error @ Error::Refused { .. }) = &outcome {
             self.report(error);
@@ -137,7 +140,8 @@ impl Call {
         outcome
     }
 
-    /// Calls `act` with each match of each operand, and with that operand.
+    /// Expands each operand, and calls `act` with every matching file and the operand that matched
+    /// it.
     pub(super) fn each(
         &self,
         operands: &[String],
@@ -153,7 +157,8 @@ impl Call {
         })
     }
 
-    /// Writes a path in the style of the operand that led to it: absolute, relative, or as a URI.
+    /// Formats a path in the same style as the user's operand: as an absolute path, a relative path
+    /// or a URI.
     pub(super) fn shown(&self, entry: &Status, operand: &str) -> String {
         let path = entry.path.as_str();
         if let Some((scheme, rest)) = operand.split_once("://") {

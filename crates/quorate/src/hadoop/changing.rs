@@ -1,4 +1,4 @@
-//! The commands of `hadoop fs` that change names and attributes.
+//! The `hadoop fs` commands that modify the directory tree or file attributes.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -22,7 +22,7 @@ pub(super) fn mkdir(call: &Call) -> Result<()> {
     })
 }
 
-/// `touchz` refuses a file that has content.
+/// Implements `touch` and `touchz`. The latter fails if the file is not empty.
 pub(super) fn touch(call: &Call) -> Result<()> {
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     each_name(call, &|path, found, operand| match found {
@@ -85,7 +85,8 @@ pub(super) fn rmdir(call: &Call) -> Result<()> {
     })
 }
 
-/// Without `-immediate`, Hadoop removes only expired entries. The cluster does that by itself.
+/// Empties the trash if `-immediate` is given. Without that flag, Hadoop removes only expired
+/// entries, which Quorate already does automatically.
 pub(super) fn expunge(call: &Call) -> Result<()> {
     if call.has("-immediate") { call.files().expunge("/") } else { Ok(()) }
 }
@@ -133,8 +134,8 @@ pub(super) fn truncate(call: &Call) -> Result<()> {
     })
 }
 
-/// Applies `change` to the files named by all operands except the first. `change` also gets the
-/// path for messages.
+/// Applies `change` to the files named by all operands except the first. The second argument to
+/// `change` is the path to show in messages.
 fn change_all(
     call: &Call,
     recursive: bool,

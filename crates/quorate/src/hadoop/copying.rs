@@ -1,4 +1,4 @@
-//! The commands of `hadoop fs` that move file contents.
+//! The `hadoop fs` commands that transfer file contents.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -13,7 +13,7 @@ use crate::fs::streams::{self, open, print};
 use crate::fs::transfer::{Existing, THREADS, Transfer, staging_path};
 use crate::fs::{Download, Upload};
 
-/// How much `head` and `tail` print.
+/// The number of bytes that `head` and `tail` print.
 const EXCERPT_BYTES: u64 = 1024;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
@@ -70,7 +70,7 @@ pub(super) fn append(call: &Call) -> Result<()> {
     })
 }
 
-/// `text` also decompresses gzip.
+/// Implements `cat` and `text`. The latter also decompresses gzip files.
 pub(super) fn cat(call: &Call) -> Result<()> {
     call.each(call.operands(), &|file, _| {
         let mut content = BufReader::new(open(call.files(), &file, 0)?);
@@ -95,7 +95,8 @@ pub(super) fn tail(call: &Call) -> Result<()> {
     })
 }
 
-/// Copies share their chunks with the originals, so no data moves.
+/// Copies files within the cluster. No data is transferred, because a copy shares its chunks with
+/// the original.
 pub(super) fn cp(call: &Call) -> Result<()> {
     let (sources, to) = call.route();
     for (top, target) in call.session.targets(sources, to)? {

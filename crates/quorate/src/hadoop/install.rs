@@ -1,4 +1,4 @@
-//! `quorate hadoop install`: the directory that tools expect in `HADOOP_HOME`.
+//! `quorate hadoop install`: creates the directory layout that tools expect in `HADOOP_HOME`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,8 @@ fn install(directory: &Path) -> io::Result<PathBuf> {
         fs::write(&path, script(&home)?)?;
         fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
     }
-    // Tools look for the jar, but only pass on its name.
+    // An empty jar file is sufficient, because tools only locate it and pass its name on the
+    // command line.
     let jar = home.join(format!("share/hadoop/tools/lib/hadoop-streaming-{VERSION}.jar"));
     fs::File::options().append(true).create(true).open(jar)?;
     Ok(home)

@@ -1,4 +1,4 @@
-//! `hadoop jar`: runs a streaming job. mrjob parses the output, so it follows Hadoop's format.
+//! `hadoop jar`: runs a streaming job. The output follows Hadoop's format, because mrjob parses it.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
@@ -55,7 +55,7 @@ pub(super) fn run(arguments: &[String]) -> u8 {
     }
 }
 
-/// Also known as `mapred streaming`.
+/// Runs a streaming job. This command is also available as `mapred streaming`.
 pub(super) fn streaming(options: &[String]) -> u8 {
     if matches!(options, [only] if ["help", "info"].contains(&only.trim_start_matches('-'))) {
         tell(USAGE);
@@ -141,7 +141,8 @@ fn report_failure(job: JobName, attempt: &AttemptStatus) {
     let home = env::var_os("HADOOP_HOME").map(|home| PathBuf::from(home).join("logs"));
     let Some(logs) = env::var_os("HADOOP_LOG_DIR").map(PathBuf::from).or(home) else { return };
     let save = |folder: PathBuf| -> io::Result<()> {
-        // mrjob only reads `stderr` if the `syslog` beside it has a line of a Java stack trace.
+        // Include a fake Java stack frame, because mrjob reads the `stderr` file only if the
+        // neighbouring `syslog` file contains one.
         let error = format!(
             "{}\n\tat org.apache.hadoop.streaming.PipeMapRed.run(PipeMapRed.java:1)\n",
             failure.message

@@ -1,5 +1,5 @@
-//! The commands of `hadoop fs` that print attributes. Column widths match Hadoop's, because scripts
-//! depend on them.
+//! The `hadoop fs` commands that print file attributes. Column widths match Hadoop's, because
+//! scripts depend on them.
 
 use std::cmp::Reverse;
 
@@ -186,7 +186,8 @@ pub(super) fn checksum(call: &Call) -> Result<()> {
     })
 }
 
-/// With `-h`, a size has a binary unit, and one decimal unless it is exact.
+/// Formats a size. With `-h`, the size is shown in binary units, with one decimal place unless it
+/// is a whole number.
 fn size(call: &Call, count: u64) -> String {
     let power = count.max(1).ilog2() / 10;
     if power == 0 || !call.has("-h") {

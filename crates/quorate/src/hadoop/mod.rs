@@ -1,5 +1,5 @@
-//! The subset of the `hadoop` and `hdfs` commands that scripts and mrjob use. They match Hadoop's
-//! syntax, output and exit codes, so they parse their own arguments.
+//! The subset of the `hadoop` and `hdfs` commands that scripts and mrjob use. These commands do
+//! their own argument parsing, because they must match Hadoop's syntax, output and exit codes.
 
 mod call;
 mod changing;
@@ -40,7 +40,8 @@ pub(crate) struct Hadoop {
     words: Vec<String>,
 }
 
-/// Returns the arguments of this process. If it was started as `hadoop` or `hdfs`, that name is the first verb.
+/// Returns the arguments of this process. If the binary was invoked as `hadoop` or `hdfs`, that
+/// name is inserted as the subcommand.
 pub(crate) fn command_line() -> Vec<OsString> {
     let mut words: Vec<OsString> = std::env::args_os().collect();
     let name = words.first().and_then(|program| Path::new(program).file_name());

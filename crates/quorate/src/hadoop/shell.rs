@@ -17,7 +17,8 @@ type Command = (&'static str, &'static str, fn(&Call) -> Result<()>);
 const PUT: &str = "[-f] [-d] [-t=threads] <localsrc>... [<dst>]";
 const GET: &str = "[-f] [-ignoreCrc] [-t=threads] <src>... [<localdst>]";
 
-/// The usage text of a command also defines its flags and the number of its operands.
+/// The supported commands. The parser derives each command's flags and number of operands from its
+/// usage string.
 const COMMANDS: &[Command] = &[
     ("appendToFile", "<localsrc>... <dst>", copying::append),
     ("cat", "[-ignoreCrc] <src>...", copying::cat),
@@ -90,7 +91,8 @@ pub(super) fn run(arguments: &[String]) -> u8 {
     }
 }
 
-/// The node that `webhdfs://HOST:PORT` names, if any. Other URIs stand for the default cluster.
+/// Returns the node address from a `webhdfs://HOST:PORT` URI in the arguments, if there is one.
+/// Other URIs refer to the default cluster.
 fn named_servers(words: &Words) -> std::result::Result<Vec<String>, String> {
     let server = |uri: &str| {
         let (scheme, rest) = uri.split_once("://")?;

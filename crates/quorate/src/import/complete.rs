@@ -1,4 +1,5 @@
-//! Reports signs that an import lacks acknowledged writes. They stop the import unless `--allow-incomplete` is given.
+//! Reports evidence that acknowledged writes are missing from the imported data. If there is any,
+//! the import fails unless `--allow-incomplete` is given.
 
 use std::fmt::Display;
 
@@ -31,14 +32,14 @@ impl Lacks {
         self.0.iter().map(|(cause, _)| cause.as_str())
     }
 
-    /// The causes as report lines.
+    /// Formats each problem as a line of the import report.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         self.causes().map(|cause| format!("lacking   writes may be missing: {cause}"))
     }
 }
 
 impl Completeness {
-    /// Fails if the import is incomplete and that is not allowed.
+    /// Fails if the import is incomplete, unless `--allow-incomplete` was given.
     pub(super) fn check(self, what: &str, lacks: &Lacks) -> Result<(), Failure> {
         let Some((cause, help)) = lacks.0.first().filter(|_| !self.allow_incomplete) else {
             return Ok(());

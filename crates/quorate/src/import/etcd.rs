@@ -1,4 +1,5 @@
-//! `quorate import etcd`: makes a new cluster from a snapshot in etcd's format, written by etcd or Quorate (KV-8).
+//! `quorate import etcd`: creates a new cluster from an etcd-format snapshot, which either etcd or
+//! Quorate may have written (KV-8).
 
 use std::path::PathBuf;
 

@@ -15,13 +15,14 @@ use ring::digest;
 use super::complete::Lacks;
 use crate::failure::{Failure, Kind};
 
-/// A saved snapshot's size is a multiple of this, plus a checksum of 32 bytes. A member's database has no checksum.
+/// A saved snapshot consists of blocks of this size, followed by a 32-byte checksum. A member's
+/// database file has no checksum.
 const BLOCK_BYTES: u64 = 512;
 
 /// The data read from a snapshot or a member's files.
 pub(super) struct Found {
     pub(super) store: Store,
-    /// Report lines about what was read besides the database.
+    /// Lines for the import report that describe any sources other than the database.
     pub(super) lines: Vec<String>,
     pub(super) lacks: Lacks,
 }
@@ -30,7 +31,8 @@ const NO_LOG: &str =
     "give the member's whole data directory, and --wal-from if its log is in a separate directory";
 const IN_USE: &str = "stop it, or import a file from `etcdctl snapshot save`";
 
-/// Reads a saved snapshot, or a member's files: its data directory, or the database in it.
+/// Reads etcd data from `from`, which can be a saved snapshot, a member's data directory or a
+/// member's database file.
 pub(super) fn read(from: &Path, log: Option<&Path>) -> Result<Found, Failure> {
     let path = database_in(from);
     let (store, applied) = read_database(&path).map_err(|error| {
@@ -73,7 +75,8 @@ fn database_in(from: &Path) -> PathBuf {
     places.into_iter().find(|place| place.is_file()).unwrap_or_else(|| from.to_path_buf())
 }
 
-/// Where a member keeps its log: `member/wal` for `member/snap/db`.
+/// Returns the log directory that belongs to a member's database. For `member/snap/db`, this is
+/// `member/wal`.
 fn log_beside(database: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(database).ok()?;
     Some(path.parent()?.parent()?.join("wal")).filter(|log| log.is_dir())
@@ -89,7 +92,7 @@ fn read_database(path: &Path) -> Result<(Store, Option<u64>), DbError> {
     Ok((db::import(&mut database)?, applied))
 }
 
-/// Whether etcd holds its lock on the database.
+/// Whether a running etcd has locked the database.
 fn is_in_use(path: &Path) -> bool {
     File::open(path)
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
@@ -118,7 +121,7 @@ fn at(path: &Path, cause: &dyn Display) -> String {
 fn hashed(logged: LoggedPassword<'_>) -> String {
     match logged {
         LoggedPassword::Plain(password) => hash_password(password),
-        // An undecodable hash matches no password.
+        // If the hash cannot be decoded, no password will be accepted for this user.
         LoggedPassword::Hashed(hash) => BASE64
             .decode(hash)
             .ok()
@@ -127,7 +130,8 @@ fn hashed(logged: LoggedPassword<'_>) -> String {
     }
 }
 
-/// Verifies the checksum that `etcdctl snapshot save` appends. Returns whether there is one.
+/// Verifies the checksum that `etcdctl snapshot save` appends. Returns whether the file has a
+/// checksum.
 fn check_sum(file: &mut (impl Read + Seek)) -> io::Result<bool> {
     let bytes = file.seek(io::SeekFrom::End(0))?;
     file.rewind()?;

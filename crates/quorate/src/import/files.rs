@@ -12,7 +12,8 @@ use crate::failure::{Failure, Kind};
 
 const WHAT: &str = "read ZooKeeper's files";
 
-/// Reads the newest intact snapshot in a directory, and replays the logs after it.
+/// Reads the newest intact snapshot in a directory, and replays the transactions that were logged
+/// after it.
 pub(super) fn read(
     snapshots: &Path,
     logs: Option<&Path>,
@@ -34,13 +35,14 @@ pub(super) fn read(
                 lacks(&path, &read).for_each(|lack| report.lacks.add(lack, ANOTHER_LOG));
             }
             Err(bad) => {
-                // Later transactions may depend on the lost ones.
+                // Stop replaying, because later transactions may depend on those that were lost.
                 report.lacks.add(format!("{}, {bad}", path.display()), ANOTHER_SERVER);
                 return Ok((tree, report));
             }
         }
     }
-    // Even a damaged snapshot shows how far the server got.
+    // Check that the logs reach the newest snapshot. Even if that snapshot is damaged, its zxid
+    // shows how far the server had progressed.
     let newest = files.snapshots.first().filter(|(zxid, _)| ends_before(reached, *zxid));
     if let Some((zxid, name)) = newest {
         let logs = logs.display();
@@ -53,9 +55,9 @@ pub(super) fn read(
 const ANOTHER_LOG: &str = "is the log in a dataLogDir of its own? name it with --log-from, or the server's configuration with --zoo-cfg";
 const ANOTHER_SERVER: &str = "copy the files of another server of the ensemble";
 
-/// A server writes its log before its snapshots, so a log that ends earlier is not the current one.
-/// The exception is a snapshot taken between two epochs, because its zxid belongs to no
-/// transaction.
+/// Whether the log ends before the snapshot's zxid. Such a log must be outdated, because a server
+/// logs transactions before including them in a snapshot. A snapshot taken between two epochs is
+/// exempt, because its zxid does not correspond to a transaction.
 fn ends_before(log: Option<Zxid>, snapshot: Zxid) -> bool {
     log.is_none_or(|last| last < snapshot && snapshot.0 as u32 != 0)
 }
@@ -70,7 +72,7 @@ fn replayed(name: &str, read: &LogRead) -> String {
     }
 }
 
-/// The gaps in a log.
+/// Describes the gaps found in a log.
 fn lacks(path: &Path, read: &LogRead) -> impl Iterator<Item = String> {
     let path = path.display();
     let gap = read.gap.map(|(before, next)| {
@@ -92,7 +94,8 @@ fn unreadable(path: &Path, error: io::Error) -> Failure {
     Failure::new(Kind::Data, WHAT, cause, "give ZooKeeper's dataDir with --from")
 }
 
-/// Loads the newest intact snapshot, and reports damaged ones. The logs can be replayed from an older one too.
+/// Loads the newest intact snapshot, and reports any damaged snapshots. Falling back to an older
+/// snapshot works because the logs can be replayed on top of it.
 fn newest_snapshot(
     directory: &Path,
     files: &Files,
@@ -122,7 +125,7 @@ fn newest_snapshot(
     Err(Failure::new(Kind::BadInput, WHAT, cause, help))
 }
 
-/// Decompresses a snapshot according to its file name.
+/// Decompresses a snapshot. The file name determines the compression format.
 fn decompressed(name: &str, file: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     match name.rsplit('.').next() {
@@ -135,7 +138,8 @@ fn decompressed(name: &str, file: Vec<u8>) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Decodes snappy-java's stream: a header of 16 bytes, then length-prefixed blocks.
+/// Decodes the snappy-java stream format, which consists of a 16-byte header followed by
+/// length-prefixed blocks.
 fn unsnapped(mut stream: &[u8]) -> io::Result<Vec<u8>> {
     const HEADER_BYTES: usize = 16;
     let bad = || io::Error::new(io::ErrorKind::InvalidData, "not a snappy stream");
@@ -158,7 +162,8 @@ mod tests {
 
     use super::*;
 
-    /// Both of ZooKeeper's compressions give the same content. A truncated stream fails.
+    /// Both of ZooKeeper's compression formats decode to the same content, and a truncated stream
+    /// is rejected.
     #[test]
     fn compressed_snapshots_are_read() {
         let content = b"ZKSN and so on ".repeat(5_000);

@@ -1,8 +1,9 @@
-//! Copies a running ensemble's tree over the client protocol. Znodes deleted meanwhile are skipped, and new ones may be
-//! missed. An exact copy requires that all writers stop.
+//! Copies a running ensemble's tree over the client protocol. Znodes that are deleted during the
+//! copy are skipped, and newly created znodes may be missed. To get an exact copy, stop all writers
+//! first.
 //!
-//! Clients cannot tell which znodes are containers or have a TTL, so these are imported as
-//! persistent znodes.
+//! Container and TTL znodes are imported as persistent znodes, because the client protocol does not
+//! reveal their type.
 
 use quorate_client::{Client, ErrorCode, Options, Stat, Tls};
 use quorate_zk::command::{AclEntry, AclList, SessionId};
@@ -14,7 +15,8 @@ use crate::servers::unreached;
 /// The maximum number of requests in flight.
 const IN_FLIGHT: usize = 500;
 
-/// Reads the whole tree with the credentials in `auth` (`SCHEME:CREDENTIALS`), or else those in the environment.
+/// Reads the whole tree. Credentials are taken from `auth` (`SCHEME:CREDENTIALS`) if given, and
+/// from the environment otherwise.
 pub(super) fn read(
     servers: &[String],
     tls: Option<Tls>,
@@ -107,7 +109,7 @@ impl Walk<'_> {
         Ok(children)
     }
 
-    /// Unwraps a reply; `None` if the znode was deleted meanwhile.
+    /// Unwraps a reply, or returns `None` if the znode was deleted during the copy.
     fn there<T>(
         &self,
         path: &str,

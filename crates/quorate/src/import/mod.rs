@@ -1,4 +1,4 @@
-//! `quorate import`: makes a new cluster from the data of ZooKeeper (ZK-19), etcd (KV-8) and Redis.
+//! `quorate import`: creates a new cluster from ZooKeeper (ZK-19), etcd (KV-8) or Redis data.
 
 mod complete;
 mod etcd;
@@ -243,7 +243,8 @@ fn directories(zoo_cfg: &Path) -> Result<(Option<PathBuf>, Option<PathBuf>), Fai
     Ok((Some(found.0), found.1))
 }
 
-/// Makes data directories for nodes 1, 2, ... with these initial states. Returns the new cluster's id.
+/// Creates data directories for nodes 1, 2, ... and initializes them with the given states. Returns
+/// the new cluster's id.
 pub(crate) fn found_cluster(
     directories: &[PathBuf],
     tree: Option<&mut Tree>,
@@ -306,7 +307,8 @@ impl Compare {
     }
 }
 
-/// ZooKeeper keeps its files in `version-2`. The user may name that directory or its parent.
+/// Finds the `version-2` directory in which ZooKeeper keeps its files. The user may specify either
+/// that directory or its parent.
 fn version_2(directory: &Path) -> PathBuf {
     let below = directory.join("version-2");
     if below.is_dir() { below } else { directory.to_path_buf() }

@@ -1,4 +1,4 @@
-//! `quorate import redis`: makes a new cluster from an RDB file, which can be downloaded from a
+//! `quorate import redis`: creates a new cluster from an RDB file, which can be downloaded from a
 //! running server.
 
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Downloads an RDB file from a running Redis, as a replica does.
+//! Downloads an RDB file from a running Redis server by acting as a replica.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::servers::Endpoints;
 /// The read timeout. Redis sends an empty line each second while it prepares the file.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Returns a reader at the start of the file. The file marks its own end, so the announced length is not needed.
+/// Starts the download and returns a reader positioned at the start of the RDB file. The length
+/// announced by the server is ignored, because the file has its own end marker.
 pub(super) fn start(server: &Endpoints) -> io::Result<impl Read> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let connection = wait(&runtime, request(server))?;
@@ -29,8 +30,8 @@ pub(super) fn start(server: &Endpoints) -> io::Result<impl Read> {
 
 async fn request(server: &Endpoints) -> io::Result<Connection> {
     let mut connection = Connection::open(server, 0).await?;
-    // With these options, the server does not have to write a file or buffer later writes. Old
-    // servers reject them.
+    // These options spare the server from writing a file and buffering later writes. Error replies
+    // are ignored, because old servers do not support the options.
     _ = connection.call(&["REPLCONF", "capa", "eof"]).await?;
     _ = connection.call(&["REPLCONF", "rdb-only", "1"]).await?;
     connection.output.extend(encode(&["SYNC"]));

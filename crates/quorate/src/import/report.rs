@@ -9,7 +9,7 @@ use serde_json::json;
 use super::complete::Lacks;
 use crate::failure::tell;
 
-/// Further differences are only counted.
+/// The maximum number of differences to print. Any others are only counted.
 const DIFFERENCES_SHOWN: usize = 20;
 
 /// The results of an import.
@@ -22,7 +22,7 @@ pub(super) struct Report {
     pub(super) summary: Summary,
     /// A summary of the etcd snapshot, if there was one.
     pub(super) keys: Option<String>,
-    /// The differences from a running ensemble, with `--check`.
+    /// The differences between the imported tree and a running ensemble, if `--check` was given.
     pub(super) differences: Option<Vec<Difference>>,
     pub(super) founded: Option<Founded>,
 }
@@ -84,7 +84,7 @@ impl Report {
     }
 }
 
-/// The last line of a report without znodes.
+/// Formats the last line of the report for an import that contains no znodes.
 pub(super) fn founded_line(cluster: &str, directories: &[PathBuf]) -> String {
     let paths: Vec<_> = directories.iter().map(|path| path.display().to_string()).collect();
     format!("founded   cluster {cluster} in {}", paths.join(", "))

@@ -45,8 +45,8 @@ impl Act {
                         tell_txn(&reply, json);
                         reply.succeeded
                     }
-                    // The values that the transaction read were lost with the first reply, but its
-                    // outcome is known.
+                    // The original reply was lost, so the values that the transaction read are
+                    // unavailable. It is still known whether the comparisons succeeded.
                     Err(KvError::DoneBefore(
                         known @ DoneBefore { succeeded: Some(succeeded), .. },
                     )) => {
@@ -108,7 +108,7 @@ impl Get {
     }
 }
 
-/// The API encodes the empty key as a zero byte.
+/// Encodes a key for etcd's API, which represents the empty key as a single zero byte.
 fn key_of(key: String) -> Bytes {
     if key.is_empty() { Bytes::from_static(&[0]) } else { key.into() }
 }
@@ -188,7 +188,8 @@ fn did(response: &pb::ResponseOp) -> Value {
     }
 }
 
-/// Prints events. If the server is lost, resumes on another one after the last revision received.
+/// Prints watch events. If the connection is lost, the watch resumes on another server, starting
+/// after the last revision received.
 async fn watch(
     client: &Client,
     mut create: pb::WatchCreateRequest,
@@ -281,7 +282,8 @@ async fn keep_alive(client: &Client, id: i64, once: bool, json: bool) -> Result<
     Ok(Done::No)
 }
 
-/// Asks each server for its own status. Exits with 1 unless a majority answers.
+/// Asks each server for its own status. The exit code is 1 unless a majority of the servers
+/// respond.
 async fn status((servers, options): (&[String], &Options), json: bool) -> Result<Done, Failure> {
     let mut told = Vec::new();
     let mut answered = 0;

@@ -43,7 +43,8 @@ impl Alarm {
     }
 }
 
-/// The API disarms one alarm of one member per call, so this loops as etcd's client does.
+/// Disarms alarms one at a time, as etcd's client does, because each API call can clear only one
+/// alarm on one member.
 async fn disarm(
     client: &Client,
     raised: Vec<pb::AlarmMember>,

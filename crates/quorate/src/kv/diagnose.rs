@@ -1,7 +1,8 @@
 //! Finds the cause of a failed call by asking each server for its status.
 //!
-//! The call's own error can mislead. Without a majority, it names the last server that was down. A full disk gives
-//! the same error as an exceeded quota.
+//! The error returned by the call can be misleading. If the cluster has lost its majority, the
+//! error mentions only the last unreachable server. Likewise, a full disk produces the same error
+//! as an exceeded quota.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::failure::{Failure, Kind};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replaces a failure's message if the servers reveal the cause. The exit code stays the same.
+/// Replaces a failure's message with a more specific one if the servers' status explains the
+/// failure. The exit code stays the same.
 pub(super) async fn diagnose(failure: Failure, servers: &[String], options: &Options) -> Failure {
     let is = |refusal: Refusal| failure.cause() == refusal.to_string();
     let kind = failure.kind();

@@ -25,7 +25,7 @@ pub(super) enum Wanted {
     Lead { election: String, value: String },
 }
 
-/// Acquires the lock, holds it while a command runs or until Ctrl-C, and releases it.
+/// Acquires the lock and holds it until the command exits or the user presses Ctrl-C.
 pub(super) async fn hold(
     client: &Client,
     wanted: &Wanted,
@@ -38,16 +38,18 @@ pub(super) async fn hold(
         held = take_and_hold(client, wanted, &lease, command, json) => held,
         _ = tokio::signal::ctrl_c() => Ok(Done::Yes),
     };
-    // Revoking the lease releases the lock, or the place in the queue.
+    // Revoking the lease releases the lock. If this client is still waiting, it is removed from the
+    // queue instead.
     let given_back = client.lease_revoke(lease.id).await;
     match held {
-        // A lost lease may have expired already.
+        // Ignore a failure to revoke the lease here, because the lease may already have expired.
         Err(_) | Ok(Done::Undecided) => held,
         held => given_back.map_err(explain).and(held),
     }
 }
 
-/// If the lease is lost, the command is interrupted and the outcome is unknown.
+/// Acquires the lock and runs the command while renewing the lease. If the lease is lost, the
+/// command is interrupted and its outcome is reported as unknown.
 async fn take_and_hold(
     client: &Client,
     wanted: &Wanted,
@@ -92,7 +94,8 @@ async fn take(client: &Client, wanted: &Wanted, lease: i64) -> Result<(String, i
     }
 }
 
-/// Retries if the server is lost. The place in the queue belongs to the lease, and so is kept.
+/// Makes a call, and retries it if the server becomes unavailable. The client keeps its position in
+/// the queue, because the position is tied to the lease.
 async fn patiently<M: Message + Default>(
     client: &Client,
     method: &str,
@@ -109,14 +112,14 @@ async fn patiently<M: Message + Default>(
 fn may_pass(error: &KvError) -> bool {
     match error {
         KvError::Unreachable(_) => true,
-        // The token expired during the wait. The next call gets a new one.
+        // The auth token expired while this client was waiting. The retry will fetch a new token.
         KvError::Refused(Refusal::InvalidAuthToken) => true,
         KvError::Refused(refusal) => refusal.code() == Code::Unavailable,
         _ => false,
     }
 }
 
-/// Prints the current leader, and optionally every change.
+/// Prints the current leader, and optionally keeps printing leadership changes.
 pub(super) async fn observe(
     client: &Client,
     election: &str,
@@ -154,7 +157,8 @@ async fn run(command: &[String], key: &str, revision: i64, json: bool) -> Result
     Ok(Running::start(command, &variables)?.done().await)
 }
 
-/// Renews the lease. Returns when that fails, at the latest one TTL after the last renewal.
+/// Renews the lease repeatedly, and returns only when it can no longer be kept alive. This is
+/// detected at most one TTL after the last successful renewal.
 async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> KvError {
     let ttl = Duration::from_secs(ttl.unsigned_abs());
     let mut until = Instant::now() + ttl;
@@ -172,7 +176,7 @@ async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> KvError {
     }
 }
 
-/// Renews a lease once. Returns whether it is alive, or `None` if no server answers.
+/// Renews a lease once. Returns whether the lease still exists, or `None` if no server answers.
 async fn renewed(client: &Client, lease: i64) -> Option<bool> {
     let mut stream = client.keep_alive(lease).await.ok()?;
     let reply = stream.next().await?.ok()?;

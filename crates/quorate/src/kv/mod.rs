@@ -1,6 +1,7 @@
 //! `quorate kv`: a command-line client for the key/value service. It also works with etcd.
 //!
-//! Writes go through the Clerk, so they take effect once even if they are retried.
+//! Writes are sent through the client library's Clerk, which ensures that a retried write takes
+//! effect only once.
 
 mod acts;
 mod alarm;
@@ -257,7 +258,7 @@ impl Kv {
 }
 
 impl Reach {
-    /// Runs `act` with a client, and looks for the cause if it fails.
+    /// Runs `act` with a client. If `act` fails, queries the servers to diagnose the failure.
     pub(crate) fn with_client(
         &self,
         act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,

@@ -22,7 +22,8 @@ pub(super) fn shown(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A key and its metadata as JSON. Binary data is given in hexadecimal, under another field name.
+/// Converts a key and its metadata to JSON. Binary data is hex-encoded and stored under a different
+/// field name.
 pub(super) fn key_value(kv: &KeyValue) -> Value {
     let mut object = Map::new();
     put(&mut object, "key", &kv.key);

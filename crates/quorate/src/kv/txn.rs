@@ -5,7 +5,7 @@
 //! put KEY VALUE            get KEY               del KEY
 //! ```
 //!
-//! A key or value with spaces goes in double quotes.
+//! A key or value that contains spaces must be enclosed in double quotes.
 
 use bytes::Bytes;
 use quorate_client::kv::pb;
@@ -65,7 +65,7 @@ fn comparison(text: &str) -> Result<pb::Compare, String> {
     })
 }
 
-/// The position of the closing parenthesis, ignoring quoted ones.
+/// Returns the position of the closing parenthesis. Parentheses inside quotes are ignored.
 fn closing(text: &str) -> Option<usize> {
     let mut quoted = false;
     text.bytes().position(|byte| {

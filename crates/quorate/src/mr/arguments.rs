@@ -1,4 +1,4 @@
-//! The options of `quorate mr run`, and the job that they describe.
+//! Defines the options of `quorate mr run` and converts them to a job description.
 
 use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 use std::path::Path;
@@ -201,7 +201,7 @@ impl Run {
         })
     }
 
-    /// Refuses options that the job would ignore, or that would make its result wrong.
+    /// Rejects options that the job would ignore or that would cause incorrect results.
     fn check(&self) -> Result<(), Error> {
         use Standard::{Grep, Index, Sort, Top, Wordcount};
         let is = |job| self.job == Some(job);
@@ -247,7 +247,8 @@ impl Run {
             job.reducer = job.mapper.clone();
             job.files.push(program);
         }
-        // The last step's lines are written unchanged, so they are not split into key and value.
+        // The output lines of the final step are written unchanged, so there is no need to split
+        // them into a key and a value.
         let key_fields =
             if self.reduces == Some(0) { 0 } else { self.key_fields.map_or(1, usize::from) };
         if let Some(mapper) = &self.mapper {
@@ -295,8 +296,8 @@ impl Run {
     }
 }
 
-/// Builds a shell command. Files in the current folder are shipped with the job if the command
-/// names them, either as `./NAME` or as in `python3 map.py`.
+/// Builds a step that runs a shell command. If the command refers to a file in the current
+/// directory, as in `./map.sh` or `python3 map.py`, that file is shipped with the job.
 fn command(text: &str, key_fields: usize, files: &mut Vec<SideFile>) -> Result<Step, Error> {
     let words = Command::direct(text)?.words;
     let scripts = words.iter().take(2).map(String::as_str).filter(|word| word.contains('.'));

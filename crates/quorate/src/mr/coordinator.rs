@@ -1,4 +1,4 @@
-//! The client of the jobs API. Every request is idempotent, so the client tries each node until one
+//! A client for the jobs API. Every request is idempotent, so the client tries each node until one
 //! answers.
 
 use std::cell::Cell;
@@ -17,19 +17,20 @@ use crate::status::nodes::Nodes;
 
 const VARIABLE: &str = "QUORATE_JOBS";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Long enough for a restart of the whole cluster.
+/// How long to keep retrying a request. This allows enough time for the whole cluster to restart.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const POLL_MS: u64 = 250;
 
 pub(crate) struct Coordinator {
     nodes: Vec<Address>,
-    /// The node that answered last.
+    /// The index of the node that responded most recently.
     current: Cell<Option<usize>>,
 }
 
 impl Coordinator {
-    /// Uses the given admin addresses, or else those in the environment, or else the local cluster.
+    /// Creates a client for the given admin addresses. If none are given, falls back to the
+    /// addresses in the environment, and then to the local cluster.
     pub(crate) fn find(given: &[String]) -> Result<Self, Failure> {
         let list = if given.is_empty() {
             std::env::var(VARIABLE).unwrap_or_default()
@@ -78,13 +79,15 @@ impl Coordinator {
         self.json(&format!("kill job {job}"), &format!("POST /jobs/{job}/kill"), &[])
     }
 
-    /// Only the attempt's worker has its log, so this does not wait for a node to come back.
+    /// Fetches an attempt's log, which is stored only on the worker that ran the attempt. If that
+    /// node is down, this fails without waiting for it to return.
     pub(super) fn log(&self, attempt: AttemptId) -> Result<String, Failure> {
         let request = format!("GET /jobs/{}/logs/{attempt}", attempt.job);
         self.call(&format!("read the log of {attempt}"), &request, &[], Duration::ZERO)
     }
 
-    /// Waits until a job has ended, and shows each status update. Kills the job after Ctrl-C.
+    /// Waits until a job has ended, and shows each status update. Kills the job if the user presses
+    /// Ctrl-C.
     pub(crate) fn follow(
         &self,
         mut status: JobStatus,
@@ -96,7 +99,8 @@ impl Coordinator {
                 return Ok(status);
             }
             if interrupt::check().is_err() && status.state == JobState::Running {
-                // The next status shows whether the job was killed or had already finished.
+                // Ignore the result, because the next status update shows whether the job was
+                // killed or had already finished.
                 let _ = self.kill(status.id);
             }
             status = self.status(status.id, POLL_MS)?;
@@ -167,8 +171,8 @@ fn exchange(node: &Address, request: &str, body: &[u8]) -> io::Result<(u16, Stri
     Ok((code, String::from_utf8_lossy(&reply).into_owned()))
 }
 
-/// Whether the request may have reached the server. Connection, TLS and TLS configuration errors
-/// mean that it did not.
+/// Whether the request may have reached the server. The request was definitely not delivered if
+/// connecting or setting up TLS failed.
 fn may_have_arrived(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionRefused, HostUnreachable, InvalidData, NetworkUnreachable, Other};
     !matches!(

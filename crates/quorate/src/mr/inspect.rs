@@ -31,7 +31,7 @@ pub(super) fn list(coordinator: &Coordinator, json: bool) -> Result<Done, Failur
     Ok(Done::Yes)
 }
 
-/// Prints a job's state and counters, or why it failed.
+/// Prints a job's state and counters. If the job failed, reports the cause.
 pub(super) fn result(status: &JobStatus, json: bool) -> Result<Done, Failure> {
     if json {
         tell(&json!(status).to_string());

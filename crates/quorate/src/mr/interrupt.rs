@@ -1,4 +1,5 @@
-//! The first Ctrl-C stops a job and removes its temporary files. The second ends this process at once.
+//! The first Ctrl-C stops a job and removes its temporary files. A second Ctrl-C terminates this
+//! process immediately.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

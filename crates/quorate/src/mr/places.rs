@@ -1,4 +1,4 @@
-//! Gives jobs one view of the cluster's file system and the local disk.
+//! Lets jobs access the cluster's file system and the local disk through a single interface.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -11,7 +11,7 @@ use quorate_mapreduce::task::Host;
 
 use super::interrupt;
 
-/// The meaning of a path without a scheme.
+/// How to interpret a path that has no URI scheme.
 #[derive(Clone, Copy)]
 pub(crate) enum Plain {
     Local,
@@ -23,12 +23,12 @@ pub(crate) enum Plain {
 pub(crate) struct Places(pub(crate) Files);
 
 impl Places {
-    /// Tasks that run in this process log to stderr.
+    /// Returns the environment for tasks that run in this process. These tasks log to stderr.
     pub(super) fn host(&self) -> Host<'_> {
         Host { storage: self, log: &|line| drop(io::stderr().write_all(&[line, b"\n"].concat())) }
     }
 
-    /// Makes all paths of a request absolute.
+    /// Converts all paths in a request to absolute paths.
     pub(crate) fn resolve(
         &self,
         request: &mut Request,

@@ -13,7 +13,7 @@ use super::{inspect, interrupt, text};
 use crate::failure::{Done, Failure, say, tell};
 use crate::terminal::shows_colours;
 
-/// The interval between progress lines when there is no terminal.
+/// The interval between progress lines when the output is not a terminal.
 const LOG_PERIOD_MS: u64 = 10_000;
 
 pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done, Failure> {
@@ -50,7 +50,8 @@ pub(super) fn watch(coordinator: &Coordinator, status: JobStatus) -> Result<JobS
     let (is_live, mut erase, mut next_ms) = (shows_colours(&std::io::stderr()), "", 0);
     coordinator.follow(status, &mut |status| {
         if is_live {
-            // Wrapping is off for this line, so that it takes one row in a narrow terminal.
+            // Disable line wrapping, so that the progress line occupies a single row even in a
+            // narrow terminal.
             say(&format!("{erase}\x1b[?7l{}\x1b[?7h", text::progress(status)));
             erase = ERASE;
         } else if status.elapsed_ms >= next_ms {

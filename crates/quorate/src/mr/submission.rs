@@ -15,7 +15,8 @@ use crate::failure::{Failure, Kind};
 pub(crate) struct Prepared<'a> {
     places: &'a Places,
     spec: JobSpec,
-    /// The output that the user named. If it is local, the job writes to a hidden folder in the user's home.
+    /// The output path that the user specified. If it is a local path, the job first writes to a
+    /// hidden directory under the user's home directory in the cluster.
     output: String,
 }
 
@@ -72,7 +73,8 @@ impl<'a> Prepared<'a> {
     }
 }
 
-/// Adds the exit code and the next step to an error from preparing a job.
+/// Converts an error that occurred while preparing a job to a failure with an exit code and advice
+/// for the user.
 pub(crate) fn failure(error: Error) -> Failure {
     let (kind, help) = match error {
         Error::Io { what, source } => return crate::fs::failure(&what, &source.into()),

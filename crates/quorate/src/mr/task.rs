@@ -1,4 +1,4 @@
-//! `quorate mr-task`: the process in which a worker runs one attempt.
+//! `quorate mr-task`: the child process that a worker starts to run one task attempt.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -7,7 +7,7 @@ use crate::failure::{Failure, Kind};
 use crate::fs::text::{counted, printable, second};
 use crate::terminal::{Cell, Table, colours, duration, left, right};
 
-/// The number of lines of a failed attempt's stderr to include in an error message.
+/// How many lines of stderr to include in the error message for a failed attempt.
 const STDERR_LINES: usize = 20;
 
 pub(super) fn progress(job: &JobStatus) -> String {
@@ -75,7 +75,7 @@ pub(super) fn summary(job: &JobStatus) -> String {
                 .map(|failure| format!("Attempt {id} failed: {}", printable(&failure.message))),
         );
     }
-    // A job that runs in this process has no number.
+    // The id is 0 if the job ran in this process rather than on the cluster.
     let name = if job.id == 0 { "The job".into() } else { format!("Job {}", job.id) };
     let (time, output) = (seconds(job.elapsed_ms), printable(job.output.trim_start_matches(LOCAL)));
     lines.push(match job.state {
@@ -174,7 +174,7 @@ pub(super) fn attempts(job: &JobStatus, attempts: &[AttemptStatus]) -> String {
 mod tests {
     use super::*;
 
-    /// MR-8
+    /// MR-8: the progress line includes an estimate of the remaining time.
     #[test]
     fn progress_estimates_the_time_left() {
         let maps = TaskCounts { total: 8, done: 1, running: 2, progress: 0.25 };

@@ -1,5 +1,5 @@
-//! The playground's actions on nodes. A node's state comes from the kernel, so it also reflects
-//! signals sent by other programs.
+//! The actions that the playground can perform on nodes. A node's process state is read from the
+//! kernel, so it is accurate even if another program has signalled the node.
 
 use std::path::{Path, PathBuf};
 
@@ -27,17 +27,18 @@ pub(crate) enum What {
     Stop,
     /// Crash: SIGKILL.
     Kill,
-    /// SIGSTOP.
+    /// Suspends the process with SIGSTOP.
     Pause,
-    /// SIGCONT.
+    /// Resumes the process with SIGCONT.
     Resume,
     /// Restart.
     Start,
-    /// Delays each sync of the log by this many milliseconds. 0 removes the delay.
+    /// Delays each sync of the log by this many milliseconds. A value of 0 removes the delay.
     Slow(u32),
 }
 
-/// With a longer delay, members would make no visible progress.
+/// The maximum injected disk delay. With a longer delay, the nodes would appear to make no
+/// progress.
 const DELAY_MAX_MS: u32 = 10_000;
 
 /// The state of a node's process.
@@ -55,7 +56,8 @@ impl State {
             return Self::Stopped;
         }
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        // The state follows the process name, which may contain anything.
+        // Search from the end, because the state comes after the process name, which may contain
+        // any character.
         match stat.rsplit_once(") ") {
             Some((_, rest)) if rest.starts_with('T') => Self::Paused,
             _ => Self::Runs,
@@ -69,7 +71,8 @@ pub(crate) struct Nodes<'a> {
 }
 
 impl Nodes<'_> {
-    /// Performs an action and describes it. A restart is left to `up`, so that the node becomes its child.
+    /// Performs an action and returns a description of it. Restarts are delegated to the `start`
+    /// callback, so that the node runs as a child process of `quorate up`.
     pub(crate) fn act(
         &self,
         act: Act,
@@ -81,7 +84,7 @@ impl Nodes<'_> {
         let id = node.id;
         Ok(match act.what {
             What::Stop => {
-                // A paused process would not handle the signal.
+                // Send SIGCONT as well, because a paused process cannot handle SIGTERM.
                 send(&node, Signal::TERM).and(send(&node, Signal::CONT))?;
                 format!("stopping n{id}")
             }
@@ -127,7 +130,8 @@ fn allowed(act: Act, state: State) -> Result<(), String> {
     }
 }
 
-/// The file with a node's disk delay. The node reads it only if it existed at startup.
+/// Returns the path of the file that sets a node's disk delay. The node ignores this file unless it
+/// existed when the node started.
 pub(crate) fn delay_file(directory: &Path, id: u64) -> PathBuf {
     node_directory(directory, id).join("disk-delay-ms")
 }

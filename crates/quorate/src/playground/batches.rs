@@ -1,13 +1,17 @@
-//! The clients' history, in batches that can be checked independently and then dropped.
+//! Splits the history of client operations into batches that can be checked independently and then
+//! discarded.
 //!
-//! Linearizability is local: a history is linearizable if each object's history is (Herlihy & Wing 1990, Theorem 1). So
-//! the clients use new keys every second, and each second is a batch. A batch is checked when its last operation ends.
-//! It is checked again later, after a final read of its keys, to catch writes lost in a crash. Then it is dropped,
-//! which bounds memory.
+//! Linearizability is a local property: a history is linearizable if the history of each object is
+//! linearizable (Herlihy & Wing 1990, Theorem 1). The clients therefore switch to new keys every
+//! second, and the operations from each second form a batch. A batch is first checked when its last
+//! operation ends. Later, its keys are read one last time and the batch is checked again, to detect
+//! writes lost in a crash. The batch is then discarded to keep memory use bounded.
 //!
-//! An operation with an unknown outcome may take effect at any later time, but only on its own batch's keys.
+//! An operation with an unknown outcome may take effect at any later time, but it cannot affect the
+//! keys of any other batch.
 //!
-//! This module is pure. `load` runs the clients, and `judge` the check.
+//! This module performs no I/O. The `load` module runs the clients, and the `judge` module runs the
+//! checker.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +20,19 @@ use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Outcome};
 
 use crate::verify::record::{End, tell};
 
-/// The length of a batch.
+/// The time span that each batch covers.
 pub(super) const BATCH: Nanos = Nanos(1_000_000_000);
-/// The final read of a batch comes this many batches later.
+/// The delay before a batch's keys are read for the last time, measured in batches.
 pub(super) const LATER: u64 = 10;
-/// The maximum number of batches to keep. Beyond that, the final reads are skipped.
+/// The maximum number of batches to keep. If more batches accumulate, the final reads are skipped.
 const BATCHES_MAX: usize = 60;
 
-/// A batch's number: the seconds since the start.
+/// The index of a batch, which equals the number of seconds since the run started.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Number(pub(super) u64);
 
 impl Number {
-    /// The batch that is current at this time.
+    /// Returns the number of the batch that covers the given time.
     pub(super) fn at(now: Nanos) -> Self {
         Self(now.0 / BATCH.0)
     }
@@ -45,7 +49,7 @@ struct Batch {
     judged: bool,
 }
 
-/// The batches that are still kept.
+/// The batches that have not yet been discarded.
 #[derive(Default)]
 pub(super) struct Batches(BTreeMap<Number, Batch>);
 
@@ -73,7 +77,7 @@ impl Batches {
         }
     }
 
-    /// Takes the batches that are ready for their first check.
+    /// Returns the batches that are ready for their first check, and marks them as checked.
     pub(super) fn ripe(&mut self, now: Nanos) -> Vec<(Number, HistoryOf<Kv>)> {
         let now = Number::at(now);
         let is_ripe =
@@ -137,7 +141,8 @@ mod tests {
         ripe.iter().map(|(number, _)| number.0).collect()
     }
 
-    /// Batch 0 waits for a slow operation, and batch 1 does not. Each is checked, read again later, and dropped.
+    /// A slow operation delays the check of batch 0, but not of batch 1. Each batch is checked,
+    /// read again later and then discarded.
     #[test]
     fn a_batch_is_judged_when_it_is_full_and_nothing_in_it_is_open() {
         let mut batches = Batches::default();
@@ -165,7 +170,8 @@ mod tests {
         assert!(batches.ripe(second(9)).is_empty());
     }
 
-    /// A batch whose final reads fail for a minute is dropped, which bounds memory.
+    /// If the final reads of a batch keep failing for a minute, the batch is discarded to keep
+    /// memory use bounded.
     #[test]
     fn batches_do_not_heap_up() {
         let mut batches = Batches::default();

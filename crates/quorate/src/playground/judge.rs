@@ -1,4 +1,4 @@
-//! Checks each batch and sums up the results.
+//! Checks each batch for linearizability and aggregates the results.
 
 use std::path::Path;
 use std::sync::mpsc::Receiver;
@@ -12,7 +12,8 @@ use super::Shared;
 use super::batches::{Number, counted};
 use crate::check::breach_lines;
 
-/// Limits a check to a few seconds. A typical batch needs only thousands of steps.
+/// The maximum number of search steps, which limits a check to a few seconds. A typical batch needs
+/// only a few thousand steps.
 const STEPS_MAX: u64 = 20_000_000;
 
 /// A batch to check.
@@ -26,15 +27,15 @@ pub(super) struct Case {
 /// The results of all batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
-    /// Operations found linearizable.
+    /// The number of operations that were verified as linearizable.
     linearizable: u64,
     /// The number of linearizable operations with an unknown outcome.
     unknown: u64,
-    /// Operations whose check reached its limit.
+    /// The number of operations left unverified because the checker reached its step limit.
     undecided: u64,
-    /// The number of batches that have had their final read.
+    /// The number of batches whose keys have been read for the last time.
     reread: u64,
-    /// The first batch that is not linearizable. Counting stops there.
+    /// The first linearizability violation. Once one is found, the counters are no longer updated.
     broken: Option<Broken>,
 }
 
@@ -43,7 +44,7 @@ pub(super) struct Tally {
 struct Broken {
     /// An explanation, including the conflicting operations.
     why: Vec<String>,
-    /// The file with the batch's history, for `quorate check`.
+    /// The path of the saved history, which can be passed to `quorate check`.
     file: String,
 }
 
@@ -118,8 +119,8 @@ mod tests {
 
     use super::*;
 
-    /// One client writes 1 and 2, and then another client reads. One further write has an unknown
-    /// outcome.
+    /// Builds a history in which one client writes 1 and 2, and then another client reads. The
+    /// history also contains a write with an unknown outcome.
     fn case(number: u64, read: i64, last: bool) -> Case {
         let mut history = HistoryOf::<Kv>::default();
         let mut say = |client, op, output| {
@@ -146,7 +147,7 @@ mod tests {
         shared.tally()
     }
 
-    /// A batch is counted once, though it is checked twice.
+    /// Each batch is checked twice, but its operations are counted only once.
     #[test]
     fn operations_are_counted_once() {
         let nowhere = Path::new("/nowhere");
@@ -155,7 +156,8 @@ mod tests {
         assert_eq!(tally, expected);
     }
 
-    /// A stale read is explained, its history is saved, and counting stops.
+    /// After a stale read, the checker explains the violation, saves the history and stops counting
+    /// operations.
     #[test]
     fn an_old_read_is_told_in_words() {
         let directory = std::env::temp_dir().join(format!("quorate-judge-{}", std::process::id()));

@@ -21,19 +21,21 @@ use crate::verify::keys::{ended, told};
 use crate::verify::record::End;
 
 const CLIENTS: u64 = 6;
-/// Keys per batch. There are few, so that clients contend.
+/// The number of keys per batch. It is kept small to cause contention between clients.
 const KEYS: u64 = 3;
 /// The maximum random pause between a client's operations. The pauses keep the load light.
 const REST_MAX_MS: u64 = 20;
-/// The request timeout. It is short, because a batch waits for its last operation.
+/// The request timeout. It is short, because a batch cannot be checked until all of its operations
+/// have ended.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause after a refused request.
 const REFUSED_REST: Duration = Duration::from_millis(200);
 /// How often to poll for batches to check.
 const LOOK: Duration = Duration::from_millis(200);
-/// The prefix of all keys. Each run adds a name that sorts after those of earlier runs.
+/// The prefix of all keys. Each run appends its own name, which sorts after the names of earlier
+/// runs.
 const PLACE: &str = "quorate-playground/";
-/// Compact after this many deletions, so that the store does not grow.
+/// The number of batches between compactions, which keep the store from growing indefinitely.
 const COMPACT_EVERY: u64 = 30;
 
 /// State shared by the clients.
@@ -41,7 +43,7 @@ const COMPACT_EVERY: u64 = 30;
 struct Load {
     servers: Arc<[String]>,
     batches: Arc<Mutex<Batches>>,
-    /// The next value, unique in the run.
+    /// The next value to write. Values are unique within a run.
     values: Arc<AtomicI64>,
     start: Instant,
     place: Arc<str>,
@@ -71,7 +73,8 @@ pub(super) fn begin(
 impl Load {
     async fn run(self, cases: Sender<Case>) {
         let mut cleaner = KvClient::new(&self.servers, 0);
-        // Delete the keys of earlier runs. If this takes effect late, it does not touch this run's keys.
+        // Delete the keys left by earlier runs. The range excludes this run's keys, so the delete
+        // is harmless even if it is applied late.
         let _ = cleaner.delete_range(PLACE, &self.place).await;
         for id in 1..=CLIENTS {
             tokio::spawn(Worker::new(&self, id).run());
@@ -100,7 +103,8 @@ impl Load {
         }
     }
 
-    /// Does the final reads of old batches, submits them again, and deletes their keys.
+    /// Reads the keys of each old batch one last time, resubmits the batch to the checker, and
+    /// deletes the keys.
     async fn read_a_last_time(self, mut cleaner: KvClient, cases: &Sender<Case>) {
         let mut reader = Worker::new(&self, CLIENTS + 1);
         loop {
@@ -124,7 +128,7 @@ impl Load {
             if let Ok(deleted) = cleaner.delete_all(&format!("{}{}/", self.place, number.0)).await
                 && number.0 % COMPACT_EVERY == 0
             {
-                // If this fails, the next compaction covers it.
+                // A failure is harmless, because the next compaction also discards these revisions.
                 let _ = cleaner.compact(deleted.revision).await;
             }
         }
@@ -169,11 +173,11 @@ impl Worker {
         }
     }
 
-    /// Like the other operations, returns true if there was no answer.
+    /// Reads a key. Like the other operations, this returns true if the call failed.
     async fn read(&mut self, number: Number, key: u64) -> bool {
         let open = self.invoke(number, key, Input::Read);
         let answer = self.client.get(&self.path(number, key), false).await;
-        // An unanswered read carries no information.
+        // Record a failed read as refused, because it reveals nothing about the key.
         let end = answer
             .as_ref()
             .map_or(End::Refused, |found| End::Returned(Output::Value(told(found.result))));

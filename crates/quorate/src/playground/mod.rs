@@ -1,4 +1,5 @@
-//! `quorate up --playground`: a web page that injects faults, while a workload runs and is checked for linearizability.
+//! `quorate up --playground`: a web page for injecting faults into a local cluster. A workload runs
+//! in the background, and its history is checked for linearizability.
 //!
 //! ```text
 //!  page ──key──▶ web ──▶ acts ──▶ processes: stop, kill, pause, resume, start; slow a disk
@@ -16,8 +17,10 @@
 //! | `load` | the clients |
 //! | `web` | the page, its API and its authentication |
 //!
-//! The nodes are ordinary `quorate serve` processes, except that a file can slow their disks. Everything listens on
-//! loopback and requires the run's key. So neither another web page nor another local user can stop a node.
+//! The nodes are ordinary `quorate serve` processes, except that disk latency can be injected
+//! through a control file. The playground listens only on loopback and requires a secret key that
+//! is generated for each run. This prevents other web pages and other local users from stopping a
+//! node.
 
 mod acts;
 mod batches;
@@ -42,18 +45,18 @@ use relay::Cuts;
 use crate::cluster::NodeEntry;
 use crate::failure::{Failure, Kind};
 
-/// The length of the queue of orders, which `up` executes one at a time.
+/// The maximum number of queued actions. `quorate up` executes them one at a time.
 const ORDERS_MAX: usize = 16;
 /// The number of past actions that the page lists.
 const STORY_MAX: usize = 60;
 
-/// An action on a node, with the channel for its result.
+/// A request to perform an action on a node, with a channel for returning the result.
 pub(crate) struct Order {
     pub(crate) act: Act,
     pub(crate) answer: oneshot::Sender<Result<String, String>>,
 }
 
-/// A past action and its time, in Unix milliseconds.
+/// A completed action and its timestamp, in milliseconds since the Unix epoch.
 #[derive(Clone, Serialize)]
 struct Done {
     at: u64,
@@ -135,7 +138,7 @@ impl Playground {
         Ok(Self { orders, shared, directory, servers, url: format!("http://{page}/#{key}") })
     }
 
-    /// Starts the workload and the checker. Call this once all nodes serve.
+    /// Starts the workload and the checker. Call this once all nodes are serving requests.
     pub(crate) fn begin(&self) -> Result<(), Failure> {
         load::begin(self.servers.clone(), self.directory.clone(), self.shared.clone()).map_err(
             |error| {
@@ -145,7 +148,7 @@ impl Playground {
         )
     }
 
-    /// Waits for the next order.
+    /// Waits for the next action requested from the web page.
     pub(crate) async fn order(&mut self) -> Option<Order> {
         self.orders.recv().await
     }
@@ -162,7 +165,8 @@ fn random() -> Result<u64, Failure> {
     })
 }
 
-/// Binds before the server's thread starts, so that a port in use is reported at once.
+/// Binds a listener. This is done before the server thread starts, so that a port conflict is
+/// reported immediately.
 fn bind(address: SocketAddr) -> std::io::Result<tokio::net::TcpListener> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;

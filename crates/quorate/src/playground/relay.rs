@@ -1,5 +1,7 @@
-//! A proxy in front of each member port. It identifies the dialler by its hello (`members/hello` in `server`). A cut
-//! link drops everything silently, like a pulled cable. Healing it closes the old connections at both ends.
+//! A proxy in front of each member port. It identifies the connecting member from its hello message
+//! (see `members/hello` in the `server` crate). While a link is cut, the proxy silently drops all
+//! traffic, as if a cable had been unplugged. When the link is restored, the proxy closes both ends
+//! of the old connections.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -15,9 +17,10 @@ use tokio::sync::watch;
 use super::bind;
 use crate::cluster::NodeEntry;
 
+/// The size of the hello message. Its fields, with sizes in bytes, are
 /// `"QRTM" | version 4 | cluster 8 | node 8 | incarnation 8 | to node 8`.
 const HELLO_BYTES: usize = 40;
-/// The timeout for the hello.
+/// How long to wait for the hello message.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A pair of members, with the smaller id first. Cutting a link affects both directions.
@@ -30,7 +33,7 @@ impl Link {
     }
 }
 
-/// Which links are cut.
+/// The set of links that are currently cut.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cuts(Arc<watch::Sender<BTreeSet<Link>>>);
 
@@ -59,7 +62,7 @@ impl Cuts {
     }
 }
 
-/// Binds the relays of all members, and returns their tasks.
+/// Binds a relay for each member, and returns the tasks that run the relays.
 pub(super) fn open(
     nodes: &[NodeEntry],
     cuts: &Cuts,
@@ -80,14 +83,14 @@ async fn relay(listener: TcpListener, to: u64, member: SocketAddr, cuts: Cuts) {
     }
 }
 
-/// Forwards one connection until either end closes, or until its link is cut and healed. After an error, the member
-/// dials again.
+/// Forwards traffic on one connection until either end closes it, or until the link is restored
+/// after being cut. If an error occurs, the member will reconnect.
 async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) -> io::Result<()> {
     let mut hello = [0; HELLO_BYTES];
     tokio::time::timeout(HELLO_PATIENCE, dials.read_exact(&mut hello)).await??;
     let link = Link::between(who_dials(&hello), to);
     if cuts.are(link) {
-        // A cut link drops the hello too.
+        // The link is cut, so do not forward even the hello message.
         cuts.until(link, false).await;
         return Ok(());
     }
@@ -97,7 +100,7 @@ async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) ->
     dialled.write_all(&hello).await?;
     tokio::select! {
         over = copy_bidirectional(&mut dials, &mut dialled) => over.map(drop)?,
-        // Both connections stay open but silent.
+        // While the link is cut, keep both connections open but forward nothing.
         () = cuts.until(link, true) => cuts.until(link, false).await,
     }
     Ok(())
@@ -125,8 +128,8 @@ mod tests {
         assert_eq!(who_dials(&hello(3)), 3);
     }
 
-    /// An intact link forwards data. A cut link forwards nothing, and closes only when healed. Other links are
-    /// unaffected.
+    /// An intact link forwards data. A cut link forwards nothing, and its connections stay open
+    /// until it is restored. Other links are unaffected.
     #[tokio::test]
     async fn a_cut_link_is_silent_and_closes_when_it_is_whole_again() {
         let member = bind(([127, 0, 0, 1], 0).into()).unwrap();

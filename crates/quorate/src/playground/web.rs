@@ -1,4 +1,5 @@
-//! The playground's web server. It listens on loopback and requires the run's key.
+//! The playground's web server. It listens on loopback and requires the secret key generated for
+//! this run.
 //!
 //! | path | what it gives |
 //! | --- | --- |
@@ -8,8 +9,9 @@
 //! | `POST /nodes` | an [`Act`](super::Act) |
 //! | `POST /links` | cuts or heals a link |
 //!
-//! `/state` and both `POST`s need the key in a custom header, which another site cannot send. Host and Origin are
-//! checked as on the admin port.
+//! `/state` and both `POST` endpoints require the key in a custom header, which a cross-site
+//! request cannot set. The `Host` and `Origin` headers are checked in the same way as on the admin
+//! port.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,7 +41,7 @@ const KEY: &str = "x-quorate-playground";
 const FRESH: Duration = Duration::from_millis(250);
 /// A running node that does not answer within this time counts as busy or starting.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Larger than any valid request.
+/// The maximum size of a request body. All valid requests are smaller.
 const BODY_BYTES_MAX: usize = 4096;
 
 /// The web server of a playground.
@@ -52,7 +54,8 @@ pub(super) struct Web {
     seen: Arc<Mutex<Option<(Instant, ClusterSeen)>>>,
 }
 
-/// The cluster as `up` sees it. A partitioned node still reports its own view.
+/// The cluster state that `quorate up` collects from the nodes. A partitioned node still reports
+/// its own view of the cluster.
 #[derive(Clone, Serialize)]
 struct ClusterSeen {
     #[serde(flatten)]
@@ -148,7 +151,8 @@ impl Web {
     }
 }
 
-/// Skips a paused process, which would not answer until it resumes.
+/// Returns a node's process state and status. A paused node is not queried, because it cannot
+/// respond.
 async fn ask(node: NodeEntry) -> (acts::State, Option<NodeStatus>) {
     let state = acts::State::of(node.pid);
     let asked = async move |admin: SocketAddr| {
@@ -276,7 +280,8 @@ mod tests {
         answer.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap()
     }
 
-    /// Requests without the key are refused. So are cross-site requests, even with the key.
+    /// Requests without the key are rejected. Cross-site requests are rejected even if they include
+    /// the key.
     #[tokio::test]
     async fn only_who_shows_the_key_is_answered() {
         let (host, key) = ("Host: 127.0.0.1\r\n", "X-Quorate-Playground: k\r\n");

@@ -14,9 +14,9 @@ use super::files;
 use crate::bench::cpu_seconds;
 use crate::failure::{say, tell};
 
-/// The result of one seed.
+/// The result of running the scenario with one seed.
 type Outcome = Result<Summary, Box<Report>>;
-/// Runs a seed.
+/// A function that runs the scenario with a given seed.
 pub(super) type Scenario<'a> = dyn Fn(u64, &RunOptions) -> Outcome + Sync + 'a;
 
 /// The seeds to run and the number of threads to use.
@@ -30,12 +30,12 @@ pub(super) struct Seeds {
 /// A run of one scenario over many seeds.
 pub(super) struct Campaign {
     pub(super) seeds: Seeds,
-    /// What to record for the first seed, and how many runs to spend on shrinking the first
-    /// failure.
+    /// Controls what is recorded for the first seed, and how many runs may be used to shrink the
+    /// first failure.
     pub(super) options: RunOptions,
-    /// Also print failures to stdout as JSON.
+    /// Whether to also print failures to stdout as JSON.
     pub(super) json: bool,
-    /// The files of the first failure are saved in a subfolder of this folder.
+    /// The output directory. Files for the first failing seed are saved in a subdirectory.
     pub(super) folder: PathBuf,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Total {
     pub(super) cpu_seconds: f64,
     /// The trace of the first failure, or of the first seed if none failed.
     pub(super) trace: Vec<TraceEvent>,
-    /// The client history of the seed that `trace` belongs to.
+    /// The client history from the same run as `trace`.
     pub(super) history: Option<String>,
 }
 
@@ -94,7 +94,7 @@ impl Campaign {
         total
     }
 
-    /// Runs one seed. Only the first is recorded.
+    /// Runs the scenario with one seed. Recording is enabled only for the first seed.
     fn try_seed(&self, nth: u64, one: &Scenario<'_>) -> Outcome {
         let kept = if nth == 0 { self.options } else { RunOptions::default() };
         one(self.seeds.first + nth, &RunOptions { shrink_runs: 0, ..kept })
@@ -142,7 +142,7 @@ impl Campaign {
         total.failures += 1;
     }
 
-    /// Reruns a failed seed with full recording, shrinks it, and writes its files.
+    /// Reruns a failed seed with full recording, shrinks the failure, and writes the output files.
     fn look_closer(&self, report: Box<Report>, one: &Scenario<'_>) -> Box<Report> {
         let Report { scenario, seed, failure, .. } = &*report;
         say(&format!(
@@ -200,7 +200,8 @@ impl Total {
         self.failures == 0
     }
 
-    /// `every promise kept`, or how many seeds failed.
+    /// Returns `every promise kept` if all seeds passed, or otherwise a message with the number of
+    /// failed seeds.
     pub(super) fn verdict(&self) -> String {
         if self.passed() {
             "every promise kept".to_string()
@@ -238,7 +239,8 @@ mod tests {
 
     use super::*;
 
-    /// A scenario that fails from seed 3 on, and records like a real one.
+    /// A fake scenario that fails for seeds 3 and above. It records its run in the same way as a
+    /// real scenario.
     fn fails_from_3_on(seed: u64, options: &RunOptions) -> Outcome {
         let run = raft::run(seed, options)?;
         let failure = Failure {
@@ -262,8 +264,8 @@ mod tests {
         if seed < 3 { Ok(run) } else { Err(failed) }
     }
 
-    /// RAFT-25: the first failing seed saves a trace, a player and a history without being asked to. The report names
-    /// the files.
+    /// RAFT-25: a trace, an HTML player and a history are saved automatically for the first failing
+    /// seed. The report lists these files.
     #[test]
     fn the_first_failure_leaves_its_files() {
         let folder = std::env::temp_dir().join(format!("quorate-sim-{}", std::process::id()));

@@ -1,4 +1,5 @@
-//! `quorate sim lab`, `quorate sim kv-lab` and `quorate sim lesson`: catalogues of small tests, many seeds per test.
+//! `quorate sim lab`, `quorate sim kv-lab` and `quorate sim lesson`: catalogues of small tests,
+//! each of which is run with many seeds.
 
 use clap::Args;
 use quorate_scenarios::{RunOptions, Test};

@@ -10,7 +10,7 @@ use quorate_scenarios::{Report, TraceEvent};
 use crate::failure::{Failure, Kind};
 use crate::player::write_page;
 
-/// The first failure's files are saved in a subfolder of this folder.
+/// The default output directory. Files for the first failing seed are saved in a subdirectory.
 pub(super) const FOLDER: &str = "target/sim";
 
 /// Output files for a run
@@ -38,7 +38,7 @@ impl TraceFiles {
     }
 }
 
-/// Saves all files of a failure under this folder, and lists them in the report.
+/// Saves the output files for a failed run under `folder`, and lists them in the report.
 pub(super) fn keep(report: &mut Report, folder: &Path) -> Result<(), Failure> {
     let name = report.scenario.replace(" --", "-").replace(' ', "-");
     let title = format!("{}, seed {}", report.scenario, report.seed);

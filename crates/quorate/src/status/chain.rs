@@ -1,4 +1,4 @@
-//! The Redis chain in `quorate status`. Nothing is shown until a client has used it.
+//! The Redis section of `quorate status`. It is omitted until a client has used the Redis service.
 
 use quorate_server::{NodeStatus, REDIS_CHAIN, RedisState, RedisStatus, ViewStatus};
 
@@ -20,7 +20,8 @@ pub(super) fn summary(rows: &[Row]) -> Option<String> {
     Some(format!("Redis chain: {order} (head to tail), epoch {epoch}, {keys} keys, {memory}"))
 }
 
-/// Whether every node that has Redis enabled serves in the chain, if there is one.
+/// Whether every node with Redis enabled is serving as part of the chain. Also true if no chain
+/// exists yet.
 pub(super) fn has_every_node(rows: &[Row]) -> bool {
     let Some((view, _)) = newest(rows) else { return true };
     rows.iter().flat_map(|row| &row.status).all(|node| match node.services.redis.state {
@@ -43,7 +44,7 @@ pub(super) fn remarks(rows: &[Row]) -> impl Iterator<Item = String> {
         .chain(members.filter_map(|node| Some(format!("n{} {}", node.id, trouble(node)?))))
 }
 
-/// Why a node does not serve Redis although it should.
+/// Returns the reason why a node that should be serving Redis is not doing so.
 pub(super) fn trouble(node: &NodeStatus) -> Option<&'static str> {
     match node.services.redis.state {
         RedisState::Failed => {

@@ -1,4 +1,5 @@
-//! The file system in `quorate status`. Nothing is shown until a client has used it.
+//! The file system section of `quorate status`. It is omitted until a client has used the file
+//! system.
 
 use quorate_server::{FilesState, FilesStatus, NodeStatus};
 
@@ -9,7 +10,8 @@ fn members(rows: &[Row]) -> impl Iterator<Item = &NodeStatus> {
     rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref())
 }
 
-/// The status from the leading master, or from the most up-to-date master if there is no leader.
+/// Returns the file system status reported by the leader. If there is no leader, uses the most
+/// up-to-date master instead.
 fn newest(rows: &[Row]) -> Option<&FilesStatus> {
     let masters = members(rows).filter_map(|node| {
         let group = node.groups.iter().find(|group| group.name == "files")?;

@@ -1,4 +1,4 @@
-//! The guests of a cluster, put together from the status of its nodes.
+//! Combines the nodes' status reports into an overview of the cluster's guests.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::terminal::{Cell, Table, Tone, left, right};
 
 /// The nodes' reports about one guest.
 pub(crate) struct Survey<'r> {
-    /// The report with the newest record.
+    /// The report that contains the most recent version of the guest's record.
     pub(crate) record: &'r GuestStatus,
     pub(crate) reports: BTreeMap<u64, &'r GuestStatus>,
 }
@@ -57,7 +57,7 @@ impl Survey<'_> {
     }
 }
 
-/// A table of the guests, followed by their problems. `None` if there are no guests.
+/// Renders a table of the guests, followed by any problems. Returns `None` if there are no guests.
 pub(crate) fn table(rows: &[Row], colours: bool) -> Option<String> {
     let [name, state, primary, backup, addresses] =
         ["guest", "state", "primary", "backup", "addresses"].map(left);

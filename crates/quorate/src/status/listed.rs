@@ -1,4 +1,4 @@
-//! Reconciles the nodes that the user named with the cluster's member list, which may have changed.
+//! Reconciles the nodes that the user specified with the cluster's current member list.
 
 use quorate_server::ClusterStatus;
 
@@ -23,7 +23,8 @@ pub(super) fn with_all_members(rows: Vec<Row>) -> Vec<Row> {
     }
 }
 
-/// Adds the members that are missing from the rows. Keeps a removed member only while it runs.
+/// Adds a row for each member that does not have one. A node that was removed from the cluster is
+/// listed only if it is still running.
 fn put_right(mut rows: Vec<Row>, mut cluster: ClusterStatus) -> Vec<Row> {
     for row in &mut rows {
         row.removed = row.id.is_some_and(|id| !cluster.members.contains_key(&id));

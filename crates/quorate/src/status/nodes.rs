@@ -39,7 +39,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// `n1`, or a question mark if the id is unknown.
+    /// Returns the node's name, such as `n1`, or a question mark if its id is unknown.
     pub(crate) fn name(&self) -> String {
         self.id.map_or("?".to_string(), |id| format!("n{id}"))
     }
@@ -63,12 +63,13 @@ impl Nodes {
     }
 }
 
-/// Asks the nodes in parallel.
+/// Queries the nodes in parallel.
 fn ask_all(nodes: Vec<(Option<u64>, Address)>, patience: Duration) -> Vec<Row> {
     let ask = |(id, admin): (Option<u64>, Address)| {
         let answer = ask_status_within(admin.clone(), patience);
         let closed = answer.as_ref().is_err_and(is_closed);
-        // Any JSON object parses as a status, but only a node has an id.
+        // Any JSON object parses as a status, so require a nonzero id to confirm that the reply
+        // came from a Quorate node.
         let status = answer.ok().filter(|status| status.id != 0);
         let id = status.as_ref().map(|status| status.id).or(id);
         Row { id, admin: Some(admin), status, closed, removed: false }
@@ -84,7 +85,8 @@ pub(crate) fn ask_local(patience: Duration) -> Vec<Row> {
     ask_all(local_addresses().into_iter().map(|admin| (None, admin.into())).collect(), patience)
 }
 
-/// The cluster of the first local node that answers, including its members on other machines.
+/// Finds the first local node that responds, and returns all members of its cluster, including
+/// those on other machines.
 fn local_cluster(patience: Duration) -> Result<Vec<Row>, Failure> {
     let mut rows = ask_local(patience);
     match rows.iter().find_map(|row| Some(row.status.as_ref()?.cluster.clone())) {

@@ -9,7 +9,8 @@ use super::nodes::Row;
 use super::{chain, files};
 use crate::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 
-/// A lag above this many entries is highlighted. It exceeds what a busy cluster has in flight.
+/// A member is highlighted if it lags by more than this many entries. Even a busy cluster has fewer
+/// entries in flight.
 const LAG_ODD: u64 = 10_000;
 
 /// Renders both tables and the warnings.
@@ -75,7 +76,7 @@ fn of_nodes(rows: &[Row]) -> Table<10> {
     table
 }
 
-/// The state of a node that returned no status.
+/// Returns the state to display for a node that did not report its status.
 pub(crate) fn without_status(closed: bool) -> Cell {
     if closed { Cell::new("closed", Tone::Odd) } else { Cell::new("down", Tone::Bad) }
 }
@@ -178,7 +179,8 @@ pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     remarks
 }
 
-/// Warns if the nodes have different cluster ids, which happens if each was formatted without `--cluster`.
+/// Warns if the nodes have different cluster ids. This happens if every node was formatted without
+/// `--cluster`.
 fn strangers(rows: &[Row]) -> Option<String> {
     let told = rows.iter().filter_map(|row| Some((row, row.status.as_ref()?.cluster.as_str())));
     let told: Vec<_> = told.filter(|(_, cluster)| !cluster.is_empty()).collect();
@@ -190,13 +192,13 @@ fn strangers(rows: &[Row]) -> Option<String> {
     differ.then(|| format!("{}: {next}", each.join(", ")))
 }
 
-/// Why other members reject a node's connections.
+/// Explains why other members are rejecting a node's connections.
 fn rejected(status: &NodeStatus) -> Option<String> {
     let (by, reason) = status.rejections.first()?;
     Some(format!("n{} is rejected by n{by}: {reason}", status.id))
 }
 
-/// Warns about the groups for which a node knows no leader.
+/// Warns if a node does not know the leader of some groups.
 fn leaderless(status: &NodeStatus) -> Option<String> {
     let groups: Vec<&str> = status.leaderless().map(|group| group.name.as_str()).collect();
     let why = "writes wait until a majority of the members is up and connected";
@@ -221,7 +223,8 @@ fn alarms<'a>(answers: impl Iterator<Item = &'a NodeStatus>) -> Vec<String> {
     raised.into_iter().map(|kind| explained(kind).to_string()).collect()
 }
 
-/// Warns about acknowledged data that disks have lost, and says if no member can resend it.
+/// Warns about nodes that have lost acknowledged data from their disks. Adds a further warning if
+/// no member can resend the data.
 fn missing(rows: &[Row]) -> Vec<String> {
     let mut told = Vec::new();
     let mut stranded = false;
@@ -339,7 +342,7 @@ n2 knows no leader for kv: writes wait until a majority of the members is up and
         assert!(table.contains("n2    disk full"), "{table}");
     }
 
-    /// Each node was formatted without the first node's cluster id.
+    /// A warning is shown if the nodes were formatted with different cluster ids.
     #[test]
     fn nodes_of_different_clusters_are_told_so() {
         let mut rows = [row(1, vec![]), row(2, vec![])];
@@ -356,7 +359,7 @@ n2 knows no leader for kv: writes wait until a majority of the members is up and
         );
     }
 
-    /// KV-8: `quorate status` shows why the store refuses writes, and the remedy.
+    /// KV-8: `quorate status` shows why the store is refusing writes and how to fix the problem.
     #[test]
     fn an_alarm_of_the_key_value_store_is_told_once() {
         let mut rows = [row(1, vec![]), row(2, vec![])];

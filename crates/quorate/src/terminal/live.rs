@@ -1,7 +1,9 @@
-//! Live views. On a terminal they use the alternate screen, and restore it on exit. For files and pipes, each update is
-//! printed below the last.
+//! Views that update periodically. On a terminal, they use the alternate screen and restore the
+//! original screen on exit. If the output is a file or a pipe, each update is printed after the
+//! previous one.
 //!
-//! A separate thread polls the nodes, so that keys work even if no node answers.
+//! A separate thread polls the nodes, so that the view responds to key presses even if no node
+//! answers.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
@@ -41,20 +43,20 @@ pub(crate) trait View {
     /// The data fetched in each round.
     type News: Send + 'static;
 
-    /// The help line for the view's keys, other than q.
+    /// The help line that lists the view's keyboard shortcuts, except for `q`.
     const KEYS: &str;
 
     /// Stores new data.
     fn take(&mut self, news: Self::News);
 
-    /// Renders the view in about `lines` lines.
+    /// Renders the view to fit a height of roughly `lines` rows.
     fn text(&self, colours: bool, lines: usize) -> String;
 
     /// Handles a key press.
     fn press(&mut self, _key: char) {}
 }
 
-/// How often to poll the keyboard and the fetching thread.
+/// How often to check for key presses and newly fetched data.
 const LOOK: Duration = Duration::from_millis(50);
 /// The view's height if stdout is not a terminal.
 const LINES: usize = 60;
@@ -71,7 +73,7 @@ pub(crate) fn watch<V: View>(
         false => below_each_other(view, &news),
     };
     match shown {
-        // The reader closed the pipe.
+        // Exit normally if the reading process has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         shown => shown.map_err(|error| {
             let help = "without a terminal, pipe the output: `... | cat` prints each update";
@@ -132,7 +134,8 @@ fn on_a_screen<V: View>(mut view: V, news: &Receiver<V::News>) -> io::Result<()>
     Ok(())
 }
 
-/// Whether the key is q, Escape or Ctrl-C. In raw mode, Ctrl-C sends no signal.
+/// Whether the key quits the view (`q`, Escape or Ctrl-C). Ctrl-C must be handled here because it
+/// does not generate a signal in raw mode.
 fn ends(key: KeyEvent) -> bool {
     let control = key.modifiers.contains(KeyModifiers::CONTROL);
     key.kind == KeyEventKind::Press
@@ -143,7 +146,7 @@ fn ends(key: KeyEvent) -> bool {
         }
 }
 
-/// The terminal in raw mode. Dropping this restores it.
+/// A guard that keeps the terminal in raw mode and restores it when dropped.
 struct Screen {
     stop: Arc<AtomicBool>,
 }
@@ -155,7 +158,7 @@ impl Screen {
             signal_hook::flag::register(signal, stop.clone())?;
         }
         terminal::enable_raw_mode()?;
-        // From here on, an error must restore the terminal.
+        // Create the guard now, so that the terminal is restored if a later step fails.
         let screen = Self { stop };
         let (alone, unwrapped) = (terminal::EnterAlternateScreen, terminal::DisableLineWrap);
         execute!(io::stdout(), alone, unwrapped, cursor::Hide)?;

@@ -8,7 +8,7 @@ use std::io::IsTerminal;
 pub(crate) use live::{Pace, View, watch};
 pub(crate) use table::{Cell, Table, left, right};
 
-/// The meaning of a colour.
+/// A semantic text style, which determines the colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Tone {
     /// Normal text.
@@ -42,7 +42,7 @@ impl Tone {
     }
 }
 
-/// Whether stdout shows colours.
+/// Whether to use colours on stdout.
 pub(crate) fn colours() -> bool {
     shows_colours(&std::io::stdout())
 }
@@ -55,7 +55,7 @@ pub(crate) fn shows_colours(stream: &impl IsTerminal) -> bool {
         && set("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Formats bytes with three digits and a unit.
+/// Formats a byte count with a binary unit, such as `1.5 K` or `20 M`.
 pub(crate) fn bytes(count: u64) -> String {
     let units = ["B", "K", "M", "G", "T", "P"];
     let at = (count.max(1).ilog2() / 10) as usize;
@@ -64,7 +64,7 @@ pub(crate) fn bytes(count: u64) -> String {
     format!("{value:.decimals$} {}", units[at.min(units.len() - 1)])
 }
 
-/// Formats a duration with its one or two largest units.
+/// Formats a duration using at most its two most significant units.
 pub(crate) fn duration(ms: u64) -> String {
     let s = ms / 1_000;
     match s {

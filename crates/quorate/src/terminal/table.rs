@@ -1,4 +1,4 @@
-//! Text tables with fitted columns and right-aligned numbers.
+//! Text tables with automatically sized columns and right-aligned numbers.
 
 use super::Tone;
 
@@ -9,12 +9,12 @@ pub(crate) struct Column {
     numbers: bool,
 }
 
-/// A column of words.
+/// Creates a left-aligned column for text.
 pub(crate) const fn left(heading: &'static str) -> Column {
     Column { heading, numbers: false }
 }
 
-/// A column of numbers.
+/// Creates a right-aligned column for numbers.
 pub(crate) const fn right(heading: &'static str) -> Column {
     Column { heading, numbers: true }
 }
@@ -38,7 +38,8 @@ impl<T: ToString> From<T> for Cell {
     }
 }
 
-/// A table. A short row ends in a remark, which spans the remaining columns.
+/// A text table. If a row has fewer cells than there are columns, its last cell spans the remaining
+/// columns.
 pub(crate) struct Table<const N: usize> {
     columns: [Column; N],
     rows: Vec<Vec<Cell>>,
@@ -53,7 +54,7 @@ impl<const N: usize> Table<N> {
         self.rows.push(cells.into());
     }
 
-    /// Adds a short row that ends in a remark.
+    /// Adds a row in which the last cell spans the remaining columns.
     pub(crate) fn remark(&mut self, cells: Vec<Cell>) {
         assert!(cells.len() < N, "{} cells are a row of {N} columns", cells.len());
         self.rows.push(cells);

@@ -1,4 +1,4 @@
-//! Computes rates from two samples of a node's and its clients' counters.
+//! Computes rates for a node and its clients by comparing two samples of their counters.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Look {
     /// The node's name, such as `n1`.
     pub(super) node: String,
-    /// `None` if the node does not answer.
+    /// The node's status, or `None` if the node did not respond.
     pub(super) status: Option<NodeStatus>,
     /// The node is listening, but denies access.
     pub(super) closed: bool,
     /// The node's clients by address.
     pub(super) clients: BTreeMap<String, ClientCounts>,
-    /// The number of clients, which may exceed those listed.
+    /// The total number of clients, including any that are not listed in `clients`.
     pub(super) clients_total: usize,
 }
 
@@ -67,14 +67,15 @@ pub(super) struct ClientFigures {
     pub(super) outstanding: u64,
     /// The mean latency since the client connected, for ZooKeeper clients only.
     pub(super) mean_ms: Option<f64>,
-    /// The number of watches, or of watch streams for an etcd client.
+    /// The number of watches. For an etcd client, this counts watch streams instead.
     pub(super) watches: u64,
-    /// The client's last operation: the abbreviation that `cons` uses, or the name of etcd's
-    /// method.
+    /// The client's most recent operation. This is the abbreviation used by `cons` for a ZooKeeper
+    /// client, or the method name for an etcd client.
     pub(super) last: String,
 }
 
-/// A node's rates between two samples. One sample gives only the current values.
+/// Computes a node's rates from two samples. If there is no earlier sample, only the current values
+/// are filled in.
 pub(super) fn of_node(now: &Look, before: Option<&Look>) -> Option<NodeFigures> {
     let before = before.and_then(|before| before.status.as_ref());
     let did = Figures::between(now.status.as_ref()?, before);
@@ -86,7 +87,8 @@ pub(super) fn of_clients(now: &Look, before: Option<&Look>) -> Vec<ClientFigures
     let Some(status) = &now.status else { return Vec::new() };
     let seconds = before.and_then(|before| seconds_between(status, before.status.as_ref()?));
     let figures = |(address, client): (&String, &ClientCounts)| {
-        // A new client's counters started at zero.
+        // If the client is missing from the previous sample, assume that it is new and its counters
+        // started at zero.
         let earlier = before.and_then(|before| before.clients.get(address));
         let asked = client.received.saturating_sub(earlier.map_or(0, |earlier| earlier.received));
         ClientFigures {

@@ -1,5 +1,5 @@
-//! `quorate top`: a live view of each node and its busiest clients. It polls counters at the admin ports; `figures`
-//! turns two samples into rates, and `view` draws them.
+//! `quorate top`: a live view of each node and its busiest clients. The command polls the admin
+//! ports for counters. The `figures` module turns two samples into rates, and `view` draws them.
 
 mod figures;
 mod view;
@@ -38,7 +38,8 @@ pub(crate) struct Top {
 
 /// The timeout of a status request.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The delay before the second sample. The first alone gives no rates.
+/// The delay between the first two samples. It is short because rates cannot be computed from a
+/// single sample.
 const FIRST: Duration = Duration::from_millis(300);
 
 impl Top {

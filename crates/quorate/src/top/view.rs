@@ -1,4 +1,4 @@
-//! Draws the nodes, and below them their busiest clients.
+//! Draws a table of nodes, followed by a table of their busiest clients.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::status::tables::without_status;
 use crate::terminal::{Cell, Table, Tone, View, bytes, left, right};
 
-/// The sort key for clients, in descending order.
+/// The column by which clients are sorted, in descending order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Order {
     Requests,
@@ -79,7 +79,7 @@ impl Figures {
         Self { now: Ok(Vec::new()), before: Vec::new(), order: Order::Requests, json }
     }
 
-    /// Why the last sample failed.
+    /// Returns the error if the most recent poll failed.
     pub(super) fn failure(&self) -> Option<&Failure> {
         self.now.as_ref().err()
     }

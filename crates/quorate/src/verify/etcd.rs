@@ -1,4 +1,4 @@
-//! The key/value workload's client for etcd's API.
+//! The etcd client used by the key/value workload.
 
 use super::grpc::{KvClient, Unanswered};
 use super::keys::{Answered, Client};

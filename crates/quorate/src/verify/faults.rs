@@ -1,5 +1,6 @@
-//! Injects faults into a local cluster: kill and restart, pause and resume. Only one node is affected at a time, and
-//! all nodes run again at the end.
+//! Injects faults into a local cluster by killing or pausing nodes, and later restarting or
+//! resuming them. Only one node is affected at a time, and all nodes are running again when the
+//! test ends.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -28,11 +29,11 @@ pub(crate) struct Running {
 
 /// The minimum and maximum time between two faults.
 const REST_MS: (u64, u64) = (300, 1500);
-/// How long a node is dead or paused.
+/// The minimum and maximum time for which a node stays down or paused.
 const HURT_MS: (u64, u64) = (200, 2500);
 
 impl Faults {
-    /// Checks that the cluster exists and that all its nodes run.
+    /// Checks that the cluster exists and that all of its nodes are running.
     pub(crate) fn prepare(directory: &Path, seed: u64) -> Result<Self, Failure> {
         let cluster = ClusterFile::read(directory)?;
         if let Some(dead) = cluster.nodes.iter().find(|node| !is_alive(node.pid)) {
@@ -137,7 +138,8 @@ impl Faults {
 }
 
 impl Running {
-    /// Ends the current fault, and returns the number of faults.
+    /// Stops injecting faults, restores any affected node, and returns the number of faults
+    /// injected.
     pub(crate) fn finish(self) -> Result<u64, Failure> {
         let _ = self.stop.send(());
         let made = self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;

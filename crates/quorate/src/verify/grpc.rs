@@ -1,6 +1,6 @@
-//! A small gRPC client for etcd's key/value API, for checked workloads.
+//! A small gRPC client for etcd's key/value API, used by the workloads that test consistency.
 //!
-//! It makes one call at a time. An error says whether the call may have taken effect.
+//! The client makes one call at a time. Its errors indicate whether the call may have taken effect.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 /// The default call timeout.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
-/// Why there is no result.
+/// The reason why a call did not return a result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Unanswered {
     /// The call had no effect.
@@ -51,7 +51,7 @@ impl<T> Answer<T> {
 
 type Answered<T> = Result<Answer<T>, Unanswered>;
 
-/// A client that uses the same server until it stops answering.
+/// A client that keeps using one server until that server stops responding.
 pub(crate) struct KvClient {
     servers: Vec<Channel>,
     at: usize,
@@ -59,13 +59,13 @@ pub(crate) struct KvClient {
 }
 
 impl KvClient {
-    /// A client that starts at the server with this index.
+    /// Creates a client that first connects to the server at index `first`.
     pub(crate) fn new(servers: &[String], first: usize) -> Self {
         let servers: Vec<Channel> = servers.iter().map(|server| Channel::new(server)).collect();
         Self { at: first % servers.len().max(1), servers, patience: CALL_MAX }
     }
 
-    /// Uses TLS, if given.
+    /// Enables TLS if `tls` is set.
     pub(crate) fn through(self, tls: Option<&Tls>) -> Self {
         let through = |server: Channel| server.through(tls.cloned());
         Self { servers: self.servers.into_iter().map(through).collect(), ..self }
@@ -86,7 +86,7 @@ impl KvClient {
         Ok(Answer::new(answer.header, ()))
     }
 
-    /// Reads a key. A serializable read is local to the server and may be stale.
+    /// Reads a key. A serializable read is served from the server's local state and may be stale.
     pub(crate) async fn get(&mut self, key: &str, serializable: bool) -> Answered<Option<i64>> {
         let request = pb::RangeRequest { serializable, ..range(key) };
         let answer: pb::RangeResponse = self.call("Range", &request).await?;
@@ -115,7 +115,8 @@ impl KvClient {
         Ok(Answer::new(answer.header, answer.succeeded))
     }
 
-    /// Reads and then writes, in one transaction. Returns the values read.
+    /// Performs the reads and then the writes in a single transaction. Returns the values that were
+    /// read.
     pub(crate) async fn transact(
         &mut self,
         reads: &[String],
@@ -159,7 +160,7 @@ impl KvClient {
         Ok(Answer::new(answer.header, ()))
     }
 
-    /// Makes a call. Tries another server only if nothing was sent.
+    /// Makes a call. The call is retried on another server only if it was never sent.
     async fn call<A: Message + Default>(
         &mut self,
         method: &str,
@@ -196,8 +197,8 @@ fn understood<A: Message + Default>(message: &[u8]) -> Result<A, Unanswered> {
     A::decode(message).map_err(|error| Unanswered::Unknown(error.to_string()))
 }
 
-/// The gRPC codes of invalid or forbidden requests, which had no effect. With any other code, the
-/// request may have been proposed.
+/// The gRPC codes which mean that a request was invalid or forbidden and therefore had no effect.
+/// After any other code, the request may already have been proposed to Raft.
 const REFUSALS: [Code; 7] = [
     Code::InvalidArgument,
     Code::NotFound,
@@ -208,7 +209,7 @@ const REFUSALS: [Code; 7] = [
     Code::Unauthenticated,
 ];
 
-/// Classifies an error as refused or unknown.
+/// Classifies an error as either a definite refusal or an unknown outcome.
 fn failed(error: &CallError) -> Unanswered {
     match error {
         CallError::Refused(status) if REFUSALS.contains(&status.code) => {
@@ -232,7 +233,8 @@ fn range(key: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-/// Returns the number stored in a single-key range, or `None` if the key does not exist.
+/// Returns the numeric value from the response to a single-key read, or `None` if the key does not
+/// exist.
 fn value_in(range: &pb::RangeResponse) -> Option<i64> {
     std::str::from_utf8(&range.kvs.first()?.value).ok()?.parse().ok()
 }
@@ -254,8 +256,8 @@ mod tests {
         assert_eq!(value_in(&pb::RangeResponse::default()), None, "no key, no value");
     }
 
-    /// A request that may have been proposed has an unknown outcome. An invalid or unsent one is
-    /// refused.
+    /// If a request may have been proposed to Raft, its outcome is unknown. A request that was
+    /// invalid or never sent counts as refused.
     #[test]
     fn refusals_and_unknown_outcomes_are_told_apart() {
         let told = |code| failed(&CallError::Refused(Status::new(code, "why".to_owned())));

@@ -38,7 +38,8 @@ pub(super) fn judge(verify: &Verify, recorded: &Recorded, took: Duration) -> Res
     })
 }
 
-/// Runs all checks. Returns the verdict on the registers, and the findings.
+/// Runs all checks. Returns the verdict for the register history, along with the result of each
+/// check.
 fn findings(api: Api, recorded: &Recorded, limits: &Limits<'_>) -> (Verdict, Vec<Finding>) {
     let registers = check(&Kv::default(), &recorded.strict, limits);
     let strict = |what: &str| finding(what, &Kv::default(), &recorded.strict, &registers);
@@ -233,7 +234,8 @@ mod tests {
         );
     }
 
-    /// Detects a reply that does not match its revision, and a transaction that saw half of another.
+    /// The checks detect a reply that is inconsistent with its revision, and a transaction that
+    /// observed only some of another transaction's writes.
     #[test]
     fn what_etcd_promises_beyond_single_keys() {
         let recorder = Recorder::new();

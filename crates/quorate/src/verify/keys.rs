@@ -16,7 +16,8 @@ use super::workload::{REST_MAX_US, Workload, unreachable};
 use crate::failure::{Failure, say};
 use crate::servers::Endpoints;
 
-/// Keys for transactions. There are few, so that transactions conflict.
+/// The number of keys that transactions use. It is kept small to cause conflicts between
+/// transactions.
 const ACCOUNTS: u64 = 4;
 /// The pause after a refused request.
 const REFUSED_REST: Duration = Duration::from_millis(50);
@@ -28,13 +29,13 @@ pub(super) trait Client: 'static {
     /// Whether replies carry a revision. If so, serializable reads may return an old revision.
     const HAS_REVISIONS: bool;
 
-    /// A client that starts at the server with this index.
+    /// Creates a client that first connects to the server at index `first`.
     fn start_at(servers: &Endpoints, first: usize) -> Self;
     fn server(&self) -> &str;
     async fn get(&mut self, key: &str, serializable: bool) -> Answered<Option<i64>>;
     async fn put(&mut self, key: &str, value: i64) -> Answered<()>;
     async fn swap(&mut self, key: &str, from: Option<i64>, to: i64) -> Answered<bool>;
-    /// Reads and then writes, atomically.
+    /// Performs the reads and then the writes in a single transaction.
     async fn transact(
         &mut self,
         reads: &[String],
@@ -52,7 +53,7 @@ struct Worker<C> {
     keys: u64,
     recorder: Recorder,
     random: Random,
-    /// The next value, unique in the run.
+    /// The next value to write. Values are unique within a run.
     values: Arc<AtomicI64>,
     /// The last value seen for each key.
     seen: Vec<Option<i64>>,
@@ -129,13 +130,14 @@ impl<C: Client> Worker<C> {
         }
     }
 
-    /// Like the other operations, returns whether the call was refused.
+    /// Reads a key, and returns true if the read failed and was recorded as refused. The other
+    /// operations report refusals in the same way.
     async fn read(&mut self, key: u64, serializable: bool) -> bool {
         let open = self.recorder.invoke(self.id, &name(key), Input::Read, serializable);
         let answer = self.client.get(&self.key(key), serializable).await;
         let end = match &answer {
             Ok(found) => End::Returned(Output::Value(told(found.result))),
-            // An unanswered read carries no information.
+            // Record a failed read as refused, because it reveals nothing about the key.
             Err(_) => End::Refused,
         };
         self.recorder.end(&open, &end, self.by(&answer));
@@ -174,7 +176,7 @@ impl<C: Client> Worker<C> {
         false
     }
 
-    /// Reads two keys and writes one or both, in one transaction.
+    /// Runs a transaction that reads two keys and writes to zero, one or both of them.
     async fn move_something(&mut self) -> bool {
         let from = self.random.below(ACCOUNTS);
         let to = (from + 1 + self.random.below(ACCOUNTS - 1)) % ACCOUNTS;
@@ -222,7 +224,7 @@ impl<C: Client> Worker<C> {
     }
 }
 
-/// Converts a call's result for the history.
+/// Converts a call's result to the outcome that is recorded in the history.
 pub(crate) fn ended<T, O>(
     answer: &Result<Answer<T>, Unanswered>,
     output: impl FnOnce(&T) -> O,

@@ -1,4 +1,5 @@
-//! The recorded histories: for linearizability, for the weaker promises, for sequential znodes and for transactions.
+//! Records the histories of a run. Separate histories are kept for checking linearizability, weaker
+//! guarantees, sequential znodes and transactions.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -6,8 +7,8 @@ use std::time::Instant;
 use quorate_checker::models::{Kv, Txn, kv, register, txn};
 use quorate_checker::{ClientId, History, HistoryOf, Model, Nanos, OpId, Outcome, Position, Step};
 
-/// A model of sequential znodes under one parent. Each number must exceed all earlier ones, but
-/// gaps are allowed.
+/// A model of sequential znodes under one parent. Each sequence number must exceed all earlier
+/// ones, but gaps are allowed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sequence;
 
@@ -48,26 +49,27 @@ pub(crate) struct Recorded {
     pub(crate) transactions: HistoryOf<Txn>,
     /// Sequential creates.
     pub(crate) sequence: History<(), u64>,
-    /// Acknowledged sequential znodes that were missing at the end of the run.
+    /// Sequential znodes that were missing at the end of the run even though their creation was
+    /// acknowledged.
     pub(crate) lost: Vec<u64>,
     /// The number of injected faults.
     pub(crate) faults: u64,
 }
 
 impl Recorded {
-    /// How many operations there were.
+    /// Returns the total number of operations.
     pub(crate) fn operations(&self) -> usize {
         self.all.operations().len()
             + self.sequence.operations().len()
             + self.transactions.operations().len()
     }
 
-    /// Operations that were answered.
+    /// Returns the number of operations that received a reply.
     pub(crate) fn acknowledged(&self) -> usize {
         self.count(Ended::Returned)
     }
 
-    /// Operations of unknown outcome.
+    /// Returns the number of operations with an unknown outcome.
     pub(crate) fn unknown(&self) -> usize {
         self.count(Ended::Unknown)
     }
@@ -92,7 +94,8 @@ fn count<I, O>(history: &History<I, O>, ended: Ended) -> usize {
     history.operations().iter().filter(|operation| is(&operation.outcome)).count()
 }
 
-/// The clients' shared recorder. It reads the clock under its lock, so timestamps follow the order of events.
+/// A history recorder shared by all clients. It reads the clock while holding its lock, so events
+/// are recorded in timestamp order.
 #[derive(Clone)]
 pub(crate) struct Recorder {
     recorded: Arc<Mutex<Recorded>>,
@@ -171,7 +174,7 @@ impl Recorder {
         tell(&mut recorded.sequence, op, now, end, server.into());
     }
 
-    /// Records a fault, for the diagrams.
+    /// Records a fault so that it appears in the diagrams.
     pub(crate) fn note(&self, text: &str) {
         let (now, mut recorded) = self.hold();
         recorded.strict.note(now, text);
@@ -194,7 +197,7 @@ impl Recorder {
     }
 }
 
-/// Records an operation's result and the server that gave it.
+/// Records an operation's result and the server that returned it.
 pub(crate) fn tell<I, O: Clone>(
     history: &mut History<I, O>,
     op: OpId,
@@ -221,7 +224,8 @@ mod tests {
 
     use super::*;
 
-    /// A sequence number must exceed all those returned before its request began.
+    /// A new sequence number must be higher than every number that was returned before the request
+    /// began.
     #[test]
     fn sequences_count_up_in_real_time() {
         for (numbers, fine) in [([3, 7], true), ([7, 3], false), ([3, 3], false)] {

@@ -1,4 +1,5 @@
-//! The key/value workload's client for Redis' protocol. Compare-and-swap uses WATCH, and transactions use MULTI.
+//! The Redis client used by the key/value workload. Compare-and-swap uses WATCH, and transactions
+//! use MULTI.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use super::keys::{Answered, Client};
 use crate::resp::Connection;
 use crate::servers::Endpoints;
 
-/// Long enough for a chain to form or to replace a member.
+/// The request timeout. It allows enough time for a replication chain to form or to replace a
+/// member.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Errors which mean that the command did not run.
 const REFUSALS: [&str; 7] =
@@ -26,7 +28,8 @@ pub(super) struct RedisClient {
 }
 
 impl RedisClient {
-    /// Any failure closes the connection, which discards an open transaction. The next call tries the next server.
+    /// Sends a command and waits for the reply. Any failure closes the connection, which discards
+    /// any open transaction. The following call then connects to the next server.
     async fn call(&mut self, words: &[&str]) -> Result<Values, Unanswered> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -45,7 +48,8 @@ impl RedisClient {
         })
     }
 
-    /// Sends a command that precedes EXEC. If it fails, nothing has changed.
+    /// Sends a command that precedes EXEC. A failure at this stage means that the transaction had
+    /// no effect.
     async fn prepare(&mut self, words: &[&str]) -> Result<Values, Unanswered> {
         self.call(words).await.map_err(|error| Unanswered::Refused(error.to_string()))
     }
@@ -124,7 +128,8 @@ async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> Result<T, Stri
         .map_err(|error| error.to_string())
 }
 
-/// A non-numeric value becomes -1, which no client writes, so the checker reports it.
+/// Parses the values as integers. A non-numeric value is mapped to -1. No client writes -1, so the
+/// checker will report it as a violation.
 fn integers(values: Values) -> impl Iterator<Item = Option<i64>> {
     values.into_iter().map(|value| value.map(|text| text.parse().unwrap_or(-1)))
 }

@@ -68,13 +68,13 @@ impl Workload {
         Random::new(self.seed).derive(&format!("client {client}"))
     }
 
-    /// A prefix that is unique to this run.
+    /// Returns a key prefix that is unique to this run.
     pub(super) fn place(&self, before: &str) -> String {
         format!("{before}quorate-verify-{}", std::process::id())
     }
 }
 
-/// The action and the advice in error messages.
+/// The description of the failed action and the advice to show in error messages.
 const WHAT: &str = "verify the cluster";
 const IF_DOWN: &str = "are the servers running? choose them with --servers";
 
@@ -82,7 +82,7 @@ pub(super) fn unreachable(cause: &impl std::fmt::Display) -> Failure {
     Failure::new(Kind::Unreachable, WHAT, cause, IF_DOWN)
 }
 
-/// The failure to open a session.
+/// Builds the failure to report when a session cannot be opened.
 pub(super) fn unreached(error: &ConnectError) -> Failure {
     servers::unreached(WHAT, error, IF_DOWN)
 }

@@ -29,7 +29,7 @@ struct Worker {
     keys: u64,
     recorder: Recorder,
     random: Random,
-    /// The next value, unique in the run.
+    /// The next value to write. Values are unique within a run.
     values: Arc<AtomicI64>,
     /// The last value and version seen for each key.
     seen: Vec<Option<(i64, i32)>>,
@@ -96,7 +96,7 @@ pub(super) async fn look_at_the_end(
     Ok(())
 }
 
-/// Opens a session. Each client starts at a different server.
+/// Opens a session. The client library tries the servers in random order.
 async fn connect(workload: &Workload, first: usize) -> Result<Client, Failure> {
     let Endpoints { mut addresses, tls } = workload.servers.clone();
     let count = addresses.len().max(1);
@@ -146,7 +146,8 @@ impl Worker {
         }
     }
 
-    /// Writes if the version is unchanged since the last read. Values are unique, so this equals a compare-and-swap.
+    /// Writes a key if its version has not changed since the last read. Because values are unique,
+    /// this is equivalent to a compare-and-swap on the value.
     async fn swap(&mut self, key: u64) {
         let Some((from, version)) = self.seen[key as usize] else {
             return self.read_plainly(key).await;
@@ -205,7 +206,8 @@ impl Worker {
     }
 }
 
-/// Pipelines `sync` and a read, which must see all earlier writes. Returns what it read.
+/// Pipelines a `sync` and a read, and returns the result of the read. The read must see all earlier
+/// writes.
 async fn read_strictly(
     client: &Client,
     id: ClientId,
@@ -219,7 +221,8 @@ async fn read_strictly(
     let (synced, read) = (client.sync(&path), client.get_data(&path));
     let synced = synced.await;
     let answer = read.await;
-    // If the session moved in between, the read may have been answered by a server that was not synced.
+    // If the session switched servers between the `sync` and the read, the result may be stale and
+    // must be ignored.
     let stayed = synced.is_ok() && client.server().map(str::to_owned) == server;
     let end = if stayed { seen_in(&answer) } else { End::Refused };
     recorder.end(&open, &end, server.as_deref());
@@ -227,7 +230,8 @@ async fn read_strictly(
     Some((number_in(&data)?, stat.version))
 }
 
-/// The value that a read returned. An unanswered read carries no information.
+/// Converts the result of a read to an outcome for the history. A failed read reveals nothing about
+/// the znode.
 fn seen_in(answer: &Result<(bytes::Bytes, Stat), Refused>) -> End<Output> {
     match answer {
         Ok((data, _)) => {
@@ -276,7 +280,8 @@ async fn clean_up(client: &Client, root: &str, names: &[String], keys: u64) -> R
     gone(client.delete(root, -1).await)
 }
 
-/// Treats a missing znode as deleted, since an earlier attempt may have succeeded.
+/// Treats a delete as successful if the znode does not exist, because an earlier attempt may
+/// already have deleted it.
 fn gone(deleted: Result<(), Refused>) -> Result<(), Refused> {
     match deleted {
         Err(error) if error.is(ErrorCode::NoNode) => Ok(()),

@@ -36,8 +36,8 @@ impl Acl {
 impl FromStr for Acl {
     type Err = String;
 
-    /// An id may contain colons (`digest`) and commas (`x509`), so a comma is a separator only
-    /// after a complete entry.
+    /// Parses an access control list. A comma counts as a separator only after a complete entry,
+    /// because an id may itself contain colons (`digest`) or commas (`x509`).
     fn from_str(text: &str) -> Result<Self, String> {
         let (mut entries, mut start) = (Vec::new(), 0);
         for (comma, _) in text.match_indices(',') {
