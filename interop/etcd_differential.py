@@ -146,6 +146,8 @@ def comparable(answer):
     lists leases by their end; 3.7 leaves out the leases of keys that are asked for without their values."""
     if isinstance(answer, dict):
         answer.get("leases", []).sort(key=str)
+        # etcd lists the keys of a lease in random order.
+        answer.get("keys", []).sort()
         answer.get("response_txn", {}).pop("header", None)
         if "mod_revision" in answer and "value" not in answer:
             answer.pop("lease", None)
