@@ -64,7 +64,7 @@ local function load_library(chunk)
   return functions
 end
 
--- Clears any state left by the previous run, which may have been interrupted at any instruction.
+-- Forgets the previous run, which may have been stopped at any instruction.
 local function reset()
   orders, names, registered, globals.KEYS, globals.ARGV = nil, nil, nil, nil, nil
   main, environment_metatable.__index = coroutine.running(), globals

@@ -1,6 +1,6 @@
 -- The base library as scripts see it. This file, stdlib.lua and entry.lua are compiled as one chunk.
 --
--- Code in this chunk uses Lua's real globals. Scripts can access only the contents of `globals`.
+-- Code in this chunk uses Lua's real globals. Scripts see only what is in `globals`.
 
 local type, next, rawget, select, unpack, error = type, next, rawget, select, unpack, error
 local spend, spend_bytes, explain = native.spend, native.spend_bytes, native.explain
@@ -14,8 +14,7 @@ local globals = {
   rawequal = rawequal, select = select, tonumber = tonumber, type = type,
 }
 
--- Per-run state, created on demand. `orders` holds each table's iteration order for `next`, and
--- `names` holds the names that `tostring` has assigned to objects.
+-- State of the current run, created on demand: the order of `next` for each table, and the names from `tostring`.
 local orders, names
 
 local function check_type(value, wanted, index, name)
@@ -24,7 +23,7 @@ local function check_type(value, wanted, index, name)
   end
 end
 
--- Read-only tables. Each one is an empty proxy, which `contents` maps to the underlying table.
+-- Read-only tables. Each is an empty proxy; `contents` maps it to the table behind it.
 
 local contents = {}
 
@@ -84,7 +83,7 @@ function globals.next(t, key)
   return advance(t, order, key)
 end
 
--- Functions that would expose memory addresses or the garbage collector.
+-- Addresses and the collector.
 
 local has_address = { table = true, ["function"] = true, thread = true }
 
@@ -111,8 +110,7 @@ function globals.gcinfo()
   return 0
 end
 
--- Error handling. Once a script has exceeded a limit, `spend` raises a new error whenever the
--- script catches one.
+-- Catching errors. After a script has exceeded a limit, `spend` raises again in every catch.
 
 local function catch(failure)
   failure = explain(failure)
@@ -139,8 +137,7 @@ end
 
 function globals.xpcall(body, handler)
   return finish(xpcall(body, function(caught)
-    -- Skip the script's handler if a limit was exceeded, because Lua does not count instructions
-    -- while it handles an error raised by the counting hook.
+    -- Lua counts no instructions while it handles an error from the counting hook.
     local failure, exceeded = explain(caught)
     if not exceeded then return handler(failure) end
   end))
@@ -150,8 +147,7 @@ end
 
 local function create(body)
   check_type(body, "function", 1, "create")
-  -- Charge one batch of instructions up front, because the hook never counts a coroutine's final
-  -- partial batch.
+  -- The last instructions of a coroutine never reach the hook.
   spend(native.HOOK_INSTRUCTIONS)
   return coroutine.create(body)
 end
@@ -165,7 +161,7 @@ local function propagate(ok, ...)
   error((...), 0)
 end
 
--- The coroutine that runs the script. To the script, it must look like the main thread.
+-- The coroutine that runs the script, which scripts must take for the main thread.
 local main
 
 globals.coroutine = read_only({
@@ -180,7 +176,7 @@ globals.coroutine = read_only({
   end,
 })
 
--- Loading source code. Bytecode is rejected, because Lua does not verify it.
+-- Loading source code. Lua does not verify bytecode, so that is refused.
 
 function globals.loadstring(code, name)
   check_type(code, "string", 1, "loadstring")

@@ -1,8 +1,6 @@
--- The string and table libraries. If a function's running time grows with its input, that work is
--- charged to the step budget.
+-- The string and table libraries: functions whose work grows with their input are charged to the budget.
 
--- Inputs up to this size are not charged, because the accounting would cost more than the work
--- itself.
+-- Work below this size costs less than charging for it.
 local FREE_SIZE = 64
 local INDEX_MAX = 2 ^ 31 - 1
 
@@ -17,7 +15,7 @@ local function charged_values(...)
   return ...
 end
 
--- Checks that an integer argument is small enough for C code to use without overflow.
+-- An integer argument that C code can use without overflow.
 local function integer(value, index, name)
   local number = tonumber(value)
   check_type(number or value, "number", index, name)
@@ -52,7 +50,7 @@ function string.gmatch(text, pattern)
     from = (last < first and first or last) + 1
     return ...
   end
-  -- Escape a leading caret, because `gmatch` treats it as an ordinary character.
+  -- Here a leading caret is an ordinary character.
   if byte(pattern) == byte("^") then pattern = "%" .. pattern end
   return function() return step(search(text, pattern, from)) end
 end
@@ -89,7 +87,7 @@ function globals.unpack(t, first, last)
   first, last = first and integer(first, 2, "unpack") or 1, last and integer(last, 3, "unpack") or #t
   if last - first >= native.RESULTS_MAX then error("too many results to unpack") end
   if last - first > FREE_SIZE then spend(last - first) end
-  -- Omit the bounds when possible, because Lua counts arguments towards its limit on results.
+  -- Arguments count towards the limit of results.
   if first == 1 and last == #t then return unpack(t) end
   return unpack(t, first, last)
 end
