@@ -30,7 +30,7 @@ def page(rounds: Rounds, version: str, options: argparse.Namespace) -> str:
 
 `bench/compare redis --seconds {options.seconds}`, profile `{Path(options.quorate).parent.name}`, against Redis {version} with two replicas. \
 All servers and the load share {os.cpu_count()} cores ({report.cpu()}).
-The load has 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs, with the range of the ratios.
+The load has 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. The lowest and highest ratios are in brackets.
 
 Redis gets `WAIT 2` after each pipeline of writes, and `appendfsync always` in the `always` rows. `WAIT` confirms that the replicas have received a write.
 It does not make Redis' failover safe or its replicas' reads fresh; see [Quorate's guarantees](../redis.md#guarantees).

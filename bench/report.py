@@ -71,7 +71,8 @@ def page(facts, chosen, command):
         "- Versions: %s, %s" % (facts["versions"][OURS], facts["versions"][facts["rival"]]),
     ]
     for name in facts["rounds"][0]["limits"]:
-        lines.append("- %s: %s" % (name, figure(statistics.median(r["limits"][name] for r in facts["rounds"]))))
+        value = figure(statistics.median(r["limits"][name] for r in facts["rounds"]))
+        lines.append("- %s: %s %s" % (name.rpartition(", ")[0], value, name.split()[-1]))
     lines += NOTES.get(facts["rival"], []) + lone_write(facts, chosen)
     lines += ["", "![ratios](%s.svg)" % facts["rival"]]
     titles = [(row.name, row.title) for row in chosen] + AROUND

@@ -55,7 +55,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Also serve the fault-injection playground: stop nodes, cut links and slow disks under a checked workload
+    /// Also serve the fault-injection playground, where you can stop nodes, cut links and slow down disks during a consistency test
     #[arg(long)]
     playground: bool,
 

@@ -148,7 +148,7 @@ pub(super) struct Run {
     /// Number of reduces and output files. With 0, maps write the output [default: one per 128 MiB of input]
     #[arg(long, value_name = "N", help_heading = TASKS)]
     reduces: Option<u32>,
-    /// Input per map [default: 32M]
+    /// Input size per map task [default: 32M]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = TASKS)]
     split_size: Option<u64>,
     /// Sort buffer of each map [default: 48M]

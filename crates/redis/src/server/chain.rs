@@ -12,7 +12,7 @@ use crate::entry::{Entry, SessionId};
 /// How long to wait before resending a session or expiry proposal that has not been applied.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 /// The minimum interval between expiry entries. They are rate-limited because every read must query
-/// the tail while one is in flight.
+/// the tail while an expiry entry is in flight.
 const EXPIRE_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
