@@ -91,6 +91,13 @@ def speed(options: Options) -> Results:
                 seen |= {f"{name} {figure}": value for figure, value in speeds(servers, source, warm_up).items()}
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         seen["plain put"] = options.file_mib * MIB / 1e6 / plain_copies(folder, options.file_mib)
+    return seen
+
+
+def small(options: Options) -> Results:
+    with quorate(options) as servers:
+        servers.load("create", 16, "1s")
+        seen = {"quorate create": servers.load("create", 16, f"{options.seconds}s")["ops/s"]}
     with local_file(options, 1024) as source, seaweedfs(options) as filer:
         # A new filer fails its first concurrent requests.
         upload = ["curl", "-sS", "--parallel", "--parallel-immediate", "--parallel-max", 16, "-H", "Expect:", "-T", source]
@@ -212,7 +219,7 @@ def huge(options: Options) -> Results:
         return {"gib": mib / 1024, "client": client, "node": max(memory_mib(pid, "VmHWM") for pid in servers.pids)}
 
 
-REPEATED = (speed, failover, coordination)
+REPEATED = (speed, small, failover, coordination)
 ROWS = {row.__name__: row for row in (*REPEATED, growth, namenode, huge)}
 
 

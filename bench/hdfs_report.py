@@ -13,7 +13,6 @@ SPEEDS = (
     ("GET of the large file, MB/s", "HDFS", "get"),
     ("server CPU seconds per GiB written and read", "HDFS", "cpu"),
     ("new 1 KiB files per second, 16 clients", "HDFS", "create"),
-    ("new 1 KiB files per second, 16 clients", "SeaweedFS", "create"),
     ("GETFILESTATUS per second, 64 connections", "HDFS", "stat"),
     ("MKDIRS per second, 64 connections", "HDFS", "mkdirs"),
     ("idle MiB, all servers together", "HDFS", "idle"),
@@ -31,6 +30,12 @@ The load goes to the leading master, the NameNode or the filer. Figures are medi
 | work | against | Quorate | other | ratio (range) |
 | --- | --- | --: | --: | --: |
 {rows}"""
+
+
+def small(rounds: Rounds) -> str:
+    return f"""| work, in separate runs | Quorate | SeaweedFS | ratio (range) |
+| --- | --: | --: | --: |
+{row(rounds, "new 1 KiB files per second, 16 clients", "quorate create", "seaweedfs create")}"""
 
 
 def failover(rounds: Rounds) -> str:
@@ -79,7 +84,7 @@ def page(rows: dict[str, Rounds], versions: str, options: argparse.Namespace) ->
 
 `bench/compare hdfs --seconds {options.seconds} --file-mib {options.file_mib}`, profile `{Path(options.quorate).parent.name}`, against {versions}.
 Each system keeps three copies. All servers and the load share one disk and {os.cpu_count()} cores ({report.cpu()})."""
-    sections = (speed, failover, coordination, growth, namenode, huge)
+    sections = (speed, small, failover, coordination, growth, namenode, huge)
     return "\n\n".join([head, *(section(rows[section.__name__]) for section in sections if section.__name__ in rows)]) + "\n"
 
 
