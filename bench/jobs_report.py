@@ -41,6 +41,7 @@ def coordination(rounds: Rounds) -> str:
     return f"""
 During Quorate's sort, ZooKeeper `setData` at 1,000 writes a second has a p99 of {job} ms. Beside GNU sort with the same priority and a 150 MiB buffer, \
 it has {plain} ms.
+These latencies vary widely between rounds. **A sort on the same disk can delay coordination writes by most of a second.**
 Elections during the sorts: {sum(seen["Quorate elections"] for seen in rounds):.0f}.
 """
 
