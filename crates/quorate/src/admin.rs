@@ -40,7 +40,7 @@ pub(crate) const HELP: &str = "Environment variables for TLS and authentication 
   QUORATE_ADMIN_CA            CA certificate used to verify the nodes (enables TLS)
   QUORATE_ADMIN_TOKEN_FILE    file containing an access token (see `quorate token`)
   QUORATE_ADMIN_CERTIFICATE   client certificate, with its key in QUORATE_ADMIN_KEY
-  QUORATE_ADMIN_NAME          host name in the nodes' certificates, if they were not issued for the nodes' addresses
+  QUORATE_ADMIN_NAME          host name to expect in the nodes' certificates, if it differs from their addresses
 `quorate zk`, `kv`, `fs`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";
 
 /// TLS settings and credentials for admin requests.

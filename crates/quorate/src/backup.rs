@@ -24,9 +24,11 @@ use crate::import::{Founded, count_keys, found_cluster};
 #[command(after_help = "Example:
   quorate backup --admin 127.0.0.1:8080 --to quorate.backup
 
-Writes continue during a backup. The file is complete or does not exist. It contains every znode and key, all users and the hashes of
-their passwords, regardless of access control lists. So a node sends it only over loopback or to an admin of `[admin_access]`. It does
-not contain configurations, certificates or the list of members, nor the file system: copy that with `quorate fs get`.")]
+The cluster keeps accepting writes during a backup. The backup file is written atomically.
+It contains all znodes, keys, users and password hashes, regardless of access control lists. For that
+reason, a node sends a backup only over loopback or to a user with the admin role in `[admin_access]`.
+A backup does not include configuration files, certificates, the member list or the file system.
+To back up the file system, use `quorate fs get`.")]
 pub(crate) struct Backup {
     /// Admin address of any running node
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
@@ -41,15 +43,16 @@ pub(crate) struct Backup {
     json: bool,
 }
 
-/// Make a new cluster from a backup
+/// Create a cluster from a backup
 #[derive(Args)]
 #[command(after_help = "Example:
   quorate restore --from quorate.backup --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
 
-Sessions and their ephemerals are not restored; leases get their full time again. New zxids begin 2^32 above the backup's, so no client
-of the old cluster has seen a later one. Revisions of keys continue from the backup's: restart clients that cache keys by revision, such
-as a Kubernetes API server.")]
+Sessions and ephemeral znodes are not restored. Leases restart with their full TTL.
+New zxids start 2^32 above the backup's last zxid, so they exceed any zxid that clients have seen.
+Key revisions continue from the backup's revision, so revisions issued after the backup are reused.
+Restart any client that caches keys by revision, such as a Kubernetes API server.")]
 pub(crate) struct Restore {
     /// File written by `quorate backup`
     #[arg(long, value_name = "FILE")]

@@ -26,14 +26,16 @@ use crate::failure::{Done, Failure, Kind, tell};
   quorate certs --dir certs --hosts zk1.example,zk2.example,zk3.example
   quorate certs --dir certs --clients app,backup             add clients using the existing CA
 
-Members use a separate CA because any certificate it signs grants membership. Existing files are never overwritten. To
-renew a certificate, remove its files and run the command again. Keep the CA keys (ca.key, members-ca.key) off the nodes.")]
+Member certificates have their own CA, because any certificate signed by that CA grants cluster membership.
+Existing files are never overwritten. To renew a certificate, remove its files and run the command again.
+Keep the CA keys (ca.key, members-ca.key) off the nodes.")]
 pub(crate) struct Certs {
     /// Output directory (created if missing)
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
 
-    /// Node host names or addresses, in node ID order. Every certificate is also valid for localhost
+    /// Node host names or addresses, in node ID order. Every certificate is also valid for
+    /// localhost
     #[arg(long, value_name = "HOST", value_delimiter = ',', default_values = ["localhost", "localhost", "localhost"])]
     hosts: Vec<String>,
 

@@ -23,7 +23,8 @@ use crate::failure::{Done, Failure, Kind, tell};
   quorate check reads.jsonl --promise fifo,monotonic-reads
   quorate check - --format jepsen < jepsen.log
 
-Formats and models: docs/histories.md. Exit codes: 0 linearizable, 1 not linearizable, 2 undecided, 65 invalid history file.")]
+See docs/histories.md for the formats and models.
+Exit codes: 0 linearizable, 1 not linearizable, 2 undecided, 65 invalid history file.")]
 pub(crate) struct Check {
     /// History file, or `-` for standard input
     #[arg(value_name = "FILE")]
@@ -41,7 +42,7 @@ pub(crate) struct Check {
     #[arg(long, value_name = "S", default_value_t = 60.0, value_parser = seconds)]
     timeout: f64,
 
-    /// Stop checking if memory usage exceeds this many MiB and report "undecided"
+    /// Stop checking and report "undecided" if memory usage exceeds this many MiB
     #[arg(long, value_name = "MIB", default_value_t = 2048)]
     memory: usize,
 
@@ -74,7 +75,7 @@ enum Required {
 /// Parses the value of `--promise`. The guarantees that are weaker than linearizability are defined
 /// by the checker.
 fn required() -> impl TypedValueParser<Value = Required> {
-    let meaning = "One order of all operations that respects real time";
+    let meaning = "All operations appear to run in a single order that respects real time";
     let linearizable = PossibleValue::new("linearizable").help(meaning);
     let named = |promise: Promise| PossibleValue::new(promise.name()).help(promise.summary());
     let names = [linearizable].into_iter().chain(Promise::ALL.map(named));
@@ -108,7 +109,7 @@ enum FormatName {
     Auto,
     /// Jepsen log output
     Jepsen,
-    /// Jepsen's history.edn, or one map per line
+    /// Jepsen's history.edn, or one EDN map per line
     Edn,
     /// JSON lines
     Json,

@@ -25,19 +25,19 @@ const PAGES_MAX: i64 = 300_000;
     after_help = "Run the same command on several machines to share the work, or run it again to resume."
 )]
 pub(crate) struct Crawl {
-    /// The first page
+    /// URL to start crawling from
     #[arg(value_parser = start_url)]
     url: Url,
 
-    /// The file that gets one line of JSON per page [default: /crawls/HOST]
+    /// Output file in the cluster, with one line of JSON per page [default: /crawls/HOST]
     #[arg(long, short, value_name = "PATH")]
     output: Option<String>,
 
-    /// Store the URL, title and text of each page, separated by tabs
+    /// Store each page as tab-separated URL, title and text instead of JSON
     #[arg(long)]
     text: bool,
 
-    /// Follow at most this many links from the first page
+    /// Maximum link depth, counted from the start URL
     #[arg(long, default_value_t = 20, value_name = "N")]
     depth: u16,
 
@@ -45,11 +45,11 @@ pub(crate) struct Crawl {
     #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = value_parser!(u32).range(1..=PAGES_MAX))]
     pages: u32,
 
-    /// Skip pages larger than this
+    /// Skip pages larger than this many bytes
     #[arg(long, default_value_t = PAGE_BYTES_MAX, value_name = "BYTES", value_parser = value_parser!(u32).range(1..=PAGE_BYTES_MAX.into()))]
     page_bytes: u32,
 
-    /// Requests per second to one host, over all machines; 0 means no limit
+    /// Maximum requests per second to each host, shared by all machines (0 means no limit)
     #[arg(long = "rate", default_value = "5", value_name = "N", value_parser = interval)]
     interval: Duration,
 
@@ -57,11 +57,11 @@ pub(crate) struct Crawl {
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = value_parser!(u8).range(1..=50))]
     workers: u8,
 
-    /// Also visit this host, even if its address is private (repeatable)
+    /// Also crawl this host, even if it has a private IP address (repeatable)
     #[arg(long = "host", value_name = "HOST", value_parser = Host::parse)]
     hosts: Vec<Host>,
 
-    /// Follow links to every host that has a public address
+    /// Follow links to any host with a public IP address
     #[arg(long)]
     any_host: bool,
 
@@ -72,7 +72,8 @@ pub(crate) struct Crawl {
     #[command(flatten)]
     servers: Servers,
 
-    /// Comma-separated WebHDFS ports; --servers takes ZooKeeper ports [default: as for `quorate fs`]
+    /// Comma-separated WebHDFS addresses. Use --servers for the ZooKeeper addresses [default: same
+    /// as `quorate fs`]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     files: Vec<String>,
 }

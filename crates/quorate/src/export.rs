@@ -14,7 +14,7 @@ use crate::import::count_keys;
 
 #[derive(Subcommand)]
 pub(crate) enum Export {
-    /// Write the Redis data of a running cluster or a backup as an RDB file
+    /// Export Redis data from a running cluster or a backup to an RDB file
     Redis(Redis),
 }
 
@@ -23,14 +23,14 @@ pub(crate) enum Export {
   quorate export redis --admin 127.0.0.1:8080 --to dump.rdb
   quorate export redis --from quorate.backup --to dump.rdb
 
-Redis 7.0 and later load the file. It has all keys and function libraries, but no users or settings. An export from a
-running cluster takes a backup, and needs the same access.")]
+Redis 7.0 or later can load the file. It contains all keys and function libraries, but no users or settings.
+Exporting from a running cluster takes a backup first, so it requires the same permissions as `quorate backup`.")]
 pub(crate) struct Redis {
     /// Admin address of any running node
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     admin: String,
 
-    /// Read a file written by `quorate backup` instead
+    /// Export from this `quorate backup` file instead of a running cluster
     #[arg(long, value_name = "FILE", conflicts_with = "admin")]
     from: Option<PathBuf>,
 

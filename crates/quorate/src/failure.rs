@@ -7,8 +7,8 @@ use std::process::ExitCode;
 /// The exit codes, for `--help`.
 pub(crate) const EXIT_CODES: &str = "Exit codes:
    0  success
-   1  the answer is no: the request was refused, the cluster is unhealthy, or a check failed
-   2  the outcome is unknown: a change may have taken effect, or a check reached its limit
+   1  negative result: the request was refused, the cluster is unhealthy, or a check failed
+   2  unknown outcome: a change may have taken effect, or a check reached its limit
   64  invalid command line
   65  invalid input data
   69  the cluster is unavailable, or a port is in use

@@ -17,7 +17,8 @@ use crate::serve::explain_data_dir;
 pub(crate) enum Log {
     /// Show the segments, groups and snapshots in a data directory, and any corruption
     Inspect(Inspect),
-    /// Check a node's files for corruption offline. Exits with 74 if data is corrupt or missing
+    /// Run an offline integrity check of a node's files. Exits with 74 if data is corrupt or
+    /// missing
     Verify(Verify),
 }
 

@@ -47,7 +47,8 @@ use clap::{Parser, Subcommand};
 
 use failure::{Done, Failure, Kind};
 
-/// Replicated coordination, keys, files and jobs for the clients of ZooKeeper, etcd, Redis and Hadoop.
+/// Replicated coordination, key-value storage, files and MapReduce for ZooKeeper, etcd, Redis and
+/// Hadoop clients.
 #[derive(Parser)]
 #[command(name = "quorate", version, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
 struct Arguments {
@@ -96,7 +97,7 @@ enum Verb {
     Member(member::Member),
     /// Show the state of each node
     Status(status::Status),
-    /// Show which nodes serve each chain
+    /// Show which nodes serve each replication chain
     #[command(subcommand)]
     View(view::View),
     /// Monitor request rates, latencies and the busiest clients on each node
@@ -111,31 +112,31 @@ enum Verb {
     Fs(fs::Fs),
     /// Run and inspect MapReduce jobs
     Mr(mr::Mr),
-    /// Run one attempt of a task (started by a worker)
+    /// Run a single task attempt (used internally by workers)
     #[command(hide = true)]
     MrTask,
-    /// Run the commands of `hadoop` and `hdfs`, without Java
+    /// Run `hadoop` and `hdfs` commands without Java
     #[command(visible_alias = "hdfs")]
     Hadoop(hadoop::Hadoop),
-    /// Store the pages of a web site in the file system
+    /// Crawl a website and store its pages in the cluster's file system
     Crawl(crawl::Crawl),
-    /// Run WebAssembly servers that survive the loss of their machine
+    /// Run WebAssembly servers that survive machine failures
     #[command(subcommand)]
     Guest(guest::Guest),
     /// Generate CA, node and client certificates
     Certs(certs::Certs),
     /// Generate an access token for the admin port
     Token(admin::token::Token),
-    /// Save the ZooKeeper, etcd and Redis data of a running cluster (not files, jobs or guests)
+    /// Back up a running cluster's ZooKeeper, etcd and Redis data (excludes files, jobs and guests)
     Backup(backup::Backup),
     /// Create a cluster from a backup
     Restore(backup::Restore),
     /// Recover a cluster from one surviving member after permanent loss of quorum
     Recover(recover::Recover),
-    /// Create a cluster from the data of ZooKeeper, etcd or Redis
+    /// Create a cluster from ZooKeeper, etcd or Redis data
     #[command(subcommand)]
     Import(import::Import),
-    /// Write a cluster's data in the format of another system
+    /// Export a cluster's data in another system's format
     #[command(subcommand)]
     Export(export::Export),
     /// Benchmark a running cluster

@@ -14,11 +14,12 @@ use crate::up::{NotStarted, did_not_start, start};
 pub(crate) enum Node {
     /// Restart a stopped node in the background and wait until it is ready
     Start(Start),
-    /// Transfer leadership of all groups to a node, for example before stopping the current leader
+    /// Transfer leadership of all Raft groups to a node, for example before stopping the current
+    /// leader
     Lead(Lead),
 }
 
-/// Transfer leadership of all groups to a node, for example before stopping the current leader
+/// Transfer leadership of all Raft groups to a node, for example before stopping the current leader
 #[derive(Args)]
 #[command(after_help = "Example:\n  quorate node lead --dir quorate-data --id 2")]
 pub(crate) struct Lead {

@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// Make an HTML page that plays the trace of a simulated run
+/// Generate an HTML page that replays a simulation trace
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate sim raft --seed 5 --trace storm.jsonl

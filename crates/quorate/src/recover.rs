@@ -10,20 +10,22 @@ use serde_json::{Value, json};
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::serve::{explain_data_dir, read_config};
 
-/// Continue with one member's data after the disks of a majority were lost for good; writes may be lost
+/// Recover a cluster from one surviving member after permanent loss of quorum. Writes may be lost
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate recover --config /etc/quorate/serve.toml                   preview the recovery (dry run)
   quorate recover --config /etc/quorate/serve.toml --give-up 2,3     perform the recovery
 
-Stop the node first. If several members survive, run the first command on each, and recover the one with the most recent log (highest
-term, then highest index). Add the others again as new members. Check whether a backup is newer.")]
+Stop the node first. If several members survive, do a dry run on each, and recover the one with the most recent log
+(highest term, then highest index). Then add the others back as new members.
+Before you recover, check whether a backup has newer data than the surviving member.")]
 pub(crate) struct Recover {
     /// Configuration file of the surviving member
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 
-    /// Permanently remove these members (list all but the survivor). Any data stored only on them is lost
+    /// Permanently remove these members (list all but the survivor). Any data stored only on them
+    /// is lost
     #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
     give_up: Option<Vec<u64>>,
 

@@ -12,7 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::failure::{Done, Failure, Kind, tell};
 
-/// Run one node. SIGTERM hands over leadership and stops it, SIGINT stops it at once
+/// Run one node. On SIGTERM, the node transfers leadership and then stops. On SIGINT, it stops
+/// immediately
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate serve --config /etc/quorate/serve.toml
@@ -38,7 +39,8 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
 
-    /// Delay each log sync by the number of milliseconds in this file (used by `quorate up --playground`)
+    /// Delay each log sync by the number of milliseconds in this file (used by
+    /// `quorate up --playground`)
     #[arg(long, value_name = "FILE", hide = true)]
     disk_delay_file: Option<PathBuf>,
 }

@@ -23,11 +23,13 @@ pub(crate) const IF_DISK_FULL: &str = "nothing was changed: `quorate status` sho
 /// `--servers` and `--tls`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Servers {
-    /// Comma-separated servers to connect to, with automatic failover [default: the `quorate up` addresses]
+    /// Comma-separated servers to connect to, with automatic failover [default: the `quorate up`
+    /// addresses]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     servers: Vec<String>,
 
-    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// etcd addresses
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// etcd
+    /// addresses
     #[arg(long)]
     tls: bool,
 }

@@ -17,10 +17,10 @@ use campaign::{Campaign, Scenario, Seeds, Total};
 use catalogue::Catalogue;
 use files::TraceFiles;
 
-/// Run a scenario in the simulator; exits with 1 if a promise was broken
+/// Run a scenario in the simulator. Exits with 1 if a guarantee is violated
 ///
-/// The first failing seed is run again. Its trace, an HTML player and the clients' history are saved below target/sim,
-/// in a folder that the report names.
+/// The first failing seed is rerun to save its trace, an HTML replay and the client history under
+/// target/sim. The report shows the exact directory.
 #[derive(Subcommand)]
 pub(crate) enum Sim {
     /// Test Raft under crashes, partitions, message loss, slow disks and clock faults
@@ -31,23 +31,27 @@ pub(crate) enum Sim {
     Upgrade(Storm),
     /// Test ZooKeeper's consistency guarantees under faults
     Zk(Recorded),
-    /// Test that ZooKeeper's ready-file protocol gives readers a consistent configuration under faults
+    /// Test that ZooKeeper's "ready" znode pattern gives readers a consistent configuration under
+    /// faults
     ReadyFile(Recorded),
-    /// Test the key-value service under faults for linearizability, exactly-once writes and gap-free watches
+    /// Test the key-value service under faults for linearizability, exactly-once writes and
+    /// gap-free watches
     Kv(Recorded),
-    /// Test the chain configuration service under faults, checking that no node acts on an expired view
+    /// Test the chain configuration service under faults, checking that no node acts on an expired
+    /// view
     Views(Storm),
     /// Test the file system under faults for consistency, durable replicas and eventual repair
     Files(Storm),
-    /// Test chain replication under faults for linearizability, exactly-once writes and eventual repair
+    /// Test chain replication under faults for linearizability, exactly-once writes and eventual
+    /// repair
     Chain(Recorded),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
     Together(Storm),
-    /// Test MapReduce jobs under faults for exact output and counters
+    /// Test that MapReduce jobs produce correct output and counters under faults
     Jobs(Storm),
-    /// Run the tests from the MIT 6.824 MapReduce lab (1), and the experiments of the MapReduce paper
+    /// Run the tests from MIT 6.824 lab 1 (MapReduce) and the experiments from the MapReduce paper
     JobsLab(Catalogue),
     /// Run the public tests from the MIT 6.824 Raft labs (2A to 2D) with their original limits
     Lab(Catalogue),
@@ -143,8 +147,8 @@ pub(crate) struct Recorded {
     #[command(flatten)]
     storm: Storm,
 
-    /// Save the client history for `quorate check` (see docs/histories.md). Uses the first failing seed, or the first
-    /// seed if all pass
+    /// Save the client history for `quorate check` (see docs/histories.md). Uses the first failing
+    /// seed, or the first seed if all pass
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }

@@ -20,7 +20,8 @@ use crate::failure::{Done, Failure, Kind, tell};
 use crate::terminal::{Pace, View, colours, watch};
 use nodes::{Nodes, Row};
 
-/// Show the state of each node; exits with 1 unless a majority serves and every group has a leader
+/// Show the state of each node. Exits with 1 unless a majority of nodes are serving and every Raft
+/// group has a leader
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate status
@@ -33,7 +34,8 @@ pub(crate) struct Status {
     #[command(flatten)]
     nodes: Nodes,
 
-    /// Query the cluster through the node at this admin address, showing which peers it can reach
+    /// Query the cluster through the node at this admin address, and show which peers that node can
+    /// reach
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["dir", "admin"])]
     via: Option<String>,
 

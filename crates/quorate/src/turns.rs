@@ -12,7 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::failure::{Done, Failure, Kind, say};
 use crate::servers::unreached;
 
-/// Run a command while holding a lock; QUORATE_TOKEN has the fencing token, which increases with each holder
+/// Run a command while holding a lock. The command receives a fencing token in QUORATE_TOKEN. Each
+/// new lock holder gets a higher token
 #[derive(Args)]
 #[command(after_help = "Example:\n  quorate zk lock /locks/nightly -- ./backup.sh")]
 pub(crate) struct Lock {
@@ -32,7 +33,7 @@ pub(crate) struct Lock {
     command: Vec<String>,
 }
 
-/// Wait to be elected leader, then run a command. Without a command, lead until Ctrl-C
+/// Wait to be elected leader, then run a command. Without a command, hold leadership until Ctrl-C
 #[derive(Args)]
 #[command(
     after_help = "Example:\n  quorate zk elect /elections/scheduler --name host7 -- ./scheduler"

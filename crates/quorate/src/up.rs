@@ -35,10 +35,10 @@ use crate::serve::{explain_data_dir, read_config};
 #[command(after_help = "Examples:
   quorate up
   quorate up --dir /tmp/demo --nodes 5 --port-offset 1000
-  quorate up --edit                          to change znodes and keys on the dashboard
-  quorate up --dir /tmp/play --playground    to kill nodes and cut links from a page")]
+  quorate up --edit                          allow editing znodes and keys in the dashboard
+  quorate up --dir /tmp/play --playground    kill nodes and cut network links from a web page")]
 pub(crate) struct Up {
-    /// Directory of the cluster; an existing cluster restarts with its data
+    /// Cluster directory. If it already contains a cluster, that cluster restarts with its data
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
@@ -46,16 +46,18 @@ pub(crate) struct Up {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     nodes: u16,
 
-    /// Add this offset to every port. By default, ports that are in use are replaced by free ones.
-    /// With an offset, the ZooKeeper, etcd, member and admin ports are fixed
+    /// Add this offset to every port number. Without this option, a free port is chosen whenever a
+    /// default port is in use. With it, startup fails if a ZooKeeper, etcd, member or admin port is
+    /// in use
     #[arg(long, value_name = "K")]
     port_offset: Option<u16>,
 
-    /// Settings for every node (TOML, with the keys of `serve --config`)
+    /// Configuration file to apply to every node (same TOML format as `serve --config`)
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Also serve the fault-injection playground, where you can stop nodes, cut links and slow down disks during a consistency test
+    /// Also serve the fault-injection playground, where you can stop nodes, cut links and slow down
+    /// disks during a consistency test
     #[arg(long)]
     playground: bool,
 

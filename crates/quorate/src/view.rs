@@ -16,7 +16,7 @@ const NONE_YET: &str = "There are no views yet. The first Redis client makes one
 
 #[derive(Subcommand)]
 pub(crate) enum View {
-    /// List all views
+    /// List the current view (membership) of each replication chain
     #[command(after_help = "Example:\n  quorate view list")]
     List(Options),
     /// Show a view's members and their roles. Exits with 1 if the view does not exist

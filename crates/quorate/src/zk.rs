@@ -40,7 +40,8 @@ pub(crate) struct Zk {
     #[arg(long, global = true)]
     tls: bool,
 
-    /// Authenticate with the digest scheme. Set QUORATE_ZK_USER instead to hide the password from `ps`
+    /// Authenticate with the digest scheme. Set QUORATE_ZK_USER instead to hide the password from
+    /// `ps`
     #[arg(long, global = true, value_name = "NAME:PASSWORD")]
     user: Option<String>,
 

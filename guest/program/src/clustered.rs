@@ -13,7 +13,7 @@ use crate::local::{Outcome, read};
 
 #[derive(Args)]
 struct Control {
-    /// Version of the node's messages
+    /// Version of the control protocol that the node uses
     #[arg(long)]
     control: u32,
 }
@@ -85,9 +85,9 @@ impl NodeEdge {
 pub(crate) struct Edge {
     /// Name of the guest
     name: String,
-    /// Where clients connect
+    /// Address to listen on for client connections
     listen: SocketAddr,
-    /// The `[guests]` addresses of all nodes
+    /// Addresses of all nodes, as set in the `[guests]` section of their configuration
     #[arg(required = true)]
     nodes: Vec<String>,
 }

@@ -13,11 +13,11 @@ use clap::Parser;
 #[derive(Parser)]
 #[command(name = "quorate-guest", version)]
 enum Command {
-    /// Run a module on this machine alone, without a cluster or a backup
+    /// Run a module locally, without a cluster or a backup replica
     Solo(solo::Arguments),
-    /// Repeat a recorded run, and show its input, output and memory
+    /// Replay a recording and show the guest's input, output and memory
     Replay(replay::Arguments),
-    /// Carry local clients' connections to a guest in a cluster
+    /// Proxy local client connections to a guest in a cluster
     Edge(clustered::Edge),
     #[command(hide = true)]
     Replica(clustered::Replica),

@@ -17,24 +17,25 @@ const SHOWN_BYTES: usize = 200;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// The recording
+    /// Recording to replay
     file: PathBuf,
-    /// Stop once the guest has handled this event, and those that arrived together with it
+    /// Stop after the guest has handled this event and any others delivered in the same batch
     #[arg(long, value_name = "EVENT")]
     until: Option<u64>,
-    /// Show the conversation from this event on
+    /// Show input and output starting at this event
     #[arg(long, value_name = "EVENT", default_value_t = 0)]
     from: u64,
     /// Show long messages in full
     #[arg(long)]
     full: bool,
-    /// Show this part of the memory at the end, such as 0x400:64
+    /// Print this range of guest memory (such as 0x400:64) when the replay ends
     #[arg(long, value_name = "ADDRESS:LENGTH", value_parser = memory_range)]
     memory: Vec<Range<usize>>,
-    /// Write the whole memory at the end to a file
+    /// Write all guest memory to this file when the replay ends
     #[arg(long, value_name = "FILE")]
     dump: Option<PathBuf>,
-    /// Give up if one turn computes for this long
+    /// Abort the replay if the guest computes for this many seconds in a single turn. A turn ends
+    /// when the guest waits, yields or has made a few thousand host calls
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     cpu: u64,
 }

@@ -12,7 +12,7 @@ use super::kv_writer::KvWriter;
 use crate::failure::{Done, Failure, Kind, say, tell};
 use crate::servers::{Endpoints, Servers, unreached};
 
-/// Write in a loop with one client; shows the longest time without an acknowledgement, and lost writes
+/// Measure the longest write outage during server failures and check for lost writes
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate bench failover --seconds 20        kill -9 a node while this runs
@@ -23,7 +23,8 @@ pub(crate) struct Failover {
     #[command(flatten)]
     servers: Servers,
 
-    /// Use the etcd API instead of ZooKeeper, failing over to the next server after a 250 ms timeout
+    /// Use the etcd API instead of ZooKeeper, failing over to the next server after a 250 ms
+    /// timeout
     #[arg(long)]
     kv: bool,
 

@@ -13,7 +13,7 @@ use super::load::cpu_time;
 use crate::cluster::{ClusterFile, NodeEntry, ask_status};
 use crate::failure::{Done, Failure, Kind, say, tell};
 
-/// Measure processor time and packets of a cluster with many idle Raft groups
+/// Measure the CPU time and network traffic of a cluster with many idle Raft groups
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate bench groups --groups 500

@@ -48,7 +48,8 @@ pub(super) struct Load {
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub(super) reads: u32,
 
-    /// Total requests per second (open loop). Latency is measured from the scheduled send time [default: unlimited]
+    /// Total requests per second (open loop). Latency is measured from the scheduled send time
+    /// [default: unlimited]
     #[arg(long, value_name = "R", conflicts_with = "in_flight", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rate: Option<u64>,
 

@@ -34,10 +34,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[command(after_help = "Examples:
   quorate bench redis --clients 50 --pipeline 32
   quorate bench redis --clients 50 --reads 100 --keys 100000 --fill --json
-  quorate bench redis --servers 127.0.0.1:6379 --clients 50 --wait 2     a Redis with two replicas
+  quorate bench redis --servers 127.0.0.1:6379 --clients 50 --wait 2     wait for two Redis replicas
 
-It overwrites keys that begin with quorate-bench/. --in-flight counts pipelines, and a command's latency is that of its
-pipeline. The password is taken from REDISCLI_AUTH, and the user from QUORATE_REDIS_USER.")]
+The benchmark overwrites keys that start with quorate-bench/. --in-flight sets the number of concurrent
+pipelines per client. The latency reported for a command is the latency of its whole pipeline.
+To authenticate, set REDISCLI_AUTH (password) and QUORATE_REDIS_USER (user name).")]
 pub(crate) struct Redis {
     #[command(flatten)]
     servers: Servers,
@@ -45,7 +46,7 @@ pub(crate) struct Redis {
     #[command(flatten)]
     load: Load,
 
-    /// Commands that a client sends together
+    /// Number of commands per pipeline
     #[arg(long, value_name = "P", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pipeline: u32,
 
@@ -53,15 +54,15 @@ pub(crate) struct Redis {
     #[arg(long, visible_alias = "value-bytes", value_name = "B", default_value_t = 100)]
     size: usize,
 
-    /// How many keys the load is spread over
+    /// Number of distinct keys
     #[arg(long, value_name = "K", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     keys: u64,
 
-    /// End each pipeline with `WAIT N 0`, which does not count as an operation
+    /// Append `WAIT N 0` to each pipeline. WAIT is not counted as an operation
     #[arg(long, value_name = "N")]
     wait: Option<usize>,
 
-    /// Write each key once before the load, at the first server
+    /// Populate all keys through the first server before the benchmark starts
     #[arg(long)]
     fill: bool,
 }

@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::cluster::{ClusterFile, NodeEntry, ask_status};
 use crate::failure::{Done, Failure, Kind, say, tell};
 
-/// Open idle sessions and kill the leader; shows how soon all are served again, and whether any expired
+/// Open idle sessions, kill the leader, and report the reconnect time and any expired sessions
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate bench sessions                          open 10,000 sessions on the local cluster and kill its leader
@@ -42,7 +42,8 @@ pub(crate) struct Sessions {
     #[arg(long, value_name = "MS", default_value_t = 20_000)]
     timeout_ms: u32,
 
-    /// Seconds to keep sessions open after the failover. Set this above the session timeout so that lost sessions expire
+    /// Seconds to keep sessions open after the failover. Set this above the session timeout so that
+    /// lost sessions expire
     #[arg(long, value_name = "S", default_value_t = 25)]
     hold: u64,
 
@@ -50,7 +51,8 @@ pub(crate) struct Sessions {
     #[arg(long)]
     at_leader: bool,
 
-    /// Connect to the TLS ports. The admin ports must use TLS too (see `quorate --help` for certificate settings)
+    /// Connect to the TLS ports. The admin ports must use TLS too (see `quorate --help` for
+    /// certificate settings)
     #[arg(long)]
     tls: bool,
 

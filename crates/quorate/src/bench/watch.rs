@@ -26,7 +26,7 @@ use crate::servers::{Endpoints, Servers};
 const PATIENCE: Duration = Duration::from_secs(10);
 const KEY: &[u8] = b"quorate-bench-watched";
 
-/// Measure the latency from a write to the watchers of its key
+/// Measure how long a write takes to reach the watchers of its key
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate bench watch --watchers 1000

@@ -38,9 +38,9 @@ use crate::serve::{read_config, read_zoo_cfg};
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate doctor --config /etc/quorate/serve.toml
-  quorate doctor                      check the local nodes, or whether `quorate up` could start
+  quorate doctor                      check the local cluster, or check that `quorate up` can start one
 
-Run it as the node's user (`sudo -u quorate`): permissions and limits depend on the user.\nStored data is not checked. Exits with 1 if a check fails.")]
+Run this command as the user that runs the node (`sudo -u quorate`), because permissions and limits depend on the user.\nStored data is not checked. Exits with 1 if a check fails.")]
 pub(crate) struct Doctor {
     /// Node configuration file
     #[arg(long, value_name = "FILE")]

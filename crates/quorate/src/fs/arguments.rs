@@ -10,21 +10,22 @@ use super::upload::Upload;
 /// `quorate fs`
 #[derive(Args)]
 #[command(
-    after_help = "Paths are absolute, or relative to /user/NAME. Existing files can be named by patterns: * ? [a-z] {a,b}
+    after_help = "Paths are absolute, or relative to /user/NAME. Use glob patterns to match existing files: * ? [a-z] {a,b}
 
 Environment variables:
   QUORATE_FILES         default for --servers
   QUORATE_FILES_TOKEN   access token, if the cluster requires one
-  HADOOP_USER_NAME      user name otherwise [default: the login name]
+  HADOOP_USER_NAME      user name to use if no token is set [default: the login name]
 
 Examples:
-  quorate fs put photos /photos            if it is interrupted, the same command resumes
+  quorate fs put photos /photos            run it again to resume an interrupted upload
   quorate fs cat '/logs/*.txt'
-  ./service | quorate fs append /app.log   lines of concurrent writers never mix
+  ./service | quorate fs append /app.log   each line stays intact, even with concurrent writers
   quorate fs tail -f /app.log"
 )]
 pub(crate) struct Fs {
-    /// WebHDFS ports of the nodes, with automatic failover [default: the `quorate up` addresses]
+    /// Comma-separated WebHDFS addresses to connect to, with automatic failover [default: the
+    /// `quorate up` addresses]
     #[arg(long, global = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = crate::servers::listed_address)]
     pub(super) servers: Vec<String>,
 
@@ -32,11 +33,12 @@ pub(crate) struct Fs {
     #[arg(long, global = true)]
     pub(super) json: bool,
 
-    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// addresses
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https://
+    /// addresses
     #[arg(long, global = true)]
     pub(super) tls: bool,
 
-    /// How many seconds to retry a failing request
+    /// Stop retrying a failed request after this many seconds
     #[arg(long, global = true, value_name = "S", default_value_t = 30, value_parser = value_parser!(u64).range(1..))]
     pub(super) timeout: u64,
 
@@ -46,25 +48,28 @@ pub(crate) struct Fs {
 
 #[derive(Subcommand)]
 pub(super) enum Verb {
-    /// Upload files and directories; the source `-` is stdin. Repeat an interrupted command to resume it
+    /// Upload files and directories (use `-` for stdin). To resume an interrupted upload, run the
+    /// same command again
     Put {
         #[command(flatten)]
         copy: Copying,
-        /// Number of replicas [default: the cluster's]
+        /// Number of replicas [default: the cluster's replication factor]
         #[arg(long, value_name = "N")]
         replication: Option<u16>,
-        /// Larger files are sent in parts of this size, and resume after the last complete part
+        /// Upload large files in parts of this size. An interrupted upload resumes after the last
+        /// complete part
         #[arg(long, value_name = "SIZE", default_value_t = Upload::PART_BYTES, value_parser = parse_size)]
         part_size: u64,
     },
-    /// Download files and directories. Repeat an interrupted command to resume it
+    /// Download files and directories. To resume an interrupted download, run the same command
+    /// again
     Get(Copying),
-    /// List directories, with times in UTC
+    /// List directory contents. Times are shown in UTC
     Ls {
         /// Directories or files
         #[arg(default_value = "/")]
         paths: Vec<String>,
-        /// Include subdirectories
+        /// List subdirectories recursively
         #[arg(short = 'R', short_alias = 'r', long)]
         recursive: bool,
     },
@@ -72,13 +77,13 @@ pub(super) enum Verb {
     Cat {
         #[command(flatten)]
         paths: Paths,
-        /// Decode framed records, and print one per line
+        /// Decode records written by `append --records` and print one per line
         #[arg(long)]
         records: bool,
     },
     /// Print the end of a file
     Tail {
-        /// The file
+        /// File to print
         path: String,
         /// Number of lines
         #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
@@ -87,11 +92,12 @@ pub(super) enum Verb {
         #[arg(short, long)]
         follow: bool,
     },
-    /// Append to a file, and create it if necessary. Each line of stdin is appended whole and exactly once
+    /// Append stdin to a file, creating the file if needed. Each line is appended atomically and
+    /// exactly once
     Append {
         /// The file to append to
         path: String,
-        /// Append this local file atomically, instead of stdin
+        /// Append this local file atomically instead of reading stdin
         #[arg(long, value_name = "FILE", conflicts_with = "records")]
         from: Option<String>,
         /// Store each line as a framed record (see `cat --records`)
@@ -118,24 +124,24 @@ pub(super) enum Verb {
         /// Ignore missing paths
         #[arg(short, long)]
         force: bool,
-        /// Remove permanently
+        /// Delete permanently instead of moving to the trash
         #[arg(long)]
         skip_trash: bool,
     },
     /// List the trash
     Trash {
-        /// Only entries that were deleted at or below this path
+        /// List only entries deleted from this path or below it
         #[arg(default_value = "/")]
         path: String,
-        /// Remove these entries permanently
+        /// Permanently delete the matching entries
         #[arg(long)]
         empty: bool,
     },
     /// Restore a file or directory from the trash
     Undelete {
-        /// The path that was deleted
+        /// Original path of the deleted file or directory
         path: String,
-        /// The entry's id in `quorate fs trash` [default: the newest]
+        /// ID of the entry to restore, as shown by `quorate fs trash` [default: the newest entry]
         #[arg(long)]
         id: Option<u64>,
         /// Restore to another path
@@ -147,56 +153,58 @@ pub(super) enum Verb {
         /// Directories or files
         #[arg(default_value = "/")]
         paths: Vec<String>,
-        /// Show only the total of each path
+        /// Show only a total for each path
         #[arg(short, long)]
         summarize: bool,
     },
-    /// Show attributes, and the nodes that store a file
+    /// Show a path's attributes and, for a file, the nodes that store it
     Stat(Paths),
     /// Change permissions
     Chmod {
-        /// Octal, such as 640, or symbolic, such as go-w,a+X
+        /// New mode, either octal (640) or symbolic (go-w,a+X)
         mode: Mode,
         #[command(flatten)]
         paths: Paths,
-        /// Include the contents of directories
+        /// Change permissions recursively
         #[arg(short = 'R', long)]
         recursive: bool,
     },
-    /// Create, list and delete copy-on-write snapshots, which are read at DIRECTORY/.snapshot/NAME
+    /// Create, list and delete copy-on-write snapshots. Each snapshot is readable at
+    /// DIRECTORY/.snapshot/NAME
     #[command(subcommand)]
     Snapshot(Snapshot),
     /// Show or set the quotas of a directory
     Quota {
         /// The directory
         path: String,
-        /// Limit on files plus directories, or `none`
+        /// Maximum total number of files and directories, or `none` for no limit
         #[arg(long, value_name = "N", value_parser = parse_limit)]
         names: Option<Limit>,
-        /// Limit on the bytes in all replicas, such as 10G, or `none`
+        /// Maximum space used by all replicas combined (such as 10G), or `none` for no limit
         #[arg(long, value_name = "SIZE", value_parser = parse_limit)]
         space: Option<Limit>,
     },
-    /// Show chunkservers and repair progress. Exits with 1 if a chunk lacks replicas
+    /// Show chunkservers and repair progress. Exits with 1 if any chunk is under-replicated or
+    /// missing
     Health,
-    /// Find files that lack replicas. Exits with 1 if there are any
+    /// Find files with under-replicated or missing chunks. Exits with 1 if any are found
     Fsck {
-        /// The tree to check
+        /// Path to check recursively
         #[arg(default_value = "/")]
         path: String,
-        /// Also read every file, which verifies the checksums of one replica
+        /// Also read every file to verify checksums. Only one replica of each chunk is read
         #[arg(long)]
         read: bool,
     },
-    /// Move all replicas off a node, and wait until it can be removed
+    /// Move all replicas off a node and wait until the node can be removed
     Drain {
-        /// The node, such as 3 or n3
+        /// ID of the node to drain, such as 3 or n3
         #[arg(value_parser = |text: &str| text.trim_start_matches('n').parse::<u64>())]
         node: u64,
-        /// Let the node store replicas again
+        /// Cancel the drain, so that the node can store replicas again
         #[arg(long)]
         cancel: bool,
-        /// Return at once; `quorate fs health` shows the progress
+        /// Return without waiting. Use `quorate fs health` to check progress
         #[arg(long)]
         no_wait: bool,
     },
@@ -208,7 +216,7 @@ pub(super) enum Snapshot {
     Create {
         /// The directory or file
         path: String,
-        /// The snapshot's name. A file's clone is named FILE.NAME
+        /// Snapshot name. When cloning a file, the clone is named FILE.NAME
         name: String,
     },
     /// List the snapshots of a directory
@@ -237,7 +245,7 @@ pub(super) struct Route {
     /// Files or directories
     #[arg(required = true)]
     pub(super) sources: Vec<String>,
-    /// The new name, or a directory to receive the sources
+    /// Destination path, or a directory to put the sources in
     pub(super) destination: String,
     /// Overwrite existing files
     #[arg(short, long)]
@@ -248,7 +256,7 @@ pub(super) struct Route {
 pub(super) struct Copying {
     #[command(flatten)]
     pub(super) route: Route,
-    /// Keep existing files, and copy the others
+    /// Skip files that already exist at the destination
     #[arg(long, conflicts_with = "force")]
     pub(super) skip_existing: bool,
     /// Number of files to transfer at once

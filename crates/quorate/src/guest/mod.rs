@@ -30,16 +30,16 @@ pub(crate) enum Guest {
     List {
         #[command(flatten)]
         nodes: Nodes,
-        /// Print JSON, with each node's figures
+        /// Print JSON, including per-node statistics
         #[arg(long)]
         json: bool,
     },
-    /// Print a guest's recent standard output and error
+    /// Print a guest's recent stdout and stderr
     #[command(after_help = "Example:\n  quorate guest logs chat --follow")]
     Logs {
         #[command(flatten)]
         target: Target,
-        /// Keep printing until the guest ends
+        /// Keep printing new output until the guest exits
         #[arg(long, short)]
         follow: bool,
     },
@@ -51,7 +51,7 @@ pub(crate) enum Guest {
     Move {
         #[command(flatten)]
         target: Target,
-        /// Node ID
+        /// ID of the destination node
         #[arg(long, value_name = "ID")]
         to: u64,
     },
@@ -63,10 +63,11 @@ pub(crate) enum Guest {
         /// Name of the guest
         #[arg(value_parser = target::name)]
         name: String,
-        /// Where clients connect
+        /// Address to listen on for client connections
         #[arg(long, value_name = "IP:PORT")]
         listen: std::net::SocketAddr,
-        /// The `[guests]` addresses of all nodes
+        /// Comma-separated addresses of all nodes, as set in the `[guests]` section of their
+        /// configuration
         #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = crate::servers::listed_address)]
         nodes: Vec<String>,
     },
@@ -80,7 +81,7 @@ pub(crate) enum Guest {
     after_help = "Example:\n  quorate guest replay recording --until 120"
 )]
 pub(crate) struct Replay {
-    /// The recording, and the options that `quorate guest replay --help` lists
+    /// Recording to replay, followed by options (see `quorate guest replay --help`)
     #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
     arguments: Vec<OsString>,
 }

@@ -26,23 +26,25 @@ const STALL_PATIENCE: Duration = Duration::from_secs(15);
   quorate guest run chat chat.wasm --port 7000
   quorate guest run search search.wasm --port 8000 --upstream 10.0.0.1:6379,10.0.0.2:6379 -- --title Docs
 
-The guest accepts clients on descriptor 3, and connections to its upstream server on descriptor 4.")]
+The guest accepts client connections on file descriptor 3.
+To connect to its upstream server, it calls `accept` on file descriptor 4.")]
 pub(crate) struct Run {
     #[command(flatten)]
     target: Target,
 
-    /// WebAssembly module for WASI preview 1
+    /// WebAssembly module to run (WASI preview 1)
     module: PathBuf,
 
-    /// Port on which every node accepts the guest's clients; in a local cluster, node i adds i - 1
+    /// Port on which every node listens for the guest's clients. In a local cluster, node 1 uses
+    /// PORT, node 2 uses PORT+1, and so on
     #[arg(long)]
     port: u16,
 
-    /// Memory limit
+    /// Memory limit in MiB
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     memory: u64,
 
-    /// End the guest if it computes this long without waiting for input
+    /// Terminate the guest if it computes for this many seconds without waiting for input
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     cpu: u64,
 
@@ -50,15 +52,17 @@ pub(crate) struct Run {
     #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
 
-    /// Comma-separated addresses of the one server that the guest may connect to
+    /// Upstream server that the guest may connect to. If it has several addresses, separate them
+    /// with commas
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     upstream: Vec<String>,
 
-    /// Write a recording for `quorate guest replay`, under guests/ in the data directories
+    /// Record the run for `quorate guest replay`. Each replica saves its recording under guests/ in
+    /// its node's data directory
     #[arg(long)]
     record: bool,
 
-    /// The guest's arguments
+    /// Arguments to pass to the guest
     #[arg(last = true)]
     arguments: Vec<String>,
 }

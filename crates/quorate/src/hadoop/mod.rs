@@ -26,7 +26,8 @@ const USAGE: &str = "Usage: hadoop COMMAND, or hdfs COMMAND
   version       print the version
   install DIR   create a directory for HADOOP_HOME, with bin/hadoop and bin/hdfs
 
-A link named hadoop or hdfs to quorate works too. `quorate fs --help` lists the environment variables.
+You can also run these commands through a link to quorate named `hadoop` or `hdfs`.
+See `quorate fs --help` for the environment variables.
 
 Example:
   quorate hadoop fs -ls /";

@@ -20,7 +20,7 @@ use crate::failure::{Done, Failure, tell};
   etcdctl snapshot save etcd.db
   quorate import etcd --from etcd.db --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
-  quorate import etcd --from /var/lib/etcd         a stopped member, including its write-ahead log
+  quorate import etcd --from /var/lib/etcd         read a stopped member's data, including its write-ahead log
 
 Revisions, leases and user passwords are preserved. The list of members is not imported. Without --to nothing is written, and
 the report shows what the snapshot contains.")]

@@ -30,14 +30,14 @@ pub(crate) use redis::count_keys;
 pub(crate) use report::Founded;
 use report::Report;
 
-/// Create a cluster from the data of ZooKeeper, etcd or Redis
+/// Create a cluster from ZooKeeper, etcd or Redis data
 #[derive(Subcommand)]
 pub(crate) enum Import {
     /// Import ZooKeeper data files or a running ensemble into a new cluster
     Zookeeper(Zookeeper),
     /// Import an etcd or Quorate snapshot into a new cluster
     Etcd(etcd::Etcd),
-    /// Create a cluster from an RDB file or a running Redis
+    /// Import an RDB file or a running Redis server into a new cluster
     Redis(redis::Redis),
     /// Show the differences between two running ensembles
     Compare(Compare),
@@ -51,7 +51,7 @@ pub(crate) enum Import {
   quorate import zookeeper --zoo-cfg /etc/zookeeper/conf/zoo.cfg --to quorate-data/n1      locate the files automatically
   quorate import zookeeper --from /var/lib/zookeeper --check 10.0.0.1:2181
   quorate import zookeeper --live 10.0.0.1:2181 --auth digest:super:secret --to quorate-data/n1
-  quorate import zookeeper --from /var/lib/zookeeper --etcd etcd.db --to quorate-data/n1      both services in one cluster
+  quorate import zookeeper --from /var/lib/zookeeper --etcd etcd.db --to quorate-data/n1      import both into one cluster
 
 Stop the ensemble before using --from, or later writes will be missed. Without --to nothing is written, and
 the report shows what would be imported.")]
@@ -95,11 +95,13 @@ pub(crate) struct Zookeeper {
     #[arg(long)]
     tls: bool,
 
-    /// Authenticate to the ensemble with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide them from `ps`
+    /// Authenticate to the ensemble with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide
+    /// them from `ps`
     #[arg(long, value_name = "AUTH")]
     auth: Vec<String>,
 
-    /// Start new zxids above this value (0x...). Use this if clients have seen zxids newer than the imported data
+    /// Start new zxids above this value (0x...). Use this if clients have seen zxids newer than the
+    /// imported data
     #[arg(long, value_name = "ZXID", value_parser = zxid, default_value = "0x0")]
     zxid_above: Zxid,
 
@@ -113,9 +115,9 @@ pub(crate) struct Zookeeper {
 #[command(after_help = "Example:
   quorate import compare --source 10.0.0.1:2181 --with 127.0.0.1:2181
 
-Ephemerals, /zookeeper/config and counted quota usage are ignored. Exits with 1 if anything differs.")]
+Ephemeral znodes, /zookeeper/config and quota usage counters are ignored. Exits with 1 if anything differs.")]
 pub(crate) struct Compare {
-    /// Source ensemble of the import
+    /// Ensemble that the data was imported from
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
     source: Vec<String>,
 
@@ -127,7 +129,8 @@ pub(crate) struct Compare {
     #[arg(long)]
     tls: bool,
 
-    /// Authenticate to both ensembles with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide them from `ps`
+    /// Authenticate to both ensembles with SCHEME:CREDENTIALS. Set QUORATE_ZK_AUTH instead to hide
+    /// them from `ps`
     #[arg(long, value_name = "AUTH")]
     auth: Vec<String>,
 

@@ -19,26 +19,26 @@ use crate::admin;
 use crate::failure::{Done, Failure, Kind, tell};
 use crate::servers::{Endpoints, address, next_step};
 
-/// Create a cluster from an RDB file or a running Redis
+/// Import an RDB file or a running Redis server into a new cluster
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate import redis --from /var/lib/redis/dump.rdb --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
   quorate import redis --live 10.0.0.1:6379 --to quorate-data/n1
 
-Stop all writers first. Keys keep their databases and expiry times; function libraries are imported too. Users, settings
-and cached scripts are not. Without --to nothing is written, and the report shows what would be imported.")]
+Stop all writers first. Each key keeps its database number and expiry time. Function libraries are imported, but users,
+settings and cached scripts are not. Without --to nothing is written, and the report shows what would be imported.")]
 pub(crate) struct Redis {
     /// RDB file, as written by SAVE or `redis-cli --rdb`
     #[arg(long, value_name = "FILE", required_unless_present = "live", conflicts_with_all = ["live", "tls"])]
     from: Option<PathBuf>,
 
-    /// Copy a running server instead, with SYNC; the password is taken from REDISCLI_AUTH, and the user from
-    /// QUORATE_REDIS_USER
+    /// Import from a running server using SYNC. To authenticate, set REDISCLI_AUTH (password) and
+    /// QUORATE_REDIS_USER (user name)
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     live: Option<String>,
 
-    /// Use TLS for a running server, with the certificates named in the environment (see `quorate --help`)
+    /// Connect to the --live server over TLS (see `quorate --help` for certificate settings)
     #[arg(long)]
     tls: bool,
 

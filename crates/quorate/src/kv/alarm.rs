@@ -14,13 +14,13 @@ pub(super) enum Alarm {
     /// List active alarms and the members that raised them
     #[command(after_help = "Example:\n  quorate kv alarm list --json")]
     List,
-    /// Disarm and print all active alarms
+    /// Disarm all active alarms and print them
     #[command(after_help = "Example (clearing a NOSPACE alarm):
   quorate kv del --prefix old/
   quorate kv compact 1234        `quorate kv status` shows the newest revision
   quorate kv alarm disarm
 
-If there is still no space, the next write raises it again.")]
+If there is still no space, the next write raises the alarm again.")]
     Disarm,
 }
 

@@ -21,12 +21,12 @@ use crate::failure::{Done, Failure, Kind};
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate kv put greeting hello
-  quorate kv get --prefix \"\"                 everything
+  quorate kv get --prefix \"\"                 print all keys
   quorate kv txn --if 'version(counter) = 3' --then 'put counter 4' --else 'get counter'
-  quorate kv watch --prefix jobs/ --rev 1    from the beginning
-  quorate kv lock backup -- ./backup.sh      on one machine at a time
+  quorate kv watch --prefix jobs/ --rev 1    watch from the first revision
+  quorate kv lock backup -- ./backup.sh      run on one machine at a time
   quorate kv --servers 10.0.0.1:2379,10.0.0.2:2379 status
-  quorate kv --servers etcd1:2379 --plain put greeting hello    to an etcd server
+  quorate kv --servers etcd1:2379 --plain put greeting hello    write to an etcd server
   quorate kv --servers zk1.example:2379 --tls status            see `quorate --help` for certificates")]
 pub(crate) struct Kv {
     #[command(flatten)]
@@ -50,7 +50,8 @@ pub(crate) struct Reach {
     )]
     servers: Vec<String>,
 
-    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// addresses
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https://
+    /// addresses
     #[arg(long, global = true)]
     tls: bool,
 
@@ -62,8 +63,8 @@ pub(crate) struct Reach {
     #[arg(long, global = true, value_name = "S", default_value_t = 10)]
     timeout: u64,
 
-    /// Disable write retries and deduplication (required for etcd servers). If a reply is lost, the write may or may not
-    /// have been applied
+    /// Disable write retries and deduplication (required for etcd servers). If a reply is lost, the
+    /// write may or may not have been applied
     #[arg(long, global = true)]
     plain: bool,
 
@@ -106,8 +107,8 @@ enum Act {
     /// Run an if/then/else transaction. Exits with 1 if a condition is false
     #[command(after_help = txn::EXAMPLES)]
     Txn {
-        /// Condition to test, such as `value(KEY) = TEXT`. Fields: value, version, create, mod, lease. Operators: =, !=,
-        /// <, >
+        /// Condition to test, such as `value(KEY) = TEXT`. Fields: value, version, create, mod,
+        /// lease. Operators: =, !=, <, >
         #[arg(long = "if", value_name = "COMPARISON")]
         compare: Vec<String>,
         /// Operation to run if all conditions are true: `put KEY VALUE`, `get KEY` or `del KEY`
@@ -140,12 +141,12 @@ enum Act {
     Lease(Lease),
     /// Acquire a lock and hold it until the command exits or you press Ctrl-C
     #[command(
-        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe lock's key and revision are passed to the command in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION.\nMake the command's writes conditional on that key still having that create revision.\nIf the lock is lost the command is interrupted, and the exit code is 2."
+        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe lock's key and revision are passed to the command in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION.\nTo fence the command's writes, use transactions that check that the key's create revision equals QUORATE_LOCK_REVISION.\nIf the lock is lost, the command is interrupted and quorate exits with 2."
     )]
     Lock {
         /// Lock name
         name: String,
-        /// Seconds until the lock is released if this process dies
+        /// Lease TTL in seconds. If this process dies, the lock is released when the lease expires
         #[arg(long, value_name = "S", default_value_t = 10)]
         ttl: i64,
         /// Command to run while holding the lock
@@ -161,7 +162,8 @@ enum Act {
         election: String,
         /// The value to publish while this process is the leader
         value: String,
-        /// Seconds until another candidate takes over if this process dies
+        /// Lease TTL in seconds. If this process dies, another candidate takes over when the lease
+        /// expires
         #[arg(long, value_name = "S", default_value_t = 10)]
         ttl: i64,
         /// Command to run once elected
@@ -187,7 +189,7 @@ enum Act {
     Alarm(alarm::Alarm),
     /// Show the status of each server
     Status,
-    /// List the cluster members reported by one server
+    /// List the cluster members, as reported by a single server
     Members,
 }
 

@@ -15,7 +15,7 @@ use quorate_mapreduce::{Error, standard};
 use crate::fs::text::parse_size;
 use crate::servers::listed_address;
 
-const EXAMPLES: &str = "Input and output are in the cluster's file system, unless the path starts with ./, ../ or file:.
+const EXAMPLES: &str = "Input and output paths refer to the cluster's file system. Paths that start with `./`, `../` or `file:` are local.
 
 Examples:
   quorate mr run wordcount --input ./book.txt --output ./counts
@@ -33,7 +33,7 @@ enum Standard {
     Wordcount,
     /// Keep the lines that match --pattern
     Grep,
-    /// Sort the lines across all output files
+    /// Sort all lines into one global order across the output files
     Sort,
     /// List the documents that contain each word
     Index,
@@ -43,9 +43,9 @@ enum Standard {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum InputFormat {
-    /// Lines
+    /// One record per line
     Text,
-    /// The framed records of a record-append file
+    /// Framed records, as written by `quorate fs append --records`
     Records,
 }
 
@@ -58,112 +58,118 @@ enum Codec {
 #[derive(Args)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("work").required(true).args(["job", "mapper", "program"]))]
 pub(super) struct Run {
-    /// A built-in job
+    /// Built-in job to run
     job: Option<Standard>,
-    /// Files, folders or patterns to read
+    /// Input files, directories or glob patterns
     #[arg(long, short, required = true, num_args = 1.., value_name = "PATH")]
     input: Vec<String>,
-    /// Folder to create
+    /// Output directory to create
     #[arg(long, short, value_name = "PATH")]
     output: String,
-    /// Name in `quorate mr list`
+    /// Job name to show in `quorate mr list`
     #[arg(long)]
     name: Option<String>,
     /// Print the job's number and return without waiting
     #[arg(long, conflicts_with = "local")]
     pub(super) detach: bool,
-    /// Run in this process, without a cluster. Paths are local unless they start with hdfs:
+    /// Run the job in this process, without a cluster. Paths are local unless they start with
+    /// `hdfs:`
     #[arg(long)]
     pub(super) local: bool,
-    /// With --local, how many tasks run at once [default: the number of cores]
+    /// Number of tasks to run in parallel with --local [default: the number of cores]
     #[arg(long, requires = "local", value_name = "N")]
     pub(super) threads: Option<NonZeroUsize>,
-    /// Comma-separated WebHDFS addresses [default: as for `quorate fs`]
+    /// Comma-separated WebHDFS addresses [default: same as `quorate fs`]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     pub(super) servers: Vec<String>,
     /// Connect to WebHDFS over TLS
     #[arg(long)]
     pub(super) tls: bool,
 
-    /// grep: a regular expression over bytes
+    /// Regular expression to search for, matched against raw bytes (`grep` job)
     #[arg(long, value_name = "REGEX", allow_hyphen_values = true, required_if_eq("job", "grep"), help_heading = STANDARD)]
     pattern: Option<String>,
-    /// wordcount, top: count only the Nth word of each line
+    /// Count only the Nth word of each line (`wordcount` and `top` jobs)
     #[arg(long, value_name = "N", help_heading = STANDARD)]
     field: Option<NonZeroUsize>,
-    /// top: how many words to keep [default: 10]
+    /// Number of words to output (`top` job) [default: 10]
     #[arg(long, value_name = "N", help_heading = STANDARD)]
     limit: Option<usize>,
 
     /// Shell command that reads lines and prints `key TAB value` lines
     #[arg(long, value_name = "COMMAND", help_heading = CODE)]
     mapper: Option<String>,
-    /// Shell command that shrinks map output, or builtin:sum
+    /// Shell command that pre-aggregates each map task's output, or `builtin:sum`
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["job", "program"], help_heading = CODE)]
     combiner: Option<String>,
-    /// Shell command that reads the sorted lines, or builtin:sum [default: write them unchanged]
+    /// Shell command that reduces the sorted map output, or `builtin:sum` [default: write the
+    /// sorted lines unchanged]
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["job", "program"], help_heading = CODE)]
     reducer: Option<String>,
     /// Executable written with the Rust crate quorate-mapreduce
     #[arg(long, value_name = "FILE", help_heading = CODE)]
     program: Option<String>,
-    /// Local file or folder for each task's working folder. Use hdfs:PATH for one in the cluster
+    /// Local file or directory to make available in each task's working directory. Use `hdfs:PATH`
+    /// if it is stored in the cluster
     #[arg(long, value_name = "PATH[#NAME]", help_heading = CODE)]
     file: Vec<String>,
     /// Like --file, but unpacks a zip or tar archive
     #[arg(long, value_name = "PATH[#NAME]", help_heading = CODE)]
     archive: Vec<String>,
-    /// Environment variable for tasks
+    /// Set an environment variable for all tasks
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, help_heading = CODE)]
     env: Vec<(String, String)>,
 
-    /// How input files are cut into records
+    /// Record format of the input files
     #[arg(long, value_enum, default_value = "text", help_heading = DATA)]
     format: InputFormat,
-    /// Treat the text before a record's first TAB as its key. `index` uses it as the document's name
+    /// Treat the text before a record's first TAB as its key. The `index` job uses the key as the
+    /// document name
     #[arg(long, help_heading = DATA)]
     keyed: bool,
-    /// How many TAB-separated fields of the mapper's lines form the key [default: 1]
+    /// Use the first N TAB-separated fields of each mapper output line as the key [default: 1]
     #[arg(long, value_name = "N", conflicts_with_all = ["job", "program"], help_heading = DATA)]
     key_fields: Option<NonZeroUsize>,
-    /// Sort by these fields of the key, as `sort -k` does: 2,2nr. Repeatable
+    /// Sort by these key fields, given in `sort -k` syntax such as `2,2nr` (repeatable)
     #[arg(long, value_name = "FIELDS", help_heading = DATA)]
     sort_by: Vec<String>,
-    /// Choose the reduce task by these fields of the key: 1,1. Repeatable
+    /// Assign records to reduce tasks by these key fields, such as `1,1` (repeatable)
     #[arg(long, value_name = "FIELDS", conflicts_with_all = ["job", "program", "total_order"], help_heading = DATA)]
     partition_by: Vec<String>,
-    /// Separates the fields for --sort-by and --partition-by [default: TAB]
+    /// Field separator for --sort-by and --partition-by [default: TAB]
     #[arg(long, value_name = "TEXT", help_heading = DATA)]
     separator: Option<String>,
-    /// Sort across all output files. The mapper first runs here, on a sample of the input
+    /// Sort globally across all output files. To sample keys, the mapper first runs on your machine
     #[arg(long, help_heading = DATA)]
     total_order: bool,
     /// Compress the output files
     #[arg(long, value_enum, value_name = "FORMAT", help_heading = DATA)]
     compress: Option<Codec>,
-    /// Number of copies of the output [default: the file system's]
+    /// Number of replicas of each output file [default: the file system's replication factor]
     #[arg(long, value_name = "N", help_heading = DATA)]
     replication: Option<NonZeroU16>,
 
-    /// Number of reduces and output files. With 0, maps write the output [default: one per 128 MiB of input]
+    /// Number of reduce tasks, each of which writes one output file. If 0, the map tasks write the
+    /// output directly [default: one per 128 MiB of input]
     #[arg(long, value_name = "N", help_heading = TASKS)]
     reduces: Option<u32>,
     /// Input size per map task [default: 32M]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = TASKS)]
     split_size: Option<u64>,
-    /// Sort buffer of each map [default: 48M]
+    /// Sort buffer size per map task [default: 48M]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = TASKS)]
     sort_memory: Option<u64>,
-    /// The job fails when one task has failed this often
+    /// Fail the job after a task fails this many times
     #[arg(long, value_name = "N", default_value = "4", help_heading = TASKS)]
     attempts: NonZeroU32,
-    /// An attempt fails after this long without input, output or a report. 0 means never
+    /// Fail a task attempt if it reads no input, writes no output and reports no status for this
+    /// many seconds (0 disables the timeout)
     #[arg(long, value_name = "SECONDS", default_value = "600", help_heading = TASKS)]
     timeout: u32,
     /// Let each task skip up to N records that crash its command
     #[arg(long, value_name = "N", default_value = "0", help_heading = TASKS)]
     skip_bad_records: u32,
-    /// Start no backup attempts for slow tasks
+    /// Disable backup attempts (speculative execution) for slow tasks
     #[arg(long, help_heading = TASKS)]
     no_backups: bool,
 }

@@ -50,14 +50,14 @@ enum Verb {
         /// Wait until the job has ended
         #[arg(long)]
         wait: bool,
-        /// List the attempts instead of the counters
+        /// List the task attempts instead of the counters
         #[arg(long)]
         attempts: bool,
     },
-    /// Print the stderr of one attempt, or of all attempts of a job
+    /// Print the stderr of one task attempt, or of all attempts in a job
     #[command(after_help = "Examples:\n  quorate mr logs 7\n  quorate mr logs 7-map-12.0")]
     Logs {
-        /// Job number or attempt
+        /// Job number or task attempt ID
         #[arg(value_name = "JOB|ATTEMPT")]
         of: inspect::Subject,
     },

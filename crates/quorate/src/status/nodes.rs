@@ -16,8 +16,8 @@ use crate::servers::listed_address;
 /// `--dir` or `--admin`.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Nodes {
-    /// Cluster directory created by `quorate up` [default: quorate-data if it exists, otherwise query the local admin
-    /// ports]
+    /// Cluster directory created by `quorate up` [default: quorate-data; if it does not exist, the
+    /// local admin ports are queried]
     #[arg(long, value_name = "DIR", conflicts_with = "admin")]
     dir: Option<PathBuf>,
 

@@ -23,7 +23,7 @@ use view::Figures;
   quorate top --rounds 5 | cat      print five updates in sequence
   quorate top --rounds 1 --json
 
-requests/s counts completed ZooKeeper and etcd requests. p50 and p99 are their latency percentiles.")]
+The requests/s column counts completed ZooKeeper and etcd requests. p50 and p99 are their latency percentiles.")]
 pub(crate) struct Top {
     #[command(flatten)]
     nodes: Nodes,

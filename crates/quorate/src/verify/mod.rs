@@ -89,11 +89,11 @@ pub(crate) struct Verify {
 /// The cluster's protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Api {
-    /// ZooKeeper's protocol
+    /// ZooKeeper protocol
     Zookeeper,
-    /// etcd's key/value API
+    /// etcd key-value API
     Etcd,
-    /// Redis' protocol
+    /// Redis protocol
     Redis,
 }
 

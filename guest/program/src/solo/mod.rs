@@ -21,18 +21,20 @@ use sockets::Sockets;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// A WASI preview 1 command that accepts clients on descriptor 3
+    /// WebAssembly module to run (a WASI preview 1 command). It must accept client connections on
+    /// file descriptor 3
     module: PathBuf,
-    /// Where clients connect
+    /// Address to listen on for client connections
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0")]
     listen: SocketAddr,
-    /// The one server that the guest may connect to, by accepting on descriptor 4
+    /// Upstream server that the guest may connect to. The guest opens a connection by calling
+    /// `accept` on file descriptor 4
     #[arg(long, value_name = "ADDRESS")]
     upstream: Option<SocketAddr>,
-    /// The guest's memory limit
+    /// Memory limit in MiB
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=4096))]
     memory: u64,
-    /// End the guest if it computes for this long without waiting for input
+    /// Terminate the guest if it computes for this many seconds without waiting for input
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     cpu: u64,
     /// Set an environment variable
@@ -44,11 +46,11 @@ pub(crate) struct Arguments {
     /// Run the module unmodified, without instrumentation for state transfer
     #[arg(long)]
     plain: bool,
-    /// Test state transfer: move the guest to a new instance each time it has run this many turns,
-    /// and print the pause
+    /// Test state transfer by moving the guest to a new instance every TURNS turns and printing the
+    /// pause time. A turn ends when the guest waits, yields or has made a few thousand host calls
     #[arg(long, value_name = "TURNS", conflicts_with = "plain", value_parser = clap::value_parser!(u64).range(1..))]
     move_every: Option<u64>,
-    /// The guest's arguments
+    /// Arguments to pass to the guest
     #[arg(last = true)]
     args: Vec<String>,
 }
