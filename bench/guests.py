@@ -149,12 +149,12 @@ def print_tables(rows: dict[str, list[Cost]]) -> None:
     print("| operation | alone, CPU µs | primary, CPU µs | change | whole cluster, CPU µs |\n| --- | --: | --: | --: | --: |")
     for name, (alone, pair) in rows.items():
         print(f"| {name} | {alone.cpu * 1e6:,.1f} | {pair.cpu * 1e6:,.1f} | {pair.cpu / alone.cpu - 1:+.0%} | {pair.total_cpu * 1e6:,.1f} |")
-    print("\n| operation | alone, per s | replicated, per s | ratio | log, bytes each | log, Mbit/s |\n| --- | --: | --: | --: | --: | --: |")
+    print("\n| operation | alone, per s | replicated, per s | ratio | log, bytes per operation | log, Mbit/s |\n| --- | --: | --: | --: | --: | --: |")
     for name, (alone, pair) in rows.items():
         rates = f"{1 / alone.seconds:,.0f} | {1 / pair.seconds:,.0f} | {alone.seconds / pair.seconds:.2f}"
         print(f"| {name} | {rates} | {pair.log_bytes:,.0f} | {pair.log_bytes * 8e-6 / pair.seconds:,.1f} |")
     alone, pair = rows["SET, 1 client"]
-    print(f"\nOne client's mean latency is {alone.seconds * 1e6:.0f} µs alone and {pair.seconds * 1e6:.0f} µs replicated.")
+    print(f"\nWith one client, mean latency is {alone.seconds * 1e6:.0f} µs without replication and {pair.seconds * 1e6:.0f} µs with it.")
 
 
 def main() -> None:
@@ -173,7 +173,7 @@ def main() -> None:
                     rows[name] = compare([Target(alone.port, alone.process.pid), pair], work, max(1, int(count * args.size)), args.rounds)
     print_tables(rows)
     pauses = capture_pauses(engine, args.rounds)
-    print(f"Capturing 64 MiB pauses a guest for {median(pauses):.0f} ms (at most {max(pauses):.0f} ms in {len(pauses)} captures).")
+    print(f"Capturing 64 MiB of state pauses a guest for {median(pauses):.0f} ms (at most {max(pauses):.0f} ms in {len(pauses)} captures).")
 
 
 if __name__ == "__main__":

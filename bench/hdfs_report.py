@@ -15,7 +15,7 @@ SPEEDS = (
     ("new 1 KiB files per second, 16 clients", "HDFS", "create"),
     ("GETFILESTATUS per second, 64 connections", "HDFS", "stat"),
     ("MKDIRS per second, 64 connections", "HDFS", "mkdirs"),
-    ("idle MiB, all servers together", "HDFS", "idle"),
+    ("idle memory of all servers, MiB", "HDFS", "idle"),
 )
 
 
@@ -23,17 +23,17 @@ def speed(rounds: Rounds) -> str:
     rows = "\n".join(row(rounds, f"{title} | {rival}", f"quorate {name}", f"{rival.split()[0].lower()} {name}") for title, rival, name in SPEEDS)
     return f"""## Speed
 
-Quorate syncs file data before it replies; HDFS and SeaweedFS do not. The plain copies are three local files, synced after each 64 MiB.
-Each load follows a warm-up, which for HDFS lasts twice as long as the measurement and may be too short for its JIT compiler.
-The load goes to the leading master, the NameNode or the filer. Figures are medians of {len(rounds)} alternating runs.
+Quorate syncs file data before it replies; HDFS and SeaweedFS do not. The "plain copies" baseline writes three local files and syncs after every 64 MiB.
+Each measurement follows a warm-up. The HDFS warm-up lasts twice as long as the measurement, but may still be too short for the JIT compiler.
+Requests go to Quorate's master leader, the HDFS NameNode or the SeaweedFS filer. Figures are medians of {len(rounds)} alternating runs.
 
-| work | against | Quorate | other | ratio (range) |
+| workload | compared with | Quorate | other | ratio (range) |
 | --- | --- | --: | --: | --: |
 {rows}"""
 
 
 def small(rounds: Rounds) -> str:
-    return f"""| work, in separate runs | Quorate | SeaweedFS | ratio (range) |
+    return f"""| workload (separate runs) | Quorate | SeaweedFS | ratio (range) |
 | --- | --: | --: | --: |
 {row(rounds, "new 1 KiB files per second, 16 clients", "quorate create", "seaweedfs create")}"""
 
@@ -41,22 +41,23 @@ def small(rounds: Rounds) -> str:
 def failover(rounds: Rounds) -> str:
     return f"""## Failover
 
-After `kill -9` of the leading master, which is also a chunkserver, clients of another node get no error.
+The test kills the master leader, which is also a chunkserver, with `kill -9`. Clients connected to another node see no errors.
 Their slowest MKDIRS takes {median(rounds, "mkdirs"):.0f} ms, and their slowest 1 KiB CREATE {median(rounds, "create"):.0f} ms (medians of {len(rounds)} runs).
-The HDFS here has one NameNode, so it cannot fail over."""
+The HDFS cluster in this test has one NameNode, so it cannot fail over."""
 
 
 def coordination(rounds: Rounds) -> str:
     return f"""## Coordination beside uploads
 
-ZooKeeper `setData` runs at 1,000/s while files are uploaded at full speed ({median(rounds, "bulk"):.0f} MB/s) to the same disk. \
-Elections: {sum(seen["elections"] for seen in rounds):.0f}.
-The baseline is a loop of 4 KiB `fdatasync` calls beside three plain copies at the same rate. Its p99 is unstable, because a slow call counts only once.
+Clients send 1,000 ZooKeeper `setData` requests per second while files are uploaded at full speed ({median(rounds, "bulk"):.0f} MB/s) to the same disk. \
+Number of elections: {sum(seen["elections"] for seen in rounds):.0f}.
+The baseline is a loop of 4 KiB `fdatasync` calls that runs while three local files are written at the upload rate.
+The loop's p99 is unstable, because a stall affects only one sample. The second row corrects for this by modelling 1,000 writes per second.
 
-| p99 in ms, against | `setData` | other | ratio (range) |
+| baseline | `setData` p99, ms | baseline p99, ms | ratio (range) |
 | --- | --: | --: | --: |
-{row(rounds, "the loop's calls", "beside", "plain")}
-{row(rounds, "the computed wait of 1,000 writes a second for that loop's next call", "beside", "plain waits")}
+{row(rounds, "the `fdatasync` loop", "beside", "plain")}
+{row(rounds, "modelled writes that wait for the loop's next sync", "beside", "plain waits")}
 {row(rounds, "`setData` without uploads", "beside", "alone")}"""
 
 
@@ -70,20 +71,21 @@ With {files:,.0f} files of 1 KiB, the largest node has {resident:.0f} MiB reside
 
 def namenode(rounds: Rounds) -> str:
     return """With {files:,.0f} empty files, HDFS' NameNode has {resident:.0f} MiB resident (heap limit 512 MiB, retry cache off).
-Files with content would add a block record each.""".format(**rounds[0])
+Each non-empty file would also need a block record.""".format(**rounds[0])
 
 
 def huge(rounds: Rounds) -> str:
     return """## One very large file
 
-A file of {gib:.3g} GiB is written, read back and compared. The largest node peaks at {node:.0f} MiB, and `quorate fs put` at {client:.0f} MiB.""".format(**rounds[0])
+A file of {gib:.3g} GiB is written, read back and compared. Memory use peaks at {node:.0f} MiB per node and \
+{client:.0f} MiB for `quorate fs put`.""".format(**rounds[0])
 
 
 def page(rows: dict[str, Rounds], versions: str, options: argparse.Namespace) -> str:
     head = f"""# Compared with HDFS
 
-`bench/compare hdfs --seconds {options.seconds} --file-mib {options.file_mib}`, profile `{Path(options.quorate).parent.name}`, against {versions}.
-Each system keeps three copies. All servers and the load share one disk and {os.cpu_count()} cores ({report.cpu()})."""
+`bench/compare hdfs --seconds {options.seconds} --file-mib {options.file_mib}` compares Quorate (profile `{Path(options.quorate).parent.name}`) with {versions}.
+Each system keeps three copies. All servers and the load generator share one disk and {os.cpu_count()} cores ({report.cpu()})."""
     sections = (speed, small, failover, coordination, growth, namenode, huge)
     return "\n\n".join([head, *(section(rows[section.__name__]) for section in sections if section.__name__ in rows)]) + "\n"
 

@@ -29,8 +29,8 @@ def table(rounds: Rounds, megabytes: int) -> str:
         "mawk": "the same, streaming with `mawk`",
         "small": "word count of 1 MB, seconds",
         "sort": f"sort of {megabytes:,} MB, seconds",
-        "memory": "its peak memory in MiB: RSS summed over all processes",
-        "pss": "the same as PSS, which counts shared pages once",
+        "memory": "peak memory of the sort, MiB (total RSS of all processes)",
+        "pss": "the same, measured as PSS, which counts shared pages once",
     }
     rows = ([title, *(cell(rounds, system, row) for system in SYSTEMS)] for row, title in titles.items() if f"Quorate {row}" in rounds[0])
     return "".join(f"| {' | '.join(cells)} |\n" for cells in (["job", *SYSTEMS], ["---", *["--:"] * len(SYSTEMS)], *rows))
@@ -39,10 +39,10 @@ def table(rounds: Rounds, megabytes: int) -> str:
 def coordination(rounds: Rounds) -> str:
     job, plain = (report.figure(median(rounds, f"Quorate p99 beside {load}")) for load in ("job", "plain"))
     return f"""
-During Quorate's sort, ZooKeeper `setData` at 1,000 writes a second has a p99 of {job} ms. Beside GNU sort with the same priority and a 150 MiB buffer, \
-it has {plain} ms.
+During Quorate's sort, the p99 latency of ZooKeeper `setData` (1,000 writes per second) is {job} ms. During GNU sort (same priority, 150 MiB buffer), \
+it is {plain} ms.
 These latencies vary widely between rounds. **A sort on the same disk can delay coordination writes by most of a second.**
-Elections during the sorts: {sum(seen["Quorate elections"] for seen in rounds):.0f}.
+Number of elections during the sorts: {sum(seen["Quorate elections"] for seen in rounds):.0f}.
 """
 
 
@@ -51,14 +51,15 @@ def save(rounds: Rounds, options: argparse.Namespace) -> str:
     versions = ", ".join(f"{name} {package.partition('==')[2]}" for name, package in PACKAGES.items())
     page = f"""# Compared with Hadoop and Spark
 
-`bench/compare jobs --job-mb {options.job_mb} --rounds {len(rounds)}`, profile `{Path(options.quorate).parent.name}`, against Hadoop {hadoop}, {versions}.
-Everything shares {os.cpu_count()} cores ({report.cpu()}). Figures are medians over the rounds, from the start of the command to its end.
-The ratios to Quorate are in brackets.
+`bench/compare jobs --job-mb {options.job_mb} --rounds {len(rounds)}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
+with Hadoop {hadoop}, {versions}.
+All processes share {os.cpu_count()} cores ({report.cpu()}). Figures are medians over the rounds. Times cover the whole command.
+Brackets show the ratio to Quorate's figure.
 
 {table(rounds, options.job_mb)}
-Quorate has three nodes. Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both servers are already running.
-Spark (`local[2]`, DataFrames, a heap of up to 4 GB) and the others use local files. All write one copy of the output.
-The text is generated from 100,000 words with Zipf's distribution. The sort has random lines of 100 bytes.
+Quorate has three nodes. Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both clusters start before timing begins.
+Spark (`local[2]`, DataFrames, a heap of up to 4 GB) and the remaining tools use local files. Every system writes one copy of the output.
+The word count input is drawn from 100,000 words with a Zipf distribution. The sort input consists of random 100-byte lines.
 {coordination(rounds) if "Quorate elections" in rounds[0] else ""}"""
     Path(options.out).mkdir(parents=True, exist_ok=True)
     Path(options.out, "jobs.json").write_text(json.dumps(rounds, indent=1) + "\n")

@@ -24,30 +24,33 @@ def row(rounds: Rounds, title: str, first: str, second: str) -> str:
 def page(rounds: Rounds, version: str, options: argparse.Namespace) -> str:
     loads = (("SET/s, `always`", "always"), ("SET/s, `memory`", "memory"), ("GET/s at one node", "get"))
     titles = [(f"{title}, pipeline {depth}", f"{name} {depth}") for title, name in loads for depth in (1, 32)]
-    titles.append((f"MiB of the largest process after loading {options.entries:,} keys", "resident"))
+    titles.append((f"memory of the largest process in MiB, after loading {options.entries:,} keys", "resident"))
     rows = "\n".join(row(rounds, title, f"quorate {name}", f"redis {name}") for title, name in titles)
     return f"""# Compared with Redis
 
-`bench/compare redis --seconds {options.seconds}`, profile `{Path(options.quorate).parent.name}`, against Redis {version} with two replicas. \
-All servers and the load share {os.cpu_count()} cores ({report.cpu()}).
-The load has 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. The lowest and highest ratios are in brackets.
+`bench/compare redis --seconds {options.seconds}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
+with a Redis {version} primary and two replicas. \
+All servers and the load generator share {os.cpu_count()} cores ({report.cpu()}).
+The load uses 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. The lowest and highest ratios are in brackets.
 
-Redis gets `WAIT 2` after each pipeline of writes, and `appendfsync always` in the `always` rows. `WAIT` confirms that the replicas have received a write.
-It does not make Redis' failover safe or its replicas' reads fresh; see [Quorate's guarantees](../redis.md#guarantees).
+In the `always` rows, Redis runs with `appendfsync always`. In all SET rows, its clients send `WAIT 2` after each pipeline.
+`WAIT` confirms that the replicas have received a write.
+It does not make Redis failover safe or prevent stale reads from replicas; see [Quorate's guarantees](../redis.md#guarantees).
 
 | load | Quorate | Redis | ratio |
 | --- | --: | --: | --: |
 {rows}
 
-| Quorate alone | first | second | ratio |
+| Quorate only | A | B | A / B |
 | --- | --: | --: | --: |
-{row(rounds, "reads per CPU second of the busiest node: at all nodes, at the tail only", "all capacity 0", "tail capacity 0")}
-{row(rounds, "ZooKeeper `setData` p99 in ms at 1,000/s: beside `redis-benchmark`, alone", "zookeeper beside", "zookeeper alone")}
-{row(rounds, "the same: beside `redis-benchmark`, beside [endless loops](README.md#the-machine)", "zookeeper beside", "zookeeper busy")}
+{row(rounds, "reads per CPU second of the busiest node, reading from all nodes (A) or only the tail (B)", "all capacity 0", "tail capacity 0")}
+{row(rounds, "ZooKeeper `setData` p99 in ms at 1,000/s, with (A) and without (B) `redis-benchmark`", "zookeeper beside", "zookeeper alone")}
+{row(rounds, "the same, with `redis-benchmark` (A) or [busy loops](README.md#the-machine) (B)", "zookeeper beside", "zookeeper busy")}
 
-Elections during `redis-benchmark`: {sum(seen["elections"] for seen in rounds):.0f}.
+Number of elections during `redis-benchmark`: {sum(seen["elections"] for seen in rounds):.0f}.
 
-The plot repeats CRAQ's experiment on 100 keys. Nodes that share cores cannot add throughput, so its right half estimates the rate with one core for each node.
+The plot shows read throughput at several write rates, as in the CRAQ paper. The test uses 100 keys.
+Because the nodes share cores, reading from more nodes cannot raise throughput. The right panel therefore estimates throughput with one core per node.
 
 ![Reads against writes](redis.svg)
 """
