@@ -10,6 +10,7 @@ Apache ZooKeeper too:
 What was started is stopped by its process id, also when a test fails.
 """
 
+import contextlib
 import json
 import os
 import shutil
@@ -29,27 +30,35 @@ PLAYGROUND_BASES = (7450, 8070)
 METRICS_BASE = 7000
 REDIS_BASE = 6379
 WEBHDFS_BASE = 9870
+SENTINEL_BASE = 26379
 
 
 def free_offset(nodes):
     """A port offset at which every port that `quorate up` may bind is free just now."""
-    # Mostly below 32768, where the system takes ports for outgoing connections of everybody.
+    # All ports but Sentinel's stay below 32768, where the range for outgoing connections begins.
     start = 10000 + (os.getpid() * 97) % 12000
+    bases = PORT_BASES + PLAYGROUND_BASES + (METRICS_BASE, REDIS_BASE, WEBHDFS_BASE, SENTINEL_BASE)
     for offset in range(start, start + 10000, 10):
-        if all(is_free(base + offset + i) for base in PORT_BASES + PLAYGROUND_BASES + (METRICS_BASE, REDIS_BASE, WEBHDFS_BASE) for i in range(nodes)):
+        if all(is_free(base + offset + i) for base in bases for i in range(nodes)):
             return offset
     raise RuntimeError("no free range of ports found from offset %d on" % start)
 
 
+def reserve(port):
+    """Returns a socket that keeps outgoing connections off a port, or None if the port is taken. A server can still listen on it."""
+    s = socket.socket()
+    s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    try:
+        s.bind(("127.0.0.1", port))
+        return s
+    except OSError:
+        s.close()
+        return None
+
+
 def is_free(port):
-    with socket.socket() as s:
-        # As servers do: a connection that is long over does not keep a port.
-        s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            s.bind(("127.0.0.1", port))
-            return True
-        except OSError:
-            return False
+    with reserve(port) or contextlib.nullcontext() as reserved:
+        return reserved is not None
 
 
 def wait_until(what, condition, seconds=30.0, pause=0.05):
@@ -108,6 +117,8 @@ class QuorateCluster:
         self.config = config or os.environ.get("E2E_CONFIG")
         self.more = list(more)
         self.offset = free_offset(ports_for or nodes)
+        # While a node is down, an outgoing connection could take its Sentinel port and prevent the restart.
+        self.reserved = [reserve(SENTINEL_BASE + self.offset + i) for i in range(ports_for or nodes)]
         self.log = open(os.path.join(self.dir, "up.log"), "ab")
         self.up = None
 
@@ -118,6 +129,8 @@ class QuorateCluster:
     def __exit__(self, kind, *_):
         self.stop_all()
         self.log.close()
+        for reserved in filter(None, self.reserved):
+            reserved.close()
         if kind is None and self.owned:
             shutil.rmtree(self.dir, ignore_errors=True)
         elif kind is not None:
