@@ -86,15 +86,15 @@ impl Promise {
     /// A short description for the command-line help.
     pub fn summary(self) -> &'static str {
         match self {
-            Self::LinearizableWrites => "Writes are linearizable, reads may be old",
-            Self::ReadYourWrites => "A client sees what it wrote, or newer",
-            Self::MonotonicReads => "A client never sees older than it saw",
-            Self::Fifo => "A client's operations take effect in the order in which it asked",
+            Self::LinearizableWrites => "Writes are linearizable, but reads may be stale",
+            Self::ReadYourWrites => "A client reads its own writes or newer ones",
+            Self::MonotonicReads => "A client never reads an older value than it has already read",
+            Self::Fifo => "A client's operations take effect in the order in which it sent them",
             Self::SessionOrder => {
-                "Read-your-writes and monotonic-reads, where a client has moved to another server"
+                "Read-your-writes and monotonic reads hold after a client switches servers"
             }
-            Self::Serializable => "Transactions could have come one after the other",
-            Self::StrictSerializable => "The same, in an order that respects real time",
+            Self::Serializable => "Transactions appear to run one at a time",
+            Self::StrictSerializable => "Transactions appear to run one at a time, in an order that respects real time",
         }
     }
 
