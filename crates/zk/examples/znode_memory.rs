@@ -1,5 +1,5 @@
 //! Measures the resident memory per znode for a million znodes, and the time to take and restore a snapshot: `cargo run
-//! --release -p quorate-zk --example memory [ZNODES]`.
+//! --release -p quorate-zk --example znode_memory [ZNODES]`.
 
 use std::time::Instant;
 
