@@ -24,6 +24,10 @@ def leader(nodes: FileNodes) -> int:
     return int(wait_until("a leading master", lambda: nodes.client().ask("GETHEALTH")["leader"]))
 
 
+def live_chunkservers(nodes: FileNodes) -> set[int]:
+    return {server["node"] for server in nodes.client().ask("GETHEALTH")["servers"] if server["state"] == "live"}
+
+
 def kill_together(nodes: FileNodes, victims: list[int]) -> None:
     for victim in victims:
         nodes.signal(victim, signal.SIGKILL)
@@ -113,6 +117,22 @@ def replaced_chunkserver(nodes: FileNodes, _: argparse.Namespace) -> str:
     return str(load)
 
 
+def undrained_chunkserver(nodes: FileNodes, _: argparse.Namespace) -> None:
+    """a running member with the only replica of a chunk cannot be removed"""
+    holder, other = nodes.chunkservers[:2]
+    remove = partial(nodes.quorate, "member", "--servers", nodes.etcd(1), "remove")
+    nodes.client(holder).put("/only-copy", content("only", MIB), replication=1)
+    nodes.client(other).put("/three-copies", content("three", MIB))
+    wait_until("reports of all replicas", lambda: sum(server["chunks"] for server in nodes.client(1).ask("GETHEALTH")["servers"]) == 4)
+    assert "quorate fs drain" in remove(str(holder), expect=(1,))
+    remove(str(other))
+    wait_until("the exclusion of a removed member that still runs", lambda: other not in live_chunkservers(nodes))
+    nodes.client(1).call("PUT", "/", "DRAIN", node=holder)
+    wait_until("the drain", lambda: any(server["state"] == "drained" for server in nodes.client(1).ask("GETHEALTH")["servers"]), 60, 0.2)
+    remove(str(holder))
+    assert nodes.client(1).get("/only-copy") == content("only", MIB)
+
+
 def overtaken_reader(nodes: FileNodes, _: argparse.Namespace) -> None:
     """compaction moves the bytes that a slow client reads"""
     client, parts = nodes.client(), {f"/part{number}": content(number, 200_000) for number in range(150)}
@@ -128,7 +148,9 @@ def overtaken_reader(nodes: FileNodes, _: argparse.Namespace) -> None:
         assert paused.read() == b"".join(parts.values())
 
 
-CASES = {case.__name__: case for case in (kills, blackouts, frozen_replica, lost_chunkserver, replaced_chunkserver, overtaken_reader)}
+CASES = {
+    case.__name__: case for case in (kills, blackouts, frozen_replica, lost_chunkserver, replaced_chunkserver, undrained_chunkserver, overtaken_reader)
+}
 
 
 def run(name: str, args: argparse.Namespace) -> object:

@@ -61,6 +61,14 @@ pub enum Edit {
 /// The initial members of each group that was added after the cluster was created.
 pub type Younger = BTreeMap<GroupId, Bytes>;
 
+impl Edit {
+    /// The members that this edit removes.
+    pub fn removed(&self, members: &List) -> Vec<NodeId> {
+        let Some(after) = edited(members.clone(), self.clone()) else { return Vec::new() };
+        members.keys().filter(|id| !after.contains_key(id)).copied().collect()
+    }
+}
+
 /// The reason why a roster change failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum NotChanged {
@@ -79,6 +87,9 @@ pub enum NotChanged {
     /// A majority of the new voters is unreachable or too far behind. The change was rolled back.
     #[error("a majority of the new voters is unreachable or too far behind")]
     NoQuorum,
+    /// A service still needs a member that would be removed. The text explains what to do.
+    #[error("{0}")]
+    StillNeeded(&'static str),
     /// Another change is in progress.
     #[error("another membership change is in progress")]
     InProgress,

@@ -1,7 +1,9 @@
 //! Submits this node's requests to the system group. All membership changes go through
 //! [`Enrolment`], including ZooKeeper's reconfig and etcd's member calls.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId};
@@ -16,6 +18,7 @@ use crate::admin::{GroupStatus, NodeStatus};
 use crate::group::{Front, Inspect};
 use crate::inbox::{Door, Inbox, Incoming};
 use crate::own_address::{OwnAddress, Unknown, names_everywhere};
+use crate::services::LocalFuture;
 
 /// How long a majority of the new voters may take to catch up.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -65,17 +68,23 @@ impl Goal {
     }
 }
 
+/// Returns the reason why the given members must not be removed, if there is one.
+pub(crate) type RemovalGuard =
+    Box<dyn Fn(Vec<NodeId>) -> LocalFuture<'static, Option<&'static str>>>;
+
 /// The handle used to request membership changes.
 #[derive(Clone)]
 pub(crate) struct Enrolment {
     door: Door<Arrival>,
     inbox: Inbox,
     own: Option<OwnAddress>,
+    guards: Rc<RefCell<Vec<RemovalGuard>>>,
 }
 
 impl Enrolment {
     pub(crate) fn new(inbox: Inbox) -> Self {
-        Self { door: Door::new(GroupId::SYSTEM, inbox.clone()), inbox, own: None }
+        let door = Door::new(GroupId::SYSTEM, inbox.clone());
+        Self { door, inbox, own: None, guards: Rc::default() }
     }
 
     /// Creates a handle that can also ask the other members for this node's address.
@@ -85,6 +94,11 @@ impl Enrolment {
 
     pub(crate) fn door(&self) -> Door<Arrival> {
         self.door.clone()
+    }
+
+    /// Lets a service refuse the removal of members.
+    pub(crate) fn add_guard(&self, guard: RemovalGuard) {
+        self.guards.borrow_mut().push(guard);
     }
 
     /// The groups' current progress.
@@ -106,6 +120,7 @@ impl Enrolment {
         if names_everywhere(&edit, &before.members) {
             return Err(NotChanged::NoAddress);
         }
+        self.check_removal(edit.removed(&before.members)).await?;
         let before = self.with_own_address(before).await?;
         let roster = self.ask(before.version, edit).await?;
         let (far, patience, enough) = goal.terms();
@@ -117,6 +132,18 @@ impl Enrolment {
             Ok(_) => Err(NotChanged::NoQuorum),
             Err(_) => Err(NotChanged::Unknown),
         }
+    }
+
+    async fn check_removal(&self, removed: Vec<NodeId>) -> Result<(), NotChanged> {
+        let checks: Vec<_> =
+            self.guards.borrow().iter().map(|guard| guard(removed.clone())).collect();
+        for check in checks {
+            if let Some(reason) = check.await {
+                tracing::warn!(?removed, "refused to change the members: {reason}");
+                return Err(NotChanged::StillNeeded(reason));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the member list. If the list has a wildcard address for this node, that address is

@@ -58,6 +58,12 @@ impl Master {
         self.overseer.health(now, state)
     }
 
+    /// Whether these servers hold the only readable replica of any chunk. A server that is down has
+    /// no readable replicas, so it can always be replaced.
+    pub fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
+        self.overseer.would_lose_data(state, removed)
+    }
+
     fn propose(&mut self, now: Time, command: &Command, waiter: Waiter) {
         self.proposals.submit(now, Item::Namespace { command: command.to_bytes() }, waiter);
     }

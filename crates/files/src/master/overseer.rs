@@ -87,6 +87,21 @@ impl Overseer {
         state.namespace().chunk(id).map(standing).unwrap_or_default()
     }
 
+    pub(super) fn would_lose_data(&self, state: &State, removed: &[NodeId]) -> bool {
+        let is_member = |server: &&Server| self.servers.masters.contains(&server.node);
+        let live = self.servers.all().filter(is_member).filter(|server| server.is_live());
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            live.partition(|server| removed.contains(&server.node));
+        let is_lost = |id: ChunkId| {
+            let chunk = state.namespace().chunk(id).filter(|chunk| chunk.live_bytes > 0);
+            chunk.is_some_and(|chunk| {
+                let is_complete = |server: &&Server| server.has_complete(id, chunk);
+                !staying.iter().any(is_complete) && leaving.iter().any(is_complete)
+            })
+        };
+        leaving.iter().any(|server| server.holdings.starting_at(ChunkId(0)).any(is_lost))
+    }
+
     pub(super) fn hear(
         &mut self,
         now: Time,

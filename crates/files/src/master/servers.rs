@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{NodeId, Time};
-use quorate_namespace::ChunkId;
+use quorate_namespace::{Chunk, ChunkId};
 
 use super::holdings::Holdings;
 use crate::config::Config;
@@ -66,6 +66,12 @@ impl Server {
 
     pub(super) fn is_live(&self) -> bool {
         self.liveness == Liveness::Live
+    }
+
+    /// Whether the server has a replica with all of the chunk's data, which is not being deleted.
+    pub(super) fn has_complete(&self, id: ChunkId, chunk: Chunk) -> bool {
+        let holding = self.holdings.get(id).filter(|_| !self.doomed.contains_key(&id));
+        holding.is_some_and(|it| it.length >= chunk.length || (it.growing && !chunk.sealed))
     }
 
     fn working_disks(&self) -> impl Iterator<Item = &DiskHealth> {

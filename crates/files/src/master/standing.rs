@@ -57,12 +57,10 @@ impl<'a> Standing<'a> {
         let wanted = staying.count().min(chunk.replication.into()).max(1);
         let (mut good, mut leaving, mut short) = (Vec::new(), Vec::new(), Vec::new());
         for server in servers.all().filter(|server| server.liveness != Liveness::Dead) {
-            let Some(holding) = server.holdings.get(id) else { continue };
-            let is_complete = holding.length >= chunk.length || (holding.growing && !chunk.sealed);
-            match (is_complete, server.draining) {
-                _ if server.doomed.contains_key(&id) => {}
+            match (server.has_complete(id, chunk), server.draining) {
                 (true, false) => good.push(server),
                 (true, true) => leaving.push(server),
+                _ if server.holdings.get(id).is_none() || server.doomed.contains_key(&id) => {}
                 (false, _) => short.push(server),
             }
         }

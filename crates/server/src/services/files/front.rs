@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, Time};
+use quorate_contracts::{GroupId, NodeId, Time};
 use quorate_files::{Master, Reply, Request};
 use quorate_raft::Replica;
 use quorate_roster::Roster;
@@ -16,7 +16,8 @@ use super::status::{State, Status};
 use crate::admin::{GroupStatus, NodeStatus, reachable};
 use crate::dashboard::{Look, Looking};
 use crate::group::{Front, Inspect};
-use crate::inbox::Door;
+use crate::inbox::{Door, Inbox, Incoming};
+use crate::registry::RemovalGuard;
 use crate::services::Starting;
 use crate::services::file_system::FileSystem;
 
@@ -24,6 +25,21 @@ pub(super) const GROUP: GroupId = GroupId(5);
 
 /// The dashboard's request for a handle to the file system.
 pub(super) struct Visit(pub(super) mpsc::Sender<FileSystem>);
+
+/// Asks the master whether removing these members would lose data.
+struct Removal(Vec<NodeId>);
+
+const UNDRAINED: &str =
+    "the member holds the only replica of some chunks; run `quorate fs drain ID` first";
+
+/// Refuses to remove a running member that holds the only replica of a chunk.
+pub(super) fn removal_guard(inbox: Inbox) -> RemovalGuard {
+    Box::new(move |removed| {
+        let (looking, answer) = Looking::at(Look::own(Removal(removed)));
+        inbox.push(Incoming::Look(GROUP, looking));
+        Box::pin(async { answer.await.is_ok_and(|loses| loses == true).then_some(UNDRAINED) })
+    })
+}
 
 pub(super) struct MasterFront {
     door: Door<Vec<Request>>,
@@ -118,8 +134,11 @@ impl Inspect<Master> for MasterFront {
     }
 
     fn look(&mut self, replica: &Replica<Master>, looking: Looking) {
-        if let Look::Own(own) = &looking.look
-            && let Some(Visit(visitor)) = own.downcast_ref()
+        let Look::Own(own) = &looking.look else { return };
+        if let Some(Removal(removed)) = own.downcast_ref() {
+            let loses = replica.service().would_lose_data(replica.machine(), removed);
+            looking.answer(Some(loses.into()));
+        } else if let Some(Visit(visitor)) = own.downcast_ref()
             && replica.machine().is_used()
         {
             _ = visitor.try_send(self.file_system.clone());

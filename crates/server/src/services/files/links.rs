@@ -80,8 +80,11 @@ impl Links {
     }
 
     /// Reads from a member's new connection and stops reading from its old one, so that messages
-    /// stay in order.
+    /// stay in order. A removed member is ignored, or its replicas would still count as live.
     pub(super) fn receive_from(&mut self, member: NodeId, channel: Detached) {
+        if !self.outgoing.contains_key(&member) {
+            return;
+        }
         let hub = self.hub.clone();
         let task = spawn_local(async move {
             let Err(error) = receive(&hub, member, channel).await;

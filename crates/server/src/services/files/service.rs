@@ -16,7 +16,7 @@ use rustls::ServerConfig;
 use tokio::sync::mpsc;
 
 use super::disks::Disks;
-use super::front::{GROUP, MasterFront};
+use super::front::{GROUP, MasterFront, removal_guard};
 use super::http::Access;
 use super::hub::{Order, Shared};
 use super::thread::{Setup, start_on_first_use};
@@ -104,6 +104,7 @@ fn start(
     front.members(&node.data_dir.roster()?.unwrap_or_else(|| configured(&node.config.members)));
     let master = Master::new(node.node(), config.core(), first_request()?);
     node.groups.host((GROUP, Some("files")), (Default::default(), master), front)?;
+    node.enrolment.add_guard(removal_guard(node.inbox.clone()));
 
     let for_lane = shared.clone();
     node.lanes.open(LANE, move |member, channel| {

@@ -270,7 +270,9 @@ fn list(lines: Vec<ServerLine>) -> List {
 fn error_code(reason: NotChanged) -> ErrorCode {
     match reason {
         NotChanged::OtherVersion => ErrorCode::BadVersion,
-        NotChanged::Meaningless | NotChanged::NoAddress => ErrorCode::BadArguments,
+        NotChanged::Meaningless | NotChanged::NoAddress | NotChanged::StillNeeded(_) => {
+            ErrorCode::BadArguments
+        }
         NotChanged::NoQuorum => ErrorCode::NewConfigNoQuorum,
         NotChanged::InProgress => ErrorCode::ReconfigInProgress,
         NotChanged::Unknown => ErrorCode::OperationTimeout,
