@@ -69,7 +69,7 @@ impl<S: Service> Process for Replica<S> {
     type Record = Record;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
-        if !self.batch.is_empty() || self.files.is_loading() {
+        if !self.batch.is_empty() || self.files.is_loading() || self.has_entries_to_apply() {
             return Some((Time::ZERO, "batched work"));
         }
         let service = if self.files.is_usable() { self.service.deadline() } else { None };
@@ -79,7 +79,9 @@ impl<S: Service> Process for Replica<S> {
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
+        self.apply_committed(now);
         self.freshen(now);
+        let known_commit = self.commit;
         match input {
             Input::Wake => self.wake(now, out),
             Input::WallClock { unix_ms } => self.serve(now, ServiceInput::WallClock { unix_ms }),
@@ -97,7 +99,7 @@ impl<S: Service> Process for Replica<S> {
             // ignored because a chain replica never asks to read its log from disk.
             Input::MemberLost { .. } | Input::Read { .. } => {}
         }
-        self.settle(now, out);
+        self.settle(now, known_commit, out);
     }
 }
 
@@ -180,6 +182,12 @@ impl<S: Service> Replica<S> {
     /// The last entry that is synced to this replica's disk.
     pub fn durable(&self) -> LogIndex {
         self.log.durable()
+    }
+
+    /// Whether the next step begins by applying committed entries. The driver should send the
+    /// pending messages first.
+    pub fn has_entries_to_apply(&self) -> bool {
+        self.files.is_usable() && self.applied.index < self.commit
     }
 
     pub(crate) fn epoch(&self) -> Epoch {
@@ -283,13 +291,20 @@ impl<S: Service> Replica<S> {
 
     /// Finishes a step by committing entries, applying them and answering reads until no work
     /// remains.
-    fn settle(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+    ///
+    /// If the commit index has passed `known_commit` and no read is waiting, a replica below the
+    /// head leaves the new entries to the next step. Its acknowledgement then goes out first, so
+    /// that all replicas apply the entries in parallel.
+    fn settle(&mut self, now: Time, known_commit: LogIndex, out: &mut Vec<Output<Self>>) {
         loop {
             self.carry_out(now, out);
             let commit = self.commit;
             self.commit_at_tail(now);
             if self.commit > commit {
                 self.acknowledge(false, out);
+            }
+            if self.commit > known_commit && self.place.above.is_some() && self.reads.is_empty() {
+                break;
             }
             self.apply_committed(now);
             self.answer_reads(now, out);
@@ -308,7 +323,7 @@ impl<S: Service> Replica<S> {
 
     /// Applies the entries that are known to be committed.
     pub(crate) fn apply_committed(&mut self, now: Time) {
-        while self.files.is_usable() && self.applied.index < self.commit {
+        while self.has_entries_to_apply() {
             let next = self.applied.index.next();
             let entry = self.log.entry(next).cloned();
             let entry = entry.unwrap_or_else(|| panic!("entry {next} is committed and not here"));

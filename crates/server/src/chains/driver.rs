@@ -206,7 +206,14 @@ impl<'a, F: Front> Driver<'a, F> {
     }
 
     fn step(&mut self, input: Input<Leased<F::Service>>) {
+        self.flush_before_applying();
         self.process.step(self.now, input, &mut self.outlets);
+    }
+
+    fn flush_before_applying(&self) {
+        if self.replica().has_entries_to_apply() {
+            self.outlets.members.flush();
+        }
     }
 
     fn round(&mut self, orders: &mut Orders) -> io::Result<()> {
@@ -309,6 +316,7 @@ impl<'a, F: Front> Driver<'a, F> {
         let chain = self.outlets.setup.name.name;
         match event {
             StorageEvent::Persisted { mark, .. } => {
+                self.flush_before_applying();
                 self.process.persisted(self.now, mark, &mut self.outlets)
             }
             StorageEvent::Snapshot { news, .. } => {
