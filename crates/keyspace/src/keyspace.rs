@@ -233,6 +233,11 @@ impl Keyspace {
         conclude(result, reply, start)
     }
 
+    /// Prepares the CPU's cache for commands on these keys. This has no other effect.
+    pub fn prefetch(&self, db: usize, keys: &[&[u8]]) {
+        self.databases[db].prefetch(keys);
+    }
+
     /// Seeds the random number generator used for replicated commands and eviction. Call this
     /// before applying each log entry.
     pub fn reseed(&mut self, seed: u64) {

@@ -40,6 +40,10 @@ impl Database {
         self.entries.find(key)
     }
 
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+        self.entries.prefetch(keys);
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
         self.entries.get(key)
     }

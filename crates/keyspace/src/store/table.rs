@@ -1,6 +1,7 @@
 //! A hash table whose items can also be addressed by consecutive positions.
 
 use std::hash::BuildHasher;
+use std::hint::black_box;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
@@ -44,6 +45,17 @@ impl<T: Keyed + Clone> Table<T> {
         self.shards[shard]
             .find(hash, |at| self.items[*at as usize].key() == key)
             .map(|at| *at as usize)
+    }
+
+    /// Loads the items with these keys into the CPU's cache. A lookup has several cache misses that
+    /// depend on each other, so each stage runs for all keys in turn and their misses overlap.
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+        let located: Vec<_> = keys.iter().map(|key| self.locate(key)).collect();
+        let first = |(shard, hash): (usize, u64)| self.shards[shard].iter_hash(hash).next();
+        let positions: Vec<u32> = located.into_iter().filter_map(first).copied().collect();
+        for position in positions {
+            black_box(self.at(position as usize).key().last().copied());
+        }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&T> {

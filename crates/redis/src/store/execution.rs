@@ -13,6 +13,7 @@ use crate::request::integer;
 /// Once a batch's replies reach this total size, any further large reply is replaced by an error.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 const SMALL_REPLY_BYTES: usize = 1 << 10;
+const PREFETCHED_KEYS: usize = 32;
 
 const OUT_OF_MEMORY: &str = "EXECABORT Transaction discarded because of: \
     OOM command not allowed when used memory > 'maxmemory'.";
@@ -77,7 +78,11 @@ impl<'a> Execution<'a> {
 
     fn run_all(mut self) -> Result<Results, Malformed> {
         let (mut strings, mut endings) = (Vec::new(), Vec::new());
+        let mut ahead = self.input.clone();
         while !self.input.is_empty() {
+            if ahead.clone().rest().len() >= self.input.clone().rest().len() {
+                self.prefetch(&mut ahead)?;
+            }
             let operation = Operation::decode(&mut self.input, &mut strings)?;
             if let (Operation::Origin, [numbers, user]) = (operation, &strings[..]) {
                 self.origin = Origin::decode(numbers, user)?;
@@ -91,6 +96,21 @@ impl<'a> Execution<'a> {
         }
         self.evict();
         Ok(Results { replies: self.reply.bytes, endings, deleted_users: self.deleted_users })
+    }
+
+    /// Prefetches the keys of the next operations. It guesses that each key is a command's first
+    /// argument, in the selected database. A wrong guess only wastes a little time.
+    fn prefetch(&self, ahead: &mut WireReader<'a>) -> Result<(), Malformed> {
+        let (mut strings, mut keys) = (Vec::new(), Vec::with_capacity(PREFETCHED_KEYS));
+        while keys.len() < PREFETCHED_KEYS && !ahead.is_empty() {
+            if Operation::decode(ahead, &mut strings)? == Operation::Command {
+                keys.extend(strings.get(1));
+            }
+        }
+        if keys.len() > 1 {
+            self.store.keyspace.prefetch(self.origin.db, &keys);
+        }
+        Ok(())
     }
 
     fn evict(&mut self) {
