@@ -94,7 +94,9 @@ impl Promise {
                 "Read-your-writes and monotonic reads hold after a client switches servers"
             }
             Self::Serializable => "Transactions appear to run one at a time",
-            Self::StrictSerializable => "Transactions appear to run one at a time, in an order that respects real time",
+            Self::StrictSerializable => {
+                "Transactions appear to run one at a time, in an order that respects real time"
+            }
         }
     }
 
