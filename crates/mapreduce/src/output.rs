@@ -1,7 +1,9 @@
 //! Writes a task's output lines to a file in the attempt's own folder.
 
 use std::fs::File;
-use std::io::{Read, Seek, Write};
+use std::io::{self, Read, Seek, Write};
+
+use quorate_bulk::{shrink, sync_behind};
 
 use crate::context::Context;
 use crate::error::{Doing, Result};
@@ -58,14 +60,14 @@ impl<'a> Part<'a> {
                 .doing("buffer", &self.path)?;
             self.flush()?;
             if count == 0 {
-                return spool.set_len(0).doing("buffer", &self.path);
+                return shrink(&spool, 0).doing("buffer", &self.path);
             }
         }
     }
 
     fn flush(&mut self) -> Result<()> {
         match &mut self.spool {
-            Some(spool) => spool.write_all(&self.batch).doing("buffer", &self.path)?,
+            Some(spool) => append(spool, &self.batch).doing("buffer", &self.path)?,
             None => self.upload()?,
         }
         self.context.progress.touch();
@@ -97,6 +99,12 @@ impl<'a> Part<'a> {
             None => file,
         })
     }
+}
+
+fn append(spool: &mut File, bytes: &[u8]) -> io::Result<()> {
+    let start = spool.stream_position()?;
+    spool.write_all(bytes)?;
+    sync_behind(spool, start..start + bytes.len() as u64)
 }
 
 impl Sink for Part<'_> {

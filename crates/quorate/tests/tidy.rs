@@ -17,7 +17,7 @@ use source::Source;
 use workspace::Workspace;
 
 /// The crates that may use sockets, files, clocks, threads and system randomness.
-const WORLDS: [&str; 5] = ["server", "client", "mapreduce", "crawler", "quorate"];
+const WORLDS: [&str; 6] = ["bulk", "server", "client", "mapreduce", "crawler", "quorate"];
 
 /// Dependencies that provide I/O or randomness.
 const IMPURE_DEPENDENCIES: [&str; 5] = ["tokio", "getrandom", "rand", "rustix", "libc"];

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -14,15 +14,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_bulk::{free_deleted, shrink};
 use quorate_contracts::Histogram;
 use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
-
-/// The number of bytes to free at a time. On ext4 mounted with `discard`, all syncs stall while
-/// space is being freed. Freeing 64 MiB stalls them for 35 ms, whereas freeing this amount stalls
-/// them for only 1 ms.
-const GIVEN_BACK_BYTES: u64 = 1 << 20;
 
 /// A disk that is backed by a directory in the real file system.
 #[derive(Debug)]
@@ -249,12 +245,7 @@ impl Worker {
                 let file = self.file(&name).and_then(File::try_clone);
                 self.open.remove(&name);
                 fs::remove_file(self.directory.join(&name)).or_else(ignore_missing)?;
-                // Do not truncate a file that has another hard link.
-                if let Ok(file) = file
-                    && file.metadata().is_ok_and(|found| found.nlink() == 0)
-                {
-                    let _ = shrink(&file, 0); // closing it does the rest
-                }
+                _ = file.map(free_deleted);
             }
         }
         Ok(Bytes::new())
@@ -288,16 +279,6 @@ impl Worker {
         }
         Ok(&self.open[name])
     }
-}
-
-/// Truncates a file in small steps.
-pub(crate) fn shrink(file: &File, to: u64) -> io::Result<()> {
-    let mut bytes = file.metadata()?.len();
-    while bytes > to {
-        bytes = bytes.saturating_sub(GIVEN_BACK_BYTES).max(to);
-        file.set_len(bytes)?;
-    }
-    Ok(())
 }
 
 /// Grows a file to the given size. Any space that the file already has is kept, because it might be
@@ -350,7 +331,8 @@ mod tests {
         let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         let (open, gauge, delay, aside) = Default::default();
-        let mut worker = Worker { directory: directory.clone(), open, gauge, delay, aside };
+        let mut worker =
+            Worker { directory: directory.clone(), open, gauge, delay, aside };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
             worker.carry_out(Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();

@@ -14,6 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_bulk::{free_deleted, sync_behind};
 use quorate_jobs::AttemptId;
 use quorate_jobs::task::Segment;
 
@@ -43,7 +44,8 @@ impl Drop for RunFile {
     fn drop(&mut self) {
         if self.is_spill {
             // If this fails, the file is deleted later with the working folder.
-            let _ = fs::remove_file(&self.path);
+            let file = File::options().write(true).open(&self.path);
+            _ = fs::remove_file(&self.path).and(file).map(free_deleted);
         }
     }
 }
@@ -129,8 +131,12 @@ impl<'a> RunWriter<'a> {
         block[8] = format;
         let checksum = crc32c::crc32c(&block[4..]);
         block[..4].copy_from_slice(&checksum.to_le_bytes());
-        self.file.write_all(block).doing("write", self.name.path.display())?;
+        let start = self.written;
         self.written += block.len() as u64;
+        self.file
+            .write_all(block)
+            .and_then(|()| sync_behind(&self.file, start..self.written))
+            .doing("write", self.name.path.display())?;
         self.plain.truncate(HEADER_BYTES);
         self.context.progress.touch();
         Ok(())

@@ -6,7 +6,6 @@
 
 use std::fs::File;
 use std::io;
-use std::num::NonZero;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -15,10 +14,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_bulk::{shrink, write_behind};
 use quorate_etcd::store::{Archive, Page};
-use rustix::fs::{Advice, fadvise, statvfs};
+use rustix::fs::statvfs;
 
-use crate::disk::{create_unlinked, shrink};
+use crate::disk::create_unlinked;
 
 /// The amount of recent history to keep in memory, since watches and paginated lists mostly read
 /// recent versions.
@@ -30,9 +30,6 @@ const FILE_BYTES: u64 = 32 << 20;
 /// The disk space that the archive leaves free for the log. The archive also leaves twice its own
 /// size free for snapshots.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-/// Write-back is started each time this many bytes have been written, so that a large burst of
-/// writes cannot delay the log's syncs.
-const WRITE_BACK_BYTES: u64 = 1 << 20;
 const READ_AHEAD_BYTES: usize = 16 << 10;
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
@@ -157,12 +154,7 @@ impl Writer {
         };
         segment.file.write_all_at(&page, start)?;
         let end = start + page.len() as u64;
-        let [from, to] = [start, end].map(|offset| offset - offset % WRITE_BACK_BYTES);
-        if from < to {
-            // On Linux, `DontNeed` starts the write-back of dirty pages without evicting them from
-            // the page cache.
-            _ = fadvise(&segment.file, from, NonZero::new(to - from), Advice::DontNeed);
-        }
+        write_behind(&segment.file, start..end);
         self.open = (end < FILE_BYTES).then(|| (segment.clone(), end));
         *lock(content) = Content::Disk(segment, start..end);
         Ok(())

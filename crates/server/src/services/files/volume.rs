@@ -2,13 +2,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::num::NonZero;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
+use quorate_bulk::{free_deleted, start_write_back};
 use quorate_files::Volume;
-use rustix::fs::{Advice, fadvise};
 
 use super::buffers::Buffers;
 
@@ -89,9 +88,7 @@ impl Volume for ChunkFiles<'_> {
             let length = part.len() as u64;
             file.write_all_at(part, offset)?;
             if length >= WRITE_BACK_BYTES {
-                // On Linux, `DontNeed` starts the write-back of dirty pages without evicting them
-                // from the page cache.
-                _ = fadvise(file, offset, NonZero::new(length), Advice::DontNeed);
+                start_write_back(file, offset..offset + length);
             }
             offset += length;
         }
@@ -126,6 +123,10 @@ impl Volume for ChunkFiles<'_> {
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.open = None;
-        fs::remove_file(self.directory()?.join(name))
+        let path = self.directory()?.join(name);
+        let file = File::options().write(true).open(&path);
+        fs::remove_file(path)?;
+        _ = file.map(free_deleted);
+        Ok(())
     }
 }

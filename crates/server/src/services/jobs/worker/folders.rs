@@ -1,5 +1,4 @@
-//! Manages the worker's files in the data directory. The files are never synced to disk, and only
-//! the logs are kept after a restart.
+//! Manages the worker's files in the data directory. Only the logs are kept after a restart.
 //!
 //! ```text
 //! jobs/logs/JOB/ATTEMPT                   the end of its stderr, if it wrote any
@@ -14,11 +13,16 @@ use std::io;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use quorate_bulk::{STEP_BYTES, free_deleted};
 use quorate_jobs::limits::HISTORY_JOBS_MAX;
 use quorate_jobs::task::Segment;
 use quorate_jobs::{AttemptId, JobId};
+use rustix::fs::{Mode, OFlags};
 
 use crate::data_dir::absolute;
+
+/// The maximum number of files that one deletion keeps open.
+const OPEN_FILES_MAX: usize = 256;
 
 pub(super) struct Folders {
     work: PathBuf,
@@ -133,7 +137,17 @@ pub(super) fn discard(folder: PathBuf) {
     tokio::task::spawn_blocking(move || remove(&folder));
 }
 
+/// Deletes a folder, and frees the space of its large files gradually. The files are opened first,
+/// because their space would otherwise be freed at once.
 fn remove(folder: &Path) {
+    let mut large = Vec::new();
+    walk(folder, |path, file| {
+        if file.is_file() && file.len() > STEP_BYTES && large.len() < OPEN_FILES_MAX {
+            // A task's daemon could have replaced the file with a link or a pipe.
+            let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            large.extend(rustix::fs::open(path, flags, Mode::empty()).map(File::from));
+        }
+    });
     let removed = fs::remove_dir_all(folder).or_else(|_| {
         // Make all folders writable and retry, because unpacked archives often contain read-only
         // folders.
@@ -145,4 +159,5 @@ fn remove(folder: &Path) {
     if let Some(error) = removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         tracing::warn!(?folder, %error, "cannot delete the files of a job");
     }
+    large.into_iter().for_each(free_deleted);
 }

@@ -13,6 +13,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use quorate_bulk::sync_behind;
 use quorate_jobs::AttemptId;
 use quorate_jobs::task::Segment;
 use serde::{Deserialize, Serialize};
@@ -151,8 +152,9 @@ pub(super) async fn fetch_segments(
         let length = connection.read(8).await.map_err(Source)?.get_u64();
         let offset = file.metadata().map_err(here)?.len();
         check_disk(setup, &folder, length).map_err(Here)?;
-        for (_, count) in pieces(length) {
+        for (at, count) in pieces(length) {
             file.write_all(&connection.read(count).await.map_err(Source)?).map_err(here)?;
+            sync_behind(&file, offset + at..offset + at + count as u64).map_err(here)?;
         }
         out.push(Segment { map, path: path.clone(), offset, length });
     }

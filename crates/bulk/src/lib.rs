@@ -1,0 +1,96 @@
+//! Writes and deletes large files without stalling the log's syncs on the same disk.
+//!
+//! A sync waits for the disk's queue. That queue grows when the kernel writes back a gigabyte of
+//! dirty pages at once, and when it discards the blocks of a large deleted file. The functions here
+//! split both kinds of work into small steps.
+
+use std::fs::File;
+use std::io;
+use std::num::NonZero;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+
+use rustix::fs::{Advice, fadvise};
+
+/// The size of one step. On ext4 mounted with `discard`, freeing 64 MiB stalls all syncs for 35 ms,
+/// whereas freeing this amount stalls them for 1 ms.
+pub const STEP_BYTES: u64 = 1 << 20;
+
+/// Starts writing a range of a file to disk, without waiting for it.
+pub fn start_write_back(file: &File, range: Range<u64>) {
+    if let Some(length) = NonZero::new(range.end - range.start) {
+        // On Linux, `DontNeed` starts the write-back of dirty pages without evicting them from the
+        // page cache.
+        _ = fadvise(file, range.start, Some(length), Advice::DontNeed);
+    }
+}
+
+/// Starts the write-back of each step that an append has completed. Call this after every append.
+/// A file that is smaller than one step stays in memory.
+pub fn write_behind(file: &File, appended: Range<u64>) {
+    start_write_back(file, completed_steps(appended));
+}
+
+/// Like [`write_behind`], but waits for the disk. Use this for a writer that is faster than the
+/// disk, because it would otherwise fill the disk's queue and cache.
+pub fn sync_behind(file: &File, appended: Range<u64>) -> io::Result<()> {
+    if completed_steps(appended).is_empty() { Ok(()) } else { file.sync_data() }
+}
+
+fn completed_steps(appended: Range<u64>) -> Range<u64> {
+    let round_down = |offset| offset - offset % STEP_BYTES;
+    round_down(appended.start)..round_down(appended.end)
+}
+
+/// Truncates a file in small steps.
+pub fn shrink(file: &File, to: u64) -> io::Result<()> {
+    let mut bytes = file.metadata()?.len();
+    while bytes > to {
+        bytes = bytes.saturating_sub(STEP_BYTES).max(to);
+        file.set_len(bytes)?;
+    }
+    Ok(())
+}
+
+/// Frees the space of a deleted file in small steps. A file that still has a name is left alone.
+/// Errors are ignored, because closing the file frees the rest.
+pub fn free_deleted(file: File) {
+    if file.metadata().is_ok_and(|found| found.nlink() == 0) {
+        _ = shrink(&file, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn consecutive_appends_complete_each_step_once() {
+        const STEP: u64 = STEP_BYTES;
+        for (appended, completed) in [
+            (0..STEP - 1, 0..0),
+            (STEP - 1..STEP, 0..STEP),
+            (STEP..STEP + 1, STEP..STEP),
+            (STEP + 1..4 * STEP + 1, STEP..4 * STEP),
+        ] {
+            assert_eq!(completed_steps(appended), completed);
+        }
+    }
+
+    #[test]
+    fn a_file_is_freed_only_after_its_last_name_is_deleted() {
+        let [first, second] = ["first", "second"].map(|name| {
+            std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()))
+        });
+        let file = File::create(&first).unwrap();
+        file.set_len(3 * STEP_BYTES + 1).unwrap();
+        fs::hard_link(&first, &second).unwrap();
+        for (name, bytes_left) in [(first, 3 * STEP_BYTES + 1), (second, 0)] {
+            fs::remove_file(name).unwrap();
+            free_deleted(file.try_clone().unwrap());
+            assert_eq!(file.metadata().unwrap().len(), bytes_left);
+        }
+    }
+}
