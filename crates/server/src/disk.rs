@@ -20,6 +20,8 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
+use crate::zeroing::Zeroing;
+
 /// A disk that is backed by a directory in the real file system.
 #[derive(Debug)]
 pub struct RealDisk {
@@ -109,6 +111,7 @@ impl RealDisk {
                 gauge: gauge.clone(),
                 delay: delay.map(Path::to_path_buf),
                 aside,
+                zeroing: Zeroing::default(),
             };
             let completed = completed.clone();
             let thread = thread::Builder::new()
@@ -193,6 +196,7 @@ struct Worker {
     delay: Option<PathBuf>,
     /// The background worker that frees disk space on behalf of this worker.
     aside: Option<Sender<Submitted>>,
+    zeroing: Zeroing,
 }
 
 impl Worker {
@@ -211,14 +215,18 @@ impl Worker {
     }
 
     fn carry_out(&mut self, operation: Operation) -> io::Result<Bytes> {
+        let is_log_append = operation.is_log_append();
         match operation {
             Operation::Create { name, bytes } => {
                 self.open.remove(&name);
                 self.create(&name, bytes)?;
             }
             Operation::Write { name, offset, data, sync } => {
-                let file = self.file(&name)?;
-                file.write_all_at(&data, offset)?;
+                self.file(&name)?.write_all_at(&data, offset)?;
+                let file = &self.open[&name];
+                if is_log_append {
+                    self.zeroing.run_ahead(&name, file, offset..offset + data.len() as u64)?;
+                }
                 if sync {
                     let began = Instant::now();
                     file.sync_data()?;
@@ -330,9 +338,9 @@ mod tests {
     fn a_replaced_file_is_opened_again() {
         let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
-        let (open, gauge, delay, aside) = Default::default();
+        let (open, gauge, delay, aside, zeroing) = Default::default();
         let mut worker =
-            Worker { directory: directory.clone(), open, gauge, delay, aside };
+            Worker { directory: directory.clone(), open, gauge, delay, aside, zeroing };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
             worker.carry_out(Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();

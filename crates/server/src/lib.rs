@@ -16,7 +16,7 @@
 //! | `idle` | empty groups, for measuring the overhead of a group |
 //! | `inbox` | the event loop's input queue |
 //! | `threads` | connection threads, and messages between threads |
-//! | `disk` | file I/O on dedicated threads |
+//! | `disk`, `zeroing` | file I/O on dedicated threads |
 //! | `data_dir` | the data directory's identity and lock |
 //! | `found`, `recover`, `offline` | creates and repairs data directories offline |
 //! | `members` | connections between members |
@@ -68,6 +68,7 @@ mod threads;
 mod tls;
 mod traces;
 mod views;
+mod zeroing;
 
 pub use dashboard::DashboardEdits;
 pub use tls::dialler;

@@ -121,6 +121,12 @@ impl Operation {
         }
     }
 
+    /// Whether the operation writes at the end of the log. The rest of that file holds nothing that
+    /// is needed, so the disk may overwrite it with zeros.
+    pub fn is_log_append(&self) -> bool {
+        matches!(self, Self::Write { name, .. } if name.ends_with(".log"))
+    }
+
     /// Whether the operation can run in parallel with log writes. This applies to snapshot I/O and segment
     /// preallocation.
     pub fn is_aside(&self) -> bool {
