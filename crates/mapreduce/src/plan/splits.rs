@@ -7,12 +7,15 @@ use quorate_jobs::limits::MAPS_MAX;
 
 use crate::error::{Doing, Error, Result};
 use crate::input::{Scanner, Split, stored_at};
-use crate::job::{Compression, Format, Job};
+use crate::job::{Builtin, Compression, Format, Job, Step};
 use crate::parallel;
 use crate::storage::{Entry, Storage, name};
 
 /// The default split size. It is half a chunk, which fits into the sort buffer without spilling.
 const SPLIT_BYTES: u64 = 32 << 20;
+/// The built-in sort holds a whole split in memory, and its maps start quickly. Smaller splits
+/// therefore save memory without costing time.
+const SORT_SPLIT_BYTES: u64 = 16 << 20;
 
 /// The split size is increased if there would otherwise be more splits than this.
 const SPLITS_WANTED_MAX: u64 = 8192;
@@ -29,8 +32,10 @@ pub struct Splitting {
 }
 
 impl Splitting {
-    fn bytes(self, total: u64) -> u64 {
-        let usual = SPLIT_BYTES.max((total / SPLITS_WANTED_MAX).next_power_of_two());
+    fn bytes(self, job: &Job, total: u64) -> u64 {
+        let is_sort = job.mapper == Step::Builtin(Builtin::Lines);
+        let default = if is_sort { SORT_SPLIT_BYTES } else { SPLIT_BYTES };
+        let usual = default.max((total / SPLITS_WANTED_MAX).next_power_of_two());
         let share = total.div_ceil(self.maps.unwrap_or(1).max(1));
         usual
             .min(share)
@@ -77,7 +82,7 @@ pub(super) fn cut(
     files: &[Entry],
     splitting: Splitting,
 ) -> Result<Vec<api::Split>> {
-    let bytes = splitting.bytes(files.iter().map(|file| file.length).sum());
+    let bytes = splitting.bytes(job, files.iter().map(|file| file.length).sum());
     let (mut bounds, mut count) = (Vec::new(), 0);
     for file in files {
         let mut offsets = starts(job, storage, file, bytes)?;

@@ -153,7 +153,7 @@ pub(super) struct Run {
     /// output directly [default: one per 128 MiB of input]
     #[arg(long, value_name = "N", help_heading = TASKS)]
     reduces: Option<u32>,
-    /// Input size per map task [default: 32M]
+    /// Input size per map task [default: 32M, or 16M for `sort`]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = TASKS)]
     split_size: Option<u64>,
     /// Sort buffer size per map task [default: 48M]
