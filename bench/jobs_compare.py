@@ -6,6 +6,7 @@ The output of each system's first round is checked.
 
 import argparse
 import contextlib
+import dataclasses
 import itertools
 import os
 import random
@@ -96,6 +97,10 @@ def run_job(system: System, row: str) -> Results:
 
 
 def coordination(system: System, servers: WebHdfs) -> Results:
+    # The window must span several sorts. GNU sort syncs only at its end, so a short window would miss its disk use.
+    seconds = max(servers.options.seconds, servers.options.job_mb // 25)
+    servers = dataclasses.replace(servers, options=argparse.Namespace(**vars(servers.options) | {"seconds": seconds}))
+
     def p99_ms_beside(script: str) -> float:
         load = servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk")
         while load.poll() is None:
@@ -136,8 +141,9 @@ def compare(options: argparse.Namespace) -> None:
         for name, text in jobs_systems.SCRIPTS.items():
             Path(name).write_text(text + "\n")
         rounds: list[Results] = []
+        earlier = jobs_report.saved_rounds(options)
         for _ in range(options.rounds):
-            seen: Results = {}
+            seen = dict(earlier[len(rounds) % len(earlier)]) if earlier else {}
             for name in jobs_report.SYSTEMS:
                 with jobs_systems.start(name, options) as system:
                     seen |= measure(name, system, rows, {} if rounds else expected)

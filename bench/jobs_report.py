@@ -41,9 +41,15 @@ def coordination(rounds: Rounds) -> str:
     return f"""
 During Quorate's sort, the p99 latency of ZooKeeper `setData` (1,000 writes per second) is {job} ms. During GNU sort (same priority, 150 MiB buffer), \
 it is {plain} ms.
-These latencies vary widely between rounds. **A sort on the same disk can delay coordination writes by most of a second.**
+Each figure covers several consecutive sorts, including the sync of their output. These latencies vary widely between rounds.
 Number of elections during the sorts: {sum(seen["Quorate elections"] for seen in rounds):.0f}.
 """
+
+
+def saved_rounds(options: argparse.Namespace) -> Rounds:
+    """With `--rows`, the other rows keep their saved results."""
+    saved = Path(options.out, "jobs.json")
+    return list(json.loads(saved.read_text())) if options.rows and saved.exists() else []
 
 
 def save(rounds: Rounds, options: argparse.Namespace) -> str:
