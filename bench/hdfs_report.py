@@ -66,7 +66,7 @@ def growth(rounds: Rounds) -> str:
 
 ![Server CPU time per operation against the number of files](hdfs.svg)
 
-With {files:,.0f} files of 1 KiB, the largest node has {resident:.0f} MiB resident.""".format(**rounds[0])
+With {files:,.0f} files of 1 KiB, each node uses at most {resident:.0f} MiB of resident memory.""".format(**rounds[0])
 
 
 def namenode(rounds: Rounds) -> str:

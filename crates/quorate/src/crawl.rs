@@ -72,8 +72,7 @@ pub(crate) struct Crawl {
     #[command(flatten)]
     servers: Servers,
 
-    /// Comma-separated WebHDFS addresses. Use --servers for the ZooKeeper addresses [default: same
-    /// as `quorate fs`]
+    /// Comma-separated WebHDFS addresses [default: same as `quorate fs`]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     files: Vec<String>,
 }

@@ -116,7 +116,7 @@ enum Command {
         path: String,
         /// New access control list
         acl: Acl,
-        /// Fail unless the ACL has this version (aversion)
+        /// Fail unless the znode's ACL version (`aversion`) matches this value
         #[arg(short = 'v', long, default_value_t = -1, allow_negative_numbers = true)]
         version: i32,
     },

@@ -89,7 +89,8 @@ fn new_backups() {
     });
 }
 
-/// VM-5: replicas that lose each other and the majority release nothing. Afterwards one goes on, and the other halts.
+/// VM-5: replicas that are partitioned from each other and from the majority release no output.
+/// When the partition heals, one replica continues and the other halts.
 #[test]
 fn no_majority() {
     for_seeds(20, |seed| {
