@@ -244,7 +244,7 @@ def hadoop_fs_prints_what_hadoop_prints(_: QuorateCluster) -> str:
 
 def a_drained_node_can_be_lost(cluster: QuorateCluster) -> None:
     fs("put", "big", "/drained")
-    node = ask("stat", "/drained")[0]["blocks"][0]["nodes"][0]
+    node, *_ = wait_until("a report of the new replicas", lambda: ask("stat", "/drained")[0]["blocks"][0]["nodes"])
     wait_until("the new chunkserver's registration", lambda: succeeds("drain", str(node), "--no-wait"))
     assert ask("drain", str(node))["state"] == "drained"
     cluster.kill(node)
