@@ -77,10 +77,8 @@ def speeds(servers: WebHdfs, source: str, warm_up: int) -> Results:
     seen = {"idle": sum(map(memory_mib, servers.pids))}
     bulk(servers, source, "/warm-up")
     seen |= bulk(servers, source, "/large")
-    for verb, clients in (("stat", 64), ("mkdirs", 64), ("create", 16)):
-        servers.load(verb, clients, f"{warm_up}s")
-        seen[verb] = servers.load(verb, clients, f"{servers.options.seconds}s")["ops/s"]
-    return seen
+    servers.load("create", 16, f"{warm_up}s")
+    return seen | {"create": servers.load("create", 16, f"{servers.options.seconds}s")["ops/s"]}
 
 
 def speed(options: Options) -> Results:
@@ -92,6 +90,18 @@ def speed(options: Options) -> Results:
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         seen["plain put"] = options.file_mib * MIB / 1e6 / plain_copies(folder, options.file_mib)
     return seen
+
+
+def metadata(options: Options) -> list[Results]:
+    """All rounds use the same servers, because HDFS needs a long warm-up."""
+    rounds: list[Results] = [{} for _ in range(options.rounds)]
+    with hdfs(options) as rival, quorate(options) as own:
+        for verb in ("stat", "mkdirs"):
+            rival.load(verb, 64, f"{hdfs_report.WARM_UP_SECONDS}s")
+            own.load(verb, 64, "1s")
+            for seen, (name, servers) in itertools.product(rounds, (("quorate", own), ("hdfs", rival))):
+                seen[f"{name} {verb}"] = servers.load(verb, 64, f"{options.seconds}s")["ops/s"]
+    return rounds
 
 
 def small(options: Options) -> Results:
@@ -219,8 +229,16 @@ def huge(options: Options) -> Results:
         return {"gib": mib / 1024, "client": client, "node": max(memory_mib(pid, "VmHWM") for pid in servers.pids)}
 
 
-REPEATED = (speed, small, failover, coordination)
-ROWS = {row.__name__: row for row in (*REPEATED, growth, namenode, huge)}
+def repeated(row: Callable[[Options], Results]) -> Callable[[Options], list[Results]]:
+    return lambda options: [row(options) for _ in range(options.rounds)]
+
+
+def once(row: Callable[[Options], Results]) -> Callable[[Options], list[Results]]:
+    return lambda options: [row(options)]
+
+
+ROWS: dict[str, Callable[[Options], list[Results]]] = {row.__name__: repeated(row) for row in (speed, small, failover, coordination)}
+ROWS |= {"metadata": metadata} | {row.__name__: once(row) for row in (growth, namenode, huge)}
 
 
 def compare(options: Options) -> None:
@@ -232,7 +250,7 @@ def compare(options: Options) -> None:
     rows = json.loads(saved.read_text()) if saved.exists() else {}
     for name in chosen:
         try:
-            rows[name] = [ROWS[name](options) for _ in range(options.rounds if ROWS[name] in REPEATED else 1)]
+            rows[name] = ROWS[name](options)
         except (AssertionError, OSError, RuntimeError, SystemExit):
             traceback.print_exc()
             failed.append(name)

@@ -7,14 +7,14 @@ from pathlib import Path
 import report
 from redis_report import Rounds, median, row
 
+# On two cores, the JIT compiler takes about a minute to bring HDFS to full speed.
+WARM_UP_SECONDS = 80
 SPEEDS = (
     ("PUT of the large file, MB/s", "HDFS", "put"),
     ("PUT of the large file, MB/s", "plain copies", "put"),
     ("GET of the large file, MB/s", "HDFS", "get"),
     ("server CPU seconds per GiB written and read", "HDFS", "cpu"),
     ("new 1 KiB files per second, 16 clients", "HDFS", "create"),
-    ("GETFILESTATUS per second, 64 connections", "HDFS", "stat"),
-    ("MKDIRS per second, 64 connections", "HDFS", "mkdirs"),
     ("idle memory of all servers, MiB", "HDFS", "idle"),
 )
 
@@ -36,6 +36,17 @@ def small(rounds: Rounds) -> str:
     return f"""| workload (separate runs) | Quorate | SeaweedFS | ratio (range) |
 | --- | --: | --: | --: |
 {row(rounds, "new 1 KiB files per second, 16 clients", "quorate create", "seaweedfs create")}"""
+
+
+def metadata(rounds: Rounds) -> str:
+    return f"""## Metadata
+
+HDFS is warmed up for {WARM_UP_SECONDS} seconds with each request type. The alternating runs use the same servers.
+
+| requests per second, 64 connections | Quorate | HDFS | ratio (range) |
+| --- | --: | --: | --: |
+{row(rounds, "GETFILESTATUS", "quorate stat", "hdfs stat")}
+{row(rounds, "MKDIRS", "quorate mkdirs", "hdfs mkdirs")}"""
 
 
 def failover(rounds: Rounds) -> str:
@@ -86,7 +97,7 @@ def page(rows: dict[str, Rounds], versions: str, options: argparse.Namespace) ->
 
 `bench/compare hdfs --seconds {options.seconds} --file-mib {options.file_mib}` compares Quorate (profile `{Path(options.quorate).parent.name}`) with {versions}.
 Each system keeps three copies. All servers and the load generator share one disk and {os.cpu_count()} cores ({report.cpu()})."""
-    sections = (speed, small, failover, coordination, growth, namenode, huge)
+    sections = (speed, small, metadata, failover, coordination, growth, namenode, huge)
     return "\n\n".join([head, *(section(rows[section.__name__]) for section in sections if section.__name__ in rows)]) + "\n"
 
 
