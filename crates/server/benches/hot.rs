@@ -1,5 +1,6 @@
-//! Microbenchmarks of hot paths: `cargo bench -p quorate-server --bench hot`. With `-- PART TIMES`, one part runs
-//! silently. `bench/instructions` uses that to count instructions and warn of regressions.
+//! Microbenchmarks of hot paths: `cargo bench -p quorate-server --bench hot`. With `-- PART TIMES`,
+//! only the named benchmark runs, and it prints nothing. `bench/instructions` uses this mode to
+//! count instructions and warn of regressions.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints")]
 
@@ -51,7 +52,7 @@ fn main() {
     }
 }
 
-/// A gRPC call and its answer, at both ends of a connection.
+/// Sends gRPC requests and responses, running both the client and the server.
 fn calls(times: u64) {
     let limits =
         Limits { streams: 100, stream_window_bytes: 65_535, connection_window_bytes: 1 << 20 };
@@ -81,7 +82,7 @@ fn carry(from: &mut Connection, to: &mut Connection) {
     }
 }
 
-/// A setData's command: encoded, decoded, applied.
+/// Encodes, decodes and applies setData commands.
 fn sets(times: u64) {
     let mut znodes = Znodes::new();
     let paths: Vec<String> = (0..ENTRIES).map(|number| format!("/znode-{number}")).collect();
@@ -119,18 +120,18 @@ impl Znodes {
 
     fn write(&mut self, op: Op<'_>) -> Outcome {
         let (session, attachment) = (SessionId(1 << 56 | 1), Attachment(1));
-        // The first entry made the session.
+        // Entry 1 created the session, so the first write has sequence number 1.
         let (sequence, identities) = (self.entries, Vec::new());
         self.apply(Body::Write { session, attachment, sequence, identities, op })
     }
 }
 
-/// Encodes, decodes and applies a Put.
+/// Encodes, decodes and applies Put commands.
 fn puts(times: u64) {
     black_box(filled(times));
 }
 
-/// A Range of one key.
+/// Runs Range requests that each read a single key.
 fn ranges(times: u64) {
     let store = filled(ENTRIES);
     for number in 0..times {
@@ -140,7 +141,7 @@ fn ranges(times: u64) {
     }
 }
 
-/// A store after this many puts.
+/// Creates a store and applies `puts` Put commands to it.
 fn filled(puts: u64) -> Store {
     let mut store = Store::default();
     for number in 0..puts {

@@ -1,5 +1,6 @@
-//! Benchmarks the log. Compares 64 KiB records at several queue depths with sequential writes to a plain file, both
-//! over previously written files. Also measures the time and memory to open 1 GiB.
+//! Benchmarks the log. Writes 64 KiB records at several queue depths, and compares the throughput
+//! with that of sequential writes to a plain file. Both cases overwrite existing files. Also
+//! measures the time and memory needed to open a 1 GiB log.
 //!
 //! `cargo run --release -p quorate-server --example log -- DIR [SECONDS [ROUNDS]]`
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is the real world")]
@@ -22,7 +23,8 @@ use quorate_server::RealDisk;
 use quorate_storage::{Completion, Identity, Storage, StorageEvent, StorageOptions};
 
 const BLOCK_BYTES: usize = 64 << 10;
-/// Queue depths. 1 shows the latency of a single record through two threads; with more, records share a sync.
+/// The queue depths to test. Depth 1 measures the latency of a single record, including the
+/// hand-off to the disk thread. At greater depths, several records share one sync.
 const WAITING: [u64; 3] = [1, 2, 8];
 const GROUP: GroupId = GroupId(1);
 const IDENTITY: Identity =
@@ -56,7 +58,7 @@ fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// A new directory.
+/// Creates an empty directory, deleting any previous contents.
 fn fresh(directory: &Path) -> Outcome<()> {
     if directory.exists() {
         std::fs::remove_dir_all(directory)?;
@@ -102,7 +104,7 @@ impl Writer {
         Ok(Self { storage, completions, news: Vec::new(), index })
     }
 
-    /// Begins to write a record of equal entries.
+    /// Starts writing a record that holds `count` entries with the same data.
     fn write(&mut self, data: &Bytes, count: u64) {
         let entry = |index| {
             let id = EntryId::new(LogIndex(index), Term(1));
@@ -114,7 +116,7 @@ impl Writer {
         self.storage.flush(Time::ZERO, &mut self.news);
     }
 
-    /// Waits until everything up to this entry is durable; returns the newest that is.
+    /// Waits until the log is durable up to `index`. Returns the last index reported as durable.
     fn wait(&mut self, index: u64) -> Outcome<u64> {
         loop {
             for event in self.news.drain(..) {
@@ -166,7 +168,8 @@ fn open_time(directory: &Path) -> Outcome<()> {
         writer.wait(writer.index)?;
     }
     drop(writer);
-    // Use a new process each time, to measure only this memory.
+    // Open the log in a new process each time, so that earlier allocations do not affect the memory
+    // measurement.
     for _ in 0..3 {
         let mut once = Command::new(std::env::current_exe()?);
         if !once.arg("--open").arg(directory).status()?.success() {

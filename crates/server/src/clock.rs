@@ -1,4 +1,4 @@
-//! The time of day.
+//! Reads the wall clock and the time since boot.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

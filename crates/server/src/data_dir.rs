@@ -1,5 +1,5 @@
-//! A data directory is created once, for one node of one cluster. Only one process can use it at a
-//! time.
+//! Manages a node's data directory. A data directory is created once, for one node of one cluster.
+//! Only one process can use it at a time.
 //!
 //! ```text
 //! DIR/identity.json   cluster, node, incarnation, format; whether it joined a running cluster

@@ -206,7 +206,7 @@ impl Worker {
                 // A deleted file's space is freed when its last handle is closed. Close our handle
                 // first, so that the background thread does that work.
                 self.open.remove(operation.file());
-                let _ = aside.send((ticket, operation)); // as above
+                let _ = aside.send((ticket, operation)); // cannot fail; see `submit`
                 continue;
             }
             let result = self.carry_out(operation);

@@ -336,7 +336,8 @@ mod tests {
 
     use super::*;
 
-    /// An absent new member is logged only once, although the leader retries every 50 ms.
+    /// The wait for an unreachable new member is logged only once, although the leader retries
+    /// every 50 ms.
     #[test]
     fn a_new_member_that_does_not_come_is_told_of_once() {
         let mut overseer = Overseer::new(GroupId(1), None);

@@ -114,9 +114,9 @@ impl Host {
         let is_catching_up = std::mem::take(&mut self.shared.is_catching_up);
         if self.answers >= ROUNDS * CROWD {
             // If all CPUs are busy, let waiting clients and members run first, so that their
-            // messages are handled in the same round. Otherwise, the call returns immediately.
-            // Yield only once, because each yield could give a full time slice to a CPU-bound
-            // thread.
+            // messages are handled in the same round. If a CPU is idle, `yield_now` returns
+            // immediately. Yield only once, because each yield could give a full time slice to a
+            // CPU-bound thread.
             std::thread::yield_now();
         } else if is_catching_up {
             self.pace.pause();

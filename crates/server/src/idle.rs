@@ -34,7 +34,7 @@ impl Service for Idle {
     }
 }
 
-/// A front without clients.
+/// A client adapter that never receives requests.
 pub(crate) struct Closed;
 
 impl Front<Idle> for Closed {

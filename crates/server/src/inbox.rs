@@ -74,8 +74,9 @@ impl Inbox {
     }
 }
 
-/// The capacity that an empty queue keeps. Without this, the queue would allocate and free large
-/// blocks in every round. That is slow, because it makes the allocator scan all its small blocks.
+/// The capacity that an empty queue keeps. Without this spare capacity, the queue would allocate
+/// and free large blocks in every round. That is slow, because it makes the allocator scan all its
+/// small blocks.
 pub(crate) const KEPT: usize = 1024;
 
 /// The queue of client requests for one group. The event loop is notified only when a request is

@@ -106,7 +106,7 @@ impl Neighbours {
         self.waiting.push(Waiting { version, far, until: now + patience, answer });
     }
 
-    /// Asks the system group to confirm that the list is the newest.
+    /// Asks the system group to confirm that this node's member list is up to date.
     pub(crate) fn confirm(&self) {
         self.registry.push(Arrival::Confirm);
     }

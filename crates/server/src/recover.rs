@@ -35,7 +35,7 @@ use crate::{services, views};
 
 /// The chunk size in bytes for copying logs and snapshots.
 const PIECE_BYTES: usize = 1 << 20;
-/// The approximate overhead of an entry.
+/// The approximate size of a log entry in bytes, excluding its data.
 const ENTRY_BYTES: usize = 32;
 /// The connect timeout when checking that a member is really down.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -256,8 +256,8 @@ impl Survivor {
         Ok(new.finish_snapshot(group)?)
     }
 
-    /// Builds the record that recovery appends to a group's log. It starts a new term and contains
-    /// that term's entries.
+    /// Builds the record that recovery appends to a group's log. The record starts a new term and
+    /// contains that term's entries.
     fn forged(&self, group: GroupId, found: &Recovered, voters: Bytes, life: &Life) -> Record {
         let node = life.identity.node;
         let term = found.hard_state.term.next();

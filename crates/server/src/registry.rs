@@ -101,7 +101,7 @@ impl Enrolment {
         self.guards.borrow_mut().push(guard);
     }
 
-    /// The groups' current progress.
+    /// The groups' current progress in applying the member list.
     pub(crate) async fn now(&self) -> Result<Progress, NotChanged> {
         self.progress(None, Standing::Complete, Duration::ZERO).await
     }

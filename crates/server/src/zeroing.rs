@@ -12,12 +12,14 @@ use std::os::unix::fs::FileExt;
 use rustix::fs::{SeekFrom, fstatfs, seek};
 
 const ZEROS_BYTES: u64 = 256 << 10;
-/// Larger appends gain too little to justify writing their blocks twice.
+/// The largest append that triggers zeroing. For larger appends, the speedup is too small to
+/// justify writing each block twice.
 const APPEND_BYTES_MAX: u64 = 32 << 10;
-/// The magic numbers of ext4 and XFS. Copy-on-write file systems would only use more space.
+/// The magic numbers of ext4 and XFS. On a copy-on-write file system, zeroing would only waste
+/// space.
 const FILE_SYSTEMS: [u64; 2] = [0xef53, 0x5846_5342];
 
-/// Remembers how far the current segment has been prepared.
+/// Tracks how much of the current segment has been zeroed.
 #[derive(Default)]
 pub(crate) struct Zeroing {
     name: String,
@@ -25,7 +27,8 @@ pub(crate) struct Zeroing {
 }
 
 impl Zeroing {
-    /// Call this between an append and its sync. The file must hold no data after the append.
+    /// Zeroes the blocks that follow an append. Call this between the append and its sync. The file
+    /// must hold no data beyond the appended range.
     pub(crate) fn run_ahead(
         &mut self,
         name: &str,
@@ -40,7 +43,8 @@ impl Zeroing {
         if !fstatfs(file).is_ok_and(|found| FILE_SYSTEMS.contains(&(found.f_type as u64))) {
             return Ok(());
         }
-        // Unwritten blocks count as a hole. Seeking fails at the end of the file.
+        // `SEEK_HOLE` treats unwritten blocks as a hole. The call fails if the append reached the
+        // end of the file, in which case there is nothing to zero.
         let Ok(hole) = seek(file, SeekFrom::Hole(appended.end)) else { return Ok(()) };
         let end = self.end.min(file.metadata()?.len());
         file.write_all_at(&vec![0; end.saturating_sub(hole) as usize], hole)

@@ -1,4 +1,4 @@
-//! `docs/configuration.md` has every key of every table, with its default.
+//! Checks that `docs/configuration.md` lists every configuration key and its default value.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,13 +10,14 @@ use quorate_server::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// How the page's tables of keys begin; its other tables are about something else.
+/// The header row of a Markdown table that lists keys. Tables with other headers are ignored.
 const HEAD: &str = "| key | default | unit | effect |";
 
 /// Keys and their defaults.
 type Keys = BTreeMap<String, String>;
 
-/// The page's tables of keys, by the names in the headings above them; the node's own, in sections without a name, are under `""`.
+/// Returns the documented keys, grouped by the TOML table that their section heading names. If a
+/// heading names no table, its keys are top-level settings and are stored under `""`.
 fn documented() -> BTreeMap<String, Keys> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
     let text = std::fs::read_to_string(path).expect("the page is there");
@@ -52,7 +53,7 @@ fn taken<T: DeserializeOwned + Serialize>(least: &str) -> Keys {
     keys(&toml::from_str::<T>("no_such_key = 0"), least, &table(&toml::from_str::<T>(least)))
 }
 
-/// Those of a service's table.
+/// The keys that a service's table accepts.
 fn taken_by_service(name: &str, defaults: &toml::Table) -> Keys {
     let unknown = toml::from_str::<ServicesConfig>(&format!("[{name}]\nno_such_key = 0"));
     keys(&unknown, "", defaults)
@@ -62,7 +63,7 @@ fn table<T: Serialize>(read: &Result<T, toml::de::Error>) -> toml::Table {
     toml::Table::try_from(read.as_ref().expect("it is enough")).expect("it can be written")
 }
 
-/// Extracts the known keys from the error for an unknown one.
+/// Extracts the valid keys from the error message that an unknown key produces.
 fn keys<T>(unknown: &Result<T, toml::de::Error>, least: &str, all: &toml::Table) -> Keys {
     let error = unknown.as_ref().err().expect("there is no such key").to_string();
     let (_, known) = error.split_once("expected ").expect("it says which keys there are");
@@ -79,7 +80,7 @@ fn in_words(value: &toml::Value) -> String {
     match value {
         toml::Value::Array(all) if all.is_empty() => "none".to_owned(),
         toml::Value::Table(all) if all.is_empty() => "none".to_owned(),
-        // For this long list, the page names only the exceptions.
+        // This list is long, so the documentation names only the values that it excludes.
         toml::Value::Array(_) => "all but `wchc`, `wchp`".to_owned(),
         toml::Value::Float(number) => number.to_string(),
         _ => value.to_string(),
@@ -116,7 +117,8 @@ fn every_key_is_on_the_page_with_its_default() {
     let page = documented();
     assert_eq!(page.keys().collect::<Vec<_>>(), code.keys().collect::<Vec<_>>());
     for (name, mut keys) in code {
-        // What is off by default is not written, and the page says `false` or 0.
+        // A setting that is off by default is not serialized, but its documented default may be
+        // `false` or 0.
         for (key, default) in keys.iter_mut().filter(|(_, default)| *default == "none") {
             let said = page[&name].get(key).filter(|said| ["false", "0"].contains(&said.as_str()));
             said.into_iter().for_each(|said| default.clone_from(said));

@@ -13,7 +13,7 @@ use quorate_storage::{
     Completion, Disk, Identity, OpenError, Operation, Storage, StorageEvent, StorageOptions, Ticket,
 };
 
-/// A directory of this test's own, and a disk in it.
+/// Creates a temporary directory for one test, and a `RealDisk` that uses it.
 fn disk(test: &str) -> (PathBuf, RealDisk, Receiver<Completion>) {
     let directory = std::env::temp_dir().join(format!("quorate-{test}-{}", std::process::id()));
     std::fs::create_dir_all(&directory).expect("a temporary directory can be made");
@@ -24,7 +24,8 @@ fn disk(test: &str) -> (PathBuf, RealDisk, Receiver<Completion>) {
     (directory, disk.expect("threads can be started"), completions)
 }
 
-/// A segment that does not fit is removed. If it stayed partly allocated, a later write could hit a full disk.
+/// A segment that does not fit on the disk is removed. If it stayed partly allocated, a later write
+/// could hit a full disk.
 #[test]
 fn a_file_that_does_not_fit_is_not_left_behind() {
     let (directory, mut disk, completions) = disk("full");
@@ -36,7 +37,7 @@ fn a_file_that_does_not_fit_is_not_left_behind() {
     std::fs::remove_dir_all(directory).expect("it can be removed");
 }
 
-/// Both read methods return what was written, also from an offset.
+/// `read_at` and `open_at` both return the written data, starting at the given offset.
 #[test]
 fn what_was_written_is_read() {
     let (directory, mut disk, completions) = disk("read");
@@ -75,7 +76,8 @@ fn what_is_removed_stays_whole_under_another_name() {
 
 const GROUP: GroupId = GroupId(1);
 
-/// The storage on real files, and the entries that it finds.
+/// Opens the storage in a directory. Also returns the completion channel, the last log index, and
+/// whether the log is intact.
 fn open(directory: &Path) -> (Storage<RealDisk>, Receiver<Completion>, u64, bool) {
     try_open(directory).expect("it opens")
 }
@@ -118,8 +120,8 @@ fn write_padded(
     }
 }
 
-/// RAFT-16, on real files: wherever the last write is torn, all earlier entries survive and the log continues. Bit rot
-/// before it is reported as damage.
+/// RAFT-16, on real files: no matter where the last write is torn, all earlier entries survive and
+/// the log is considered intact. Bit rot in an earlier entry is reported as damage.
 #[test]
 fn cuts_and_rot_of_real_files_are_told_apart() {
     let (directory, disk, _completions) = disk("cuts");
@@ -147,12 +149,13 @@ fn cuts_and_rot_of_real_files_are_told_apart() {
     std::fs::write(&log, rotten).expect("the segment can be written");
     let (_storage, _completions, last, whole) = open(&directory);
     assert_eq!((last, whole), (3, false));
-    // The next segment may still be in preparation.
+    // Ignore errors, because a background thread may still be creating the next segment.
     let _ = std::fs::remove_dir_all(directory);
 }
 
-/// RAFT-16, on real files: missing and renamed segments are detected. A missing newest segment or two swapped ones
-/// prevent the start. A missing older one is reported as possible loss.
+/// RAFT-16, on real files: missing and renamed segments are detected. The log fails to open if the
+/// newest segment is missing or two segments are swapped. If an older segment is missing, the log
+/// opens and reports possible data loss.
 #[test]
 fn missing_and_swapped_real_files_are_noticed() {
     let (directory, disk, _completions) = disk("missing");

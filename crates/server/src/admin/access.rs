@@ -5,8 +5,8 @@
 //! `quorate token` generates unguessable tokens. The node stores only their SHA-256 hashes, so
 //! someone who reads the token file cannot use it to log in. Browsers send the token as the
 //! password in HTTP Basic authentication, and programs send it as a bearer token. A token never
-//! appears in a URL or a log. Users cannot choose their own passwords, because those would require
-//! a slow hash and rate limiting.
+//! appears in a URL or a log. Users cannot choose their own passwords, because such passwords would
+//! require a slow hash and rate limiting.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,9 @@
 //! Online backups (ZK-19, KV-8). The node takes a snapshot of each service and sends the snapshot files, checksums
 //! included.
 //!
-//! The snapshots are sent in order from the newest service to the oldest. This order makes it
-//! possible to tell a truncated backup from a complete one that an older build wrote.
+//! The snapshots are ordered by service, starting with the service that was added to Quorate most
+//! recently. This order makes it possible to tell a truncated backup from a complete one that an
+//! older build wrote.
 
 use std::fs::File;
 use std::io::{self, Read};

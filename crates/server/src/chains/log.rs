@@ -16,7 +16,7 @@ use crate::disk::RealDisk;
 use crate::inbox::Completions;
 
 /// In `everysec` mode, buffered records are written to disk after this interval, or once they
-/// exceed the size limit below.
+/// exceed `HELD_BYTES_MAX`.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 const HELD_BYTES_MAX: usize = 8 << 20;
 

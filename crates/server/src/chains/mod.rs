@@ -41,7 +41,7 @@ pub use directory::Directory;
 use driver::Setup;
 pub use log::Durability;
 
-/// A chain's identifiers, which are the same in every build.
+/// A chain's identifiers, which must not change between versions.
 #[derive(Clone, Copy, Debug)]
 pub struct ChainName {
     /// The name of the chain's view and of its directory.

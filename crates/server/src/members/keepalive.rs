@@ -1,4 +1,4 @@
-//! The payload of a keepalive frame. The receiver passes it to its failure detector.
+//! The payload of a keepalive frame. The receiver passes the payload to its failure detector.
 //!
 //! ```text
 //! interval 8 | delay 8 | timestamp 8 | echo 8        nanoseconds

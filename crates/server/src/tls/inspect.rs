@@ -1,5 +1,5 @@
 //! Certificate checks for `quorate doctor`. They verify a certificate's syntax, issuer, host name
-//! and validity period, and that its key matches.
+//! and validity period. They also check that the private key matches the certificate.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -18,8 +18,8 @@ use crate::services;
 /// A certificate and the place where the configuration uses it.
 #[derive(Clone, Debug)]
 pub struct CertificateUse {
-    /// The configuration table that refers to the certificate: `member_tls`, `client_tls`,
-    /// `etcd_tls`, `admin_tls` or `metrics_tls`.
+    /// The label of the configuration table that refers to the certificate, such as `member_tls`,
+    /// `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
     pub table: &'static str,
     /// The certificate (PEM).
     pub certificate: PathBuf,

@@ -49,8 +49,8 @@ impl<T> Renewed<T> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CertificateStatus {
-    /// The configuration table that refers to the certificate: `member_tls`, `client_tls`,
-    /// `etcd_tls`, `admin_tls` or `metrics_tls`.
+    /// The label of the configuration table that refers to the certificate, such as `member_tls`,
+    /// `client_tls`, `etcd_tls`, `admin_tls` or `metrics_tls`.
     pub table: String,
     /// The time at which the current certificate expires, in Unix seconds.
     pub until_unix_s: u64,
@@ -318,7 +318,7 @@ mod tests {
         told((0, false));
         copy(&new.certificate, &old.certificate);
         renewal.look();
-        told((0, false)); // it may still be changing
+        told((0, false)); // the file may still be changing
         renewal.look();
         told((0, true)); // the key does not match
         assert!(Arc::ptr_eq(&first, &server.current()));

@@ -38,7 +38,7 @@ use crate::clock::since_1970;
 /// traced.
 const FOLLOWED_MAX: usize = 16_384;
 
-/// Nanoseconds since 1970.
+/// Nanoseconds since the Unix epoch.
 pub(crate) type Stamp = u64;
 
 fn stamp() -> Stamp {

@@ -25,7 +25,7 @@ pub(crate) enum Arrival<C = Caller, L = Listener> {
     Asked(ClientRequest),
 }
 
-/// The destination of a call's answer.
+/// The destination of a call's reply.
 pub(crate) enum Caller {
     /// A task that is waiting for the reply.
     Task(oneshot::Sender<Answer>),

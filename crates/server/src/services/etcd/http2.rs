@@ -71,7 +71,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 return Poll::Ready(io::Error::other(why));
             }
             if self.is_read_paused() {
-                return self.liveness.poll(context, &self.wire); // the write wakes us
+                return self.liveness.poll(context, &self.wire); // woken once writable
             }
             match self.read(context) {
                 Poll::Ready(Ok(())) => {}

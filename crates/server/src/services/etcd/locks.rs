@@ -122,7 +122,7 @@ fn named(leader: Option<election::LeaderKey>) -> Result<election::LeaderKey, Sta
     leader.ok_or_else(|| Status::new(Code::InvalidArgument, "\"leader\" field must be provided"))
 }
 
-/// Streams each new leader and each value that the leader proclaims.
+/// Streams each new leader and each value that the leader sets with `Proclaim`.
 pub(super) async fn observe(
     api: Rc<Api>,
     context: Context,

@@ -87,7 +87,7 @@ impl Outgoing {
         }
     }
 
-    /// Sends a message, waiting until flow control allows it to be sent.
+    /// Sends a message, waiting for flow control if necessary.
     pub(super) async fn send(&self, message: &[u8]) -> Result<(), Gone> {
         self.send_piece(frame(message)).await
     }

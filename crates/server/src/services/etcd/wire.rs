@@ -11,8 +11,8 @@ use quorate_http2::{Connection, ErrorCode, Limits, StreamId};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// If a client reads none of its pending output for this long, the server drops it so that it
-/// cannot block other clients.
+/// If a client reads none of its pending output for this long, the server closes the stream or
+/// connection, so that other clients are not blocked.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The stream limit is high because clients open thousands of watches on one connection.

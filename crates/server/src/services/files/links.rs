@@ -80,7 +80,8 @@ impl Links {
     }
 
     /// Reads from a member's new connection and stops reading from its old one, so that messages
-    /// stay in order. A removed member is ignored, or its replicas would still count as live.
+    /// stay in order. Connections from removed members are ignored, because their replicas would
+    /// otherwise still count as live.
     pub(super) fn receive_from(&mut self, member: NodeId, channel: Detached) {
         if !self.outgoing.contains_key(&member) {
             return;

@@ -28,7 +28,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const STRANGERS_MAX: usize = 64;
 const RELAY_BYTES: usize = 64 << 10;
 
-/// Connects a process to its guest's replica on a node.
+/// Connects a local process to the replica of the same guest on node `to`.
 pub(super) async fn dial(site: Rc<Site>, name: String, process: Rc<Process>, to: NodeId) {
     let connect = async {
         if to != site.node() {

@@ -52,8 +52,9 @@ impl Service for Redis {
             } else {
                 listen_in_plain(address, who)
             } {
-                // Tolerate a conflict on the Sentinel port. A port offset moves it into the
-                // kernel's ephemeral range, where an outgoing connection may already be using it.
+                // Tolerate a conflict on the Sentinel port. A port offset can move this port into
+                // the kernel's ephemeral range, where an outgoing connection may already be using
+                // it.
                 Err(ServeError::Listen { error, .. })
                     if port == Port::Sentinel && error.kind() == io::ErrorKind::AddrInUse =>
                 {

@@ -39,7 +39,7 @@ pub(super) struct Socket {
     resumed: Notify,
 }
 
-/// The state shared by the connection tasks and the front.
+/// The state shared by the connection tasks and the front end.
 #[derive(Default)]
 pub(super) struct Sockets {
     pub(super) open: RefCell<FxHashMap<ConnectionId, Rc<Socket>>>,

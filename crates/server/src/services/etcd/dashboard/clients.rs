@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::super::connected::CallerView;
 
-/// Builds the JSON client list. `some` holds the clients to show, and `total` is the number of all
-/// connected clients.
+/// Builds the JSON client list. `some` holds the clients to show, and `total` is the total number
+/// of connected clients.
 pub(crate) fn clients(some: &[CallerView], total: usize, server: &Server) -> Value {
     let clients: Vec<Value> = some.iter().map(|one| client(one, server)).collect();
     json!({ "clients": clients, "clients_total": total })

@@ -126,7 +126,7 @@ impl Connection {
         if body.length() != Some(0) {
             if head.headers.contains_key(header::EXPECT) {
                 // Close the connection. The client may or may not still send the body, so the
-                // server could not tell where the next request starts.
+                // server cannot tell where the next request starts.
                 reply
                     .headers_mut()
                     .insert(header::CONNECTION, header::HeaderValue::from_static("close"));

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::api::{Api, Handled, failure};
 
 const PROBLEMS_MAX: usize = 1_000;
-/// The maximum number of chunks per request, so that the control thread is never blocked for long.
+/// The maximum number of chunks to locate per request. The limit keeps the control thread from
+/// being blocked for long.
 const LOCATED_MAX: usize = 4_096;
 
 pub(super) async fn health(api: &Api) -> Handled<Response> {

@@ -143,7 +143,8 @@ fn remove(folder: &Path) {
     let mut large = Vec::new();
     walk(folder, |path, file| {
         if file.is_file() && file.len() > STEP_BYTES && large.len() < OPEN_FILES_MAX {
-            // A task's daemon could have replaced the file with a link or a pipe.
+            // A background process started by the task could have replaced the file with a link or
+            // a pipe.
             let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             large.extend(rustix::fs::open(path, flags, Mode::empty()).map(File::from));
         }

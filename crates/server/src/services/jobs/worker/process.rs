@@ -98,8 +98,8 @@ impl<'a> Process<'a> {
                     self.save_log();
                     let began = Instant::now();
                     let checked = self.check_limits();
-                    // Check less often if the check is slow, as it is for a task with a very large
-                    // number of files.
+                    // Check the limits less often if checking is slow, for example when a task has
+                    // a very large number of files.
                     tick = began + (20 * began.elapsed()).clamp(TICK, 10 * TICK);
                     checked.map(|()| None)
                 }

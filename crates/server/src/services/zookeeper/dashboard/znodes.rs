@@ -36,7 +36,7 @@ pub(super) fn znode(path: &str, tree: &Tree) -> Option<Value> {
     }))
 }
 
-/// The newest children, sorted by name.
+/// Returns the `LISTED_MAX` most recently created children, sorted by name.
 fn children(path: &str, znode: &Znode<'_>, tree: &Tree) -> Vec<Value> {
     let mut names: Vec<&str> = znode.children().take(LISTED_MAX).collect();
     names.sort_unstable();

@@ -138,8 +138,8 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     ("ssl.quorum.hostnameVerification", "false", "a member's certificate must name its host"),
 ];
 
-/// The supported authentication providers. A provider has a warning text if it behaves differently
-/// than in ZooKeeper.
+/// The supported authentication providers. An entry includes a warning if the provider behaves
+/// differently from ZooKeeper's.
 const PROVIDERS: [(&str, Option<&str>); 4] = [
     ("DigestAuthenticationProvider", None),
     ("IPAuthenticationProvider", None),

@@ -44,7 +44,7 @@ pub(super) fn read(
 /// Reads whether scrapers must present a client certificate. A certificate is required unless
 /// `zoo.cfg` disables the check.
 fn take_client_auth(settings: &mut Settings) -> Result<ClientCertificate, ConfigError> {
-    settings.take("metricsProvider.ssl.want.client.auth"); // an optional certificate restricts nothing
+    settings.take("metricsProvider.ssl.want.client.auth"); // ignored: it rejects no client
     let needs = settings.take("metricsProvider.ssl.need.client.auth");
     let needs = needs.map_or(Ok(true), |setting| setting.flag())?;
     Ok(if needs { ClientCertificate::Need } else { ClientCertificate::None })
