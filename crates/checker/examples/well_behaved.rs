@@ -1,4 +1,5 @@
-//! Prints a long history of a correct map as JSON lines. `.ci/million` uses it to benchmark the checker.
+//! Prints a long linearizable key-value history as JSON lines. `.ci/million` uses it to benchmark
+//! the checker.
 //!
 //! Usage: `well_behaved OPERATIONS CLIENTS KEYS unique|few`. With `few`, values repeat, so a read does not identify the
 //! write it saw.

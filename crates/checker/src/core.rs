@@ -14,8 +14,9 @@ use crate::limits::Limits;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
-/// The step budget for a single query. The next constant is the total budget for all queries.
+/// The step budget for a single query.
 const STEPS_EACH: u64 = 1 << 17;
+/// The total step budget for all queries.
 const STEPS_ALL: u64 = 1 << 19;
 
 /// Returns a minimal failing sub-history in call order, or `None` if finding one would take too long.

@@ -17,7 +17,7 @@ use crate::value::Value;
 /// ```
 /// use quorate_checker::{ClientId, History, Limits, Model, Nanos, Step, check};
 ///
-/// /// A counter that can only be increased; each call tells the new count.
+/// /// A counter that can only be increased; each call returns the new count.
 /// struct Counter;
 ///
 /// impl Model for Counter {
@@ -36,7 +36,7 @@ use crate::value::Value;
 /// let mut history = History::new();
 /// let one = history.invoke(ClientId(1), Nanos(0), 1);
 /// let two = history.invoke(ClientId(2), Nanos(1), 2);
-/// history.returned(one, Nanos(2), 3); // the other came first
+/// history.returned(one, Nanos(2), 3); // `two` took effect first
 /// history.returned(two, Nanos(3), 2);
 /// assert!(check(&Counter, &history, &Limits::default()).is_linearizable());
 /// ```

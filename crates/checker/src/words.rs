@@ -30,7 +30,7 @@ pub(crate) fn why<M: Model>(
     plain.iter().find_map(|words| words(&case)).unwrap_or_else(|| case.any(stuck))
 }
 
-/// An operation with its client: `c3: read 1`.
+/// Formats an operation with its client, as in `c3: read 1`.
 pub(crate) fn tell<M: Model>(model: &M, history: &HistoryOf<M>, id: OpId) -> String {
     let operation = history.operation(id);
     format!("{} {}", operation.client, short(&label(model, operation), LABEL_MAX))

@@ -36,7 +36,7 @@ pub struct JobSpec {
     pub output: String,
     /// Describes the work that the tasks perform. Only task processes interpret this string.
     pub definition: String,
-    /// The input of each map.
+    /// The input of each map task.
     pub splits: Vec<Split>,
     /// The number of reduce tasks. If it is 0, the map tasks write the job's output directly.
     pub reduces: u32,
@@ -44,7 +44,7 @@ pub struct JobSpec {
     pub policy: Policy,
 }
 
-/// The input of one map.
+/// The input of one map task.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Split {
@@ -155,15 +155,15 @@ pub struct JobStatus {
     pub cause: Option<AttemptStatus>,
 }
 
-/// The progress of a job's maps or reduces.
+/// The progress of a job's map tasks or reduce tasks.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskCounts {
-    /// All tasks.
+    /// The total number of tasks.
     pub total: u32,
-    /// Tasks with a winning attempt.
+    /// The number of tasks with a winning attempt.
     pub done: u32,
-    /// Tasks that have a running attempt but no winner yet.
+    /// The number of tasks that have a running attempt but no winner yet.
     pub running: u32,
     /// The fraction of the work that is done, from 0 to 1, including the progress of running
     /// attempts.

@@ -26,7 +26,8 @@ struct Pending {
 }
 
 enum Stage {
-    /// `in_log` counts the proposals that may still be applied.
+    /// The call has not been confirmed yet. `in_log` counts its proposals that may still be
+    /// applied.
     Sending {
         at: Time,
         in_log: u32,

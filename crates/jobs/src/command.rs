@@ -1,4 +1,4 @@
-//! The entries of the log.
+//! The commands that are stored in the Raft log.
 //!
 //! ```text
 //! version 1 | the leader's time of day in ms 8 | command as JSON
@@ -23,7 +23,7 @@ pub(crate) enum Command {
     End(AttemptId, Ending),
     /// The worker's running attempts and its map output are gone.
     LoseWorker(WorkerId),
-    /// A reduce cannot fetch the output of these maps.
+    /// A reduce task cannot fetch the output of these map attempts.
     LoseOutput(Vec<AttemptId>),
 }
 
@@ -43,7 +43,7 @@ pub enum Ending {
         counters: Counters,
         /// How long the task process ran.
         ran_ms: u64,
-        /// For a cleanup, whether the output had been published.
+        /// Whether a cleanup task found that the output had already been published.
         is_published: bool,
     },
     /// The attempt failed.
@@ -81,7 +81,7 @@ pub enum Rejection {
     /// Too many jobs or requests are pending.
     #[error("too many requests are waiting, or {ACTIVE_MAX} jobs are running; try again later")]
     Busy,
-    /// Another job has the same output.
+    /// Another job uses the same output folder.
     #[error("job {0} is writing to the same output; wait for it, or choose another output")]
     OutputInUse(JobId),
     /// The job cannot be killed any more.

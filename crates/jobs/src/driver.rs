@@ -34,9 +34,9 @@ pub enum Call {
     Kill(JobId),
     /// Returns a job's status when the job ends or the timeout expires.
     Status(JobId, Duration),
-    /// All jobs.
+    /// Lists all jobs.
     List,
-    /// A job's attempts.
+    /// Lists a job's attempts.
     Attempts(JobId),
 }
 
@@ -65,7 +65,7 @@ pub enum Action {
         /// The map attempts that produced the data.
         maps: Vec<AttemptId>,
     },
-    /// Start a task process. Answer with [`Event::Ended`].
+    /// Start a task process. The driver must respond with [`Event::Ended`].
     Run(Box<Assignment>),
     /// Kill an attempt's process, or cancel its fetches.
     Stop(AttemptId),

@@ -15,7 +15,7 @@
 //! | [`api`], [`task`] | the contracts with clients and with task processes |
 //! | `command`, `limits` | the log's entries, and their bounds |
 //! | `machine/` | jobs, tasks and attempts; which attempt wins (sections 3.2, 3.3 and 4.6 of the paper) |
-//! | `heartbeat` | which workers are alive, and how far their attempts are |
+//! | `heartbeat` | which workers are alive, and the progress of their attempts |
 //! | `scheduler/` | placement and backup tasks (3.4, 3.6) |
 //! | `worker`, `shuffle` | runs a node's attempts, and fetches map output |
 //! | `calls`, `status` | clients' requests |

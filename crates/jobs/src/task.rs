@@ -54,7 +54,7 @@ pub struct TaskOrder {
     pub folder: PathBuf,
     /// A cache folder for side files, shared by all of the job's attempts on this node.
     pub shared: PathBuf,
-    /// The file to which a map writes its partitions, one after the other.
+    /// The file to which a map task writes its partitions, one after the other.
     pub map_output: PathBuf,
     /// The input of a reduce task: its non-empty partitions of the map output, ordered by map task.
     pub segments: Vec<Segment>,

@@ -23,7 +23,7 @@ fn main() -> ExitCode {
         println!("seeds: FIRST and COUNT are numbers");
         return ExitCode::from(64);
     };
-    // A failed assertion is reported like every other failure.
+    // Silence the panic hook, because a failed assertion is reported like any other failure.
     std::panic::set_hook(Box::new(|_| {}));
     let (mut events, mut hash) = (0, TraceHash::default());
     let mut situations = Situations::default();

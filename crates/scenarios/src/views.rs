@@ -1,5 +1,5 @@
 //! Tests the configuration service on a real Raft group under all fault types (CR-5). The view
-//! changes constantly while the nodes hold leases and act on it.
+//! changes constantly, while the nodes hold leases and act on the view that they know.
 //!
 //! Once a view is settled, a node that has lost its role must no longer act on an older view. At
 //! the end, every node must hold a lease and know the same settled view.

@@ -1,5 +1,6 @@
-//! Tests three servers on the real storage as their disks fill up. Writes are rejected or move to a server with space,
-//! while reads and elections continue. The cluster recovers automatically when space is freed (RAFT-1, RAFT-15).
+//! Tests three servers on the real storage as their disks fill up. Either leadership moves to a
+//! server with free space or writes are rejected. Reads and elections keep working. The cluster
+//! recovers automatically when space is freed (RAFT-1, RAFT-15).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,7 +70,8 @@ fn refused(told: &[Told]) -> bool {
     told.iter().any(|told| matches!(told, Told::WriteRefused { .. }))
 }
 
-/// RAFT-7: if only the leader's disk is full, it transfers leadership to a server with space, and no write is rejected.
+/// RAFT-7: if only the leader's disk is full, the leader transfers leadership to a server with
+/// space, and no write is rejected.
 #[test]
 fn a_leader_with_a_full_disk_hands_over_to_one_with_room() {
     let mut world = cluster(1);
@@ -126,8 +128,8 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     assert!(told.iter().any(|told| matches!(told, Told::Written { .. })), "{told:?}");
 }
 
-/// Disks fill and empty while servers crash and restart. Acknowledged writes survive, rejected writes never appear, and
-/// all servers converge.
+/// Disks fill up and are freed again while servers crash and restart. Acknowledged writes survive,
+/// rejected writes never appear, and all servers converge.
 #[test]
 fn storms_of_full_disks_lose_nothing() {
     let (mut refusals, mut writes) = (0, 0);

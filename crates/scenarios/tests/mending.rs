@@ -83,7 +83,7 @@ fn rot_header(world: &World<Clerk>, id: NodeId, value: u64) {
     assert!(disk.rot(&file, head + 9, 1));
 }
 
-/// Runs until a server is repaired, checking that it does not lead before then.
+/// Runs until a server is repaired, checking that it does not become the leader before then.
 fn run_until_whole(world: &mut World<Clerk>, id: NodeId) {
     for _ in 0..1_000 {
         let whole = is_whole(world, id);
@@ -104,8 +104,8 @@ fn assert_all_agree(world: &mut World<Clerk>) {
     }
 }
 
-/// A follower's committed entry is corrupted while it is down. The leader resends it, whether or not it noticed the
-/// crash. The repair survives another restart.
+/// While a follower is down, one of its committed entries is corrupted. The leader resends the
+/// entry, whether or not it noticed the crash. The repair survives another restart.
 #[test]
 fn a_rotten_committed_entry_comes_back_from_the_leader() {
     for noticed in [true, false] {
@@ -124,8 +124,8 @@ fn a_rotten_committed_entry_comes_back_from_the_leader() {
     }
 }
 
-/// A server with a damaged entry can still vote, using its entry ids. It helps elect the other follower but never
-/// leads.
+/// A server with a damaged entry can still vote, because it still has the entry ids. It helps elect
+/// the other follower, but does not become the leader itself.
 #[test]
 fn a_server_with_a_rotten_entry_votes_but_does_not_lead() {
     let (mut world, leader, [rotten, other]) = with_values();
@@ -139,8 +139,9 @@ fn a_server_with_a_rotten_entry_votes_but_does_not_lead() {
     assert_all_agree(&mut world);
 }
 
-/// A server that lost headers has lost acknowledged entries, so it must not vote. No leader is elected while the old
-/// one is down, and the next leader repairs the log.
+/// A server with a corrupt batch header has lost acknowledged entries, so it must not vote. No
+/// leader can be elected while the old leader is down. Once a leader is elected, it repairs the
+/// log.
 #[test]
 fn a_server_that_lost_headers_gives_no_vote_until_a_leader_confirms_its_log() {
     let (mut world, leader, [rotten, other]) = with_values();
@@ -162,7 +163,8 @@ fn a_server_that_lost_headers_gives_no_vote_until_a_leader_confirms_its_log() {
     assert_all_agree(&mut world);
 }
 
-/// Without an intact majority, there is no leader and no data loss until an intact server returns.
+/// If every running server has a damaged log, no leader is elected until an intact server returns.
+/// No data is lost.
 #[test]
 fn without_a_whole_majority_nobody_leads_and_nothing_is_lost() {
     let (mut world, leader, [one, two]) = with_values();
@@ -181,7 +183,8 @@ fn without_a_whole_majority_nobody_leads_and_nothing_is_lost() {
     assert_all_agree(&mut world);
 }
 
-/// Peers cannot restore a server's newest segment, so a server without it refuses to start. The others continue.
+/// Peers cannot restore a server's newest segment, so a server without it refuses to start. The
+/// other servers keep running.
 #[test]
 fn a_server_without_its_newest_segment_refuses_to_start() {
     let (mut world, leader, [broken, _]) = with_values();
@@ -197,8 +200,9 @@ fn a_server_without_its_newest_segment_refuses_to_start() {
     assert_eq!(world.leader(), Some(leader));
 }
 
-/// RAFT-4, RAFT-16: a server can start without an older segment, because a later one has its term and vote. It may have
-/// acknowledged the lost entries, so it does not vote until a leader restores them.
+/// RAFT-4, RAFT-16: a server can start without an older segment, because its term and vote are also
+/// stored in a later segment. The server may have acknowledged the lost entries, so it does not
+/// vote until a leader restores them.
 #[test]
 fn a_missing_older_segment_comes_back_from_the_leader() {
     let (mut world, leader, [broken, other]) = with_values();
@@ -232,7 +236,8 @@ fn a_missing_older_segment_comes_back_from_the_leader() {
     assert!(is_whole(&world, broken), "what came back was written durably");
 }
 
-/// A server whose log begins with a snapshot, and the snapshot's file.
+/// Returns a cluster, its leader, a follower whose log begins with a snapshot, and the name of that
+/// snapshot's file.
 fn with_a_snapshot() -> (World<Clerk>, NodeId, NodeId, String) {
     let limits = Limits { snapshot_log_bytes: 500, trailing_entries: 2, ..Limits::default() };
     let mut world = cluster(7, limits);
@@ -259,7 +264,7 @@ fn a_rotten_snapshot_comes_back_from_the_leader() {
         assert!(world.disk(rotten).expect("it has a disk").rot(&file, byte, 3));
         world.restart(rotten);
         assert!(!is_whole(&world, rotten) && values(&world, rotten).is_empty());
-        // Without the leader there is no majority that may vote.
+        // Without the leader, too few servers are allowed to vote to form a majority.
         world.crash(leader, true);
         for _ in 0..300 {
             run(&mut world, 10);
@@ -299,7 +304,8 @@ fn a_lost_snapshot_comes_back_from_the_leader() {
     assert_all_agree(&mut world);
 }
 
-/// A single server has no peer to repair its snapshot, so it refuses to start and names the file.
+/// A single server has no peer to repair its snapshot, so it refuses to start. The error names the
+/// damaged file.
 #[test]
 fn a_server_alone_refuses_a_rotten_snapshot() {
     let mut disk = DiskOptions::default();

@@ -30,7 +30,7 @@ fn asleep(seed: u64) -> (World<Clerk>, NodeId) {
     (world, leader)
 }
 
-/// The time until a server other than `old` becomes leader.
+/// Returns how long it takes for a server other than `old` to become the leader.
 fn time_without_leader(world: &mut World<Clerk>, old: NodeId) -> Duration {
     let since = world.now();
     while world.leader().is_none_or(|leader| leader == old) {
@@ -53,8 +53,8 @@ fn an_idle_group_sends_nothing() {
     assert_eq!(count(&world), before);
 }
 
-/// RAFT-3, RAFT-23: a hibernating group detects a dead leader from closed connections or, after a machine failure, from
-/// silence.
+/// RAFT-3, RAFT-23: a hibernating group detects a leader crash when the connections close. If the
+/// leader's machine fails, the group detects the missing keep-alives instead.
 #[test]
 fn a_dead_leader_of_a_sleeping_group_is_replaced_within_a_second() {
     let Timing { election_min, .. } = Timing::default();
@@ -71,7 +71,7 @@ fn a_dead_leader_of_a_sleeping_group_is_replaced_within_a_second() {
     }
 }
 
-/// RAFT-23: a client of any server wakes its group.
+/// RAFT-23: a client request to any server wakes the group.
 #[test]
 fn a_write_and_a_read_wake_a_sleeping_group() {
     for server in 1..=3 {

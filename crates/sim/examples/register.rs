@@ -47,7 +47,7 @@ impl Register {
         out.push(Output::Persist { mark: self.mark, record: version });
     }
 
-    /// Tells the client once both disks have the newest write.
+    /// Acknowledges the newest write to the client once it is on both disks.
     fn copied(&mut self, number: u64, out: &mut Vec<Output<Self>>) {
         if number == self.newest.0 && number > self.acknowledged {
             self.acknowledged = number;
@@ -69,7 +69,8 @@ impl Process for Register {
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
         match input {
-            // One write at a time: a write that arrives during another one is dropped, and its client has to retry.
+            // Only one write runs at a time. A write that arrives in the meantime is dropped, and
+            // its client has to retry.
             Input::Requested(value) if self.acknowledged == self.newest.0 => {
                 self.write((self.newest.0 + 1, value), out);
                 self.again_at = now;

@@ -172,7 +172,7 @@ impl Cluster {
         Some(&self.scene.machines.get(id)?.disk.as_ref()?.disk)
     }
 
-    /// Why a server refused to start.
+    /// Returns the reason why a server refused to start, if it did.
     pub fn refusal(&self, id: NodeId) -> Option<&str> {
         self.scene.machines.get(id)?.refusal.as_deref()
     }

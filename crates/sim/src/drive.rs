@@ -29,7 +29,7 @@ pub(crate) enum Event {
     Wake { node: NodeId, life: u64 },
     /// A group's in-flight write becomes durable.
     Synced { node: NodeId, life: u64, group: usize },
-    /// A server dies in the middle of a write.
+    /// A server crashes in the middle of a write.
     Die { node: NodeId, life: u64 },
     /// A server receives its once-per-second wall-clock update.
     Clock { node: NodeId, life: u64 },

@@ -33,9 +33,9 @@ impl DiskStore {
         true
     }
 
-    /// Returns the file and byte range of each batch that is known to be durable because of a later
-    /// write. Recovery cannot mistake damage to these batches for a torn write. A file's first
-    /// batch includes the file header.
+    /// Returns the file and byte range of each batch that a later write proves to be durable.
+    /// Recovery cannot mistake damage to these batches for a torn write. A file's first batch
+    /// includes the file header.
     fn proven_batches(&self) -> Vec<(String, u64, u64)> {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return Vec::new() };
         let begins: BTreeMap<String, Vec<u64>> = self.disk.batches().into_iter().collect();

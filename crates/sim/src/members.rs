@@ -12,14 +12,14 @@ use crate::cluster::Cluster;
 use crate::drive::Checked;
 use crate::group::Handle;
 
-/// The ticket for changes that servers initiate themselves.
+/// The ticket for membership changes that the servers initiate themselves.
 const UNASKED: Ticket = Ticket(u64::MAX);
 
 /// The system group and the simulator's own membership records.
 pub(crate) struct Listed {
     group: Handle<Registrar>,
     founders: List,
-    /// The results of changes, each with the server that reported it.
+    /// The results of membership changes, each with the server that reported it.
     outcomes: Vec<(NodeId, Result<Roster, NotChanged>)>,
 }
 

@@ -185,7 +185,7 @@ where
         self.world.sent
     }
 
-    /// The number of disk writes that have completed. Only writes of records are counted.
+    /// The number of completed record writes. Snapshot file operations are not counted.
     pub fn syncs(&self) -> u64 {
         self.syncs
     }
@@ -316,7 +316,7 @@ where
         }
     }
 
-    /// Wakes a process if its deadline is still due.
+    /// Wakes a process if its deadline has been reached.
     fn wake(&mut self, id: NodeId) {
         let now = self.world.now;
         let Some(peer) = self.peers.get_mut(id) else { return };

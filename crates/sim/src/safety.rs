@@ -74,7 +74,7 @@ fn violated(property: &'static str, what: String) -> Checked {
 }
 
 impl Safety {
-    /// Highest index known to be committed.
+    /// The highest index known to be committed.
     pub fn committed(&self) -> LogIndex {
         LogIndex(self.committed.len() as u64)
     }

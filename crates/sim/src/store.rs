@@ -189,7 +189,7 @@ impl MemoryStore {
         self.lacking.extend(held.into_iter().map(|(index, entry)| (index, entry.id)));
     }
 
-    /// Draws a write latency.
+    /// Picks a random write latency.
     pub fn draw_latency(&mut self) -> Duration {
         let (low, high) = (self.options.sync_min.as_nanos(), self.options.sync_max.as_nanos());
         Duration::from_nanos(self.random.between(low as u64, high as u64))
@@ -220,8 +220,7 @@ impl MemoryStore {
             || self.lacking.get(&id.index) == Some(&id)
     }
 
-    /// Whether this entry will be durable by the time the condition `when` allows an output to be
-    /// sent.
+    /// Whether this entry will be durable by the time an output that waits for `when` is sent.
     pub(crate) fn holds_by(&self, id: EntryId, when: When) -> bool {
         if self.holds(id) {
             return true;

@@ -52,7 +52,7 @@ pub struct TraceEvent {
 pub enum Happening {
     /// A server's state changed.
     State(NodeState),
-    /// A server handed a record to its disk.
+    /// A server submitted a record to its disk.
     Wrote {
         /// The server.
         node: NodeId,
@@ -90,7 +90,7 @@ pub enum Happening {
         /// The receiver.
         to: NodeId,
     },
-    /// A server died.
+    /// A server crashed.
     Crashed {
         /// The server.
         node: NodeId,
@@ -102,7 +102,7 @@ pub enum Happening {
         /// The server.
         node: NodeId,
     },
-    /// A server was stopped (SIGSTOP).
+    /// A server was paused (SIGSTOP).
     Stopped {
         /// The server.
         node: NodeId,

@@ -26,7 +26,7 @@ use crate::history::Moment;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
-/// Returns `None` if the algorithm does not apply to this history.
+/// Checks the history. Returns `None` if the algorithm does not apply to it.
 pub(super) fn decide<M: Model>(model: &M, problem: &Problem<'_, M>) -> Option<Found> {
     let accesses: Vec<_> =
         problem.calls.iter().map(|call| model.access(call.input, call.output)).collect();

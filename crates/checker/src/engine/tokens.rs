@@ -15,7 +15,7 @@ pub(crate) enum Tokens<'a> {
 }
 
 impl<'a> Tokens<'a> {
-    /// Returns `None` if a read result could be split in more than one way.
+    /// Builds the token table. Returns `None` if a read result could be split in more than one way.
     pub(crate) fn of(values: &[&'a Value]) -> Option<Self> {
         let numbered = || (0..).zip(values);
         if let Some(texts) = numbered().map(|(i, v)| Some((v.as_text()?, i))).collect() {

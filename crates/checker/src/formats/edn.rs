@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
         Self { rest: text, line, depth: 0 }
     }
 
-    /// The next form; `None` at the end.
+    /// Returns the next form, or `None` at the end of the input.
     pub(super) fn form(&mut self) -> Result<Option<Form>, ReadError> {
         self.skip();
         let Some(first) = self.rest.chars().next() else { return Ok(None) };

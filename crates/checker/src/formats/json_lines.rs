@@ -1,11 +1,11 @@
 //! Quorate's native format, with one JSON object per line.
 //!
 //! ```text
-//! {"type":"invoke","client":1,"time":100,"f":"write","key":"x","value":1}      two lines an operation,
-//! {"type":"ok","client":1,"time":250}                                          in the order of their times
-//! {"type":"fail","client":1,"time":250}                                        it did not happen
-//! {"type":"info","client":1,"time":250}                                        nobody knows
-//! {"client":1,"f":"read","key":"x","call":300,"return":420,"result":1}         or one, in any order
+//! {"type":"invoke","client":1,"time":100,"f":"write","key":"x","value":1}      two lines per operation,
+//! {"type":"ok","client":1,"time":250}                                          in chronological order
+//! {"type":"fail","client":1,"time":250}                                        the operation had no effect
+//! {"type":"info","client":1,"time":250}                                        the outcome is unknown
+//! {"client":1,"f":"read","key":"x","call":300,"return":420,"result":1}         or a single line, in any order
 //! {"note":"kill -9 n2","time":310}
 //! ```
 //!

@@ -3,7 +3,7 @@
 //! | format | what it looks like | module |
 //! | --- | --- | --- |
 //! | Jepsen's log | `INFO  jepsen.util - 3 :invoke :cas [1 2]` | `jepsen_log` |
-//! | EDN | `{:process 3, :type :invoke, :f :cas, :value [1 2]}`, one map a line or a vector of them | `edn`, `edn_history` |
+//! | EDN | `{:process 3, :type :invoke, :f :cas, :value [1 2]}`, one map per line or a vector of maps | `edn`, `edn_history` |
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
 //!
 //! Every parser produces a history of [`Said`](crate::models::Said) values, which [`understand`] converts to a model's

@@ -2,8 +2,8 @@
 //! protects.
 //!
 //! Each holder gets a token greater than all earlier ones. The resource rejects a token if it has
-//! already seen a greater one. This protects it from a client that lost the lock while it was
-//! paused.
+//! already seen a greater one. This protects the resource from a client that lost the lock during a
+//! pause.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@
 //! | [`Kv`] | the same with a key; also called `get`, `put` | by key |
 //! | [`Set`] | `add`, `remove`, `contains`, `read` (all members) | by member, unless `read` is used |
 //! | [`Queue`] | `enqueue`, `dequeue` | - |
-//! | [`Lock`] | `acquire`, `release`, `use` (of what the lock protects, with a fencing token) | by name |
+//! | [`Lock`] | `acquire`, `release`, `use` (accesses the protected resource with a fencing token) | by name |
 //! | [`Txn`] | `txn`: reads, writes and appends of several keys at once | - |
 
 pub mod kv;

@@ -43,7 +43,8 @@ fn engines_agree<M: crate::generate::Invented>(model: M, again: M) {
         chained += u32::from(one.parts[0].engine == Engine::Chains);
         assert!(other.answer == one.answer || other.answer == Answer::Unknown, "seed {seed}");
     }
-    // Now and then the same letter is drawn twice, or a value is swapped for itself.
+    // The chain engine cannot decide every history, because the generator sometimes picks the same
+    // letter twice or swaps a value for itself.
     assert!(chained > 1500, "only {chained} were decided by chains");
 }
 
@@ -67,7 +68,7 @@ fn a_long_well_behaved_history_takes_few_steps() {
     assert!(unique.is_linearizable() && unique.steps == 0, "{} steps", unique.steps);
 }
 
-/// LIN-2: a limit gives "unknown", never a guess.
+/// LIN-2: if a limit is reached, the checker answers "unknown" instead of guessing.
 #[test]
 fn limits_give_unknown() {
     let history = well_behaved(2000, 20, 1, false);

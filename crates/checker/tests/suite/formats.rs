@@ -10,7 +10,7 @@ fn register(text: &str) -> HistoryOf<Register> {
     formats::understand(&Register::default(), written).expect("a register")
 }
 
-/// The same operations in every format give the same history.
+/// Parsing the same operations from each format yields the same history.
 #[test]
 fn one_history_in_every_format() {
     let log = "INFO  jepsen.util - 0\t:invoke\t:write\t3\n\
@@ -60,7 +60,7 @@ fn what_timed_out_is_unknown() {
     assert_eq!(failed.operations()[0].outcome, quorate_checker::Outcome::Refused);
 }
 
-/// Jepsen's independent keys: every value is a pair of a key and a value.
+/// The parser recognizes Jepsen's independent keys, where every `:value` is a `[key value]` pair.
 #[test]
 fn independent_keys_are_recognised() {
     let text = "{:process 0 :type :invoke :f :write :value [7 1]}\n{:process 0 :type :ok :f :write :value [7 1]}\n\
@@ -119,7 +119,7 @@ fn errors_name_the_line_and_the_reason() {
     assert!(error.line == 1 && error.reason.contains("[from to]"), "{error}");
 }
 
-/// An empty file is an empty history, which is linearizable, in any format.
+/// In every format, an empty file is parsed as an empty history, which is linearizable.
 #[test]
 fn nothing_is_a_history() {
     for format in [None, Some(Format::JepsenLog), Some(Format::Edn), Some(Format::JsonLines)] {

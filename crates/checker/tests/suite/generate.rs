@@ -1,4 +1,5 @@
-//! Generates small random histories, ranging from correct to heavily corrupted, and long histories of a correct map.
+//! Generates small random histories, ranging from correct to heavily corrupted, and long
+//! linearizable key-value histories.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use quorate_checker::models::register::{Input, Output};
 use quorate_checker::models::{Kv, kv};
 use quorate_checker::{ClientId, History, HistoryOf, Model, Nanos, OpId, Step, Value};
 
-/// A small generator: the same seed gives the same numbers.
+/// A small deterministic random number generator.
 pub(crate) struct Dice(u64);
 
 impl Dice {
@@ -96,7 +97,7 @@ pub(crate) fn history<M: Invented>(
     history
 }
 
-/// Generates a history of a correct map. Values are either unique or drawn from a small set.
+/// Generates a linearizable key-value history. Values are either unique or drawn from a small set.
 pub(crate) fn well_behaved(
     operations: i64,
     clients: u64,

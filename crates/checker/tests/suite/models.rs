@@ -132,7 +132,7 @@ impl Invented for GrowingText {
         }
     }
     fn outputs(&self, dice: &mut Dice, input: &register::Input) -> Vec<register::Output> {
-        // Random strings of up to three letters, so that the wrong results vary.
+        // Generate random strings of up to three letters, to get a variety of wrong results.
         let letters = ["a", "b", "c", "d", "e", "f"];
         let mut texts: Vec<Value> = vec!["".into()];
         for length in 1..4 {
@@ -268,7 +268,7 @@ impl Invented for Appends {
         };
         (0..1 + dice.below(2)).map(|which| micro(dice, which as i64)).collect()
     }
-    /// Plausible read results: lists that contain some of the elements.
+    /// Returns plausible read results, which are lists that contain some of the elements.
     fn outputs(&self, dice: &mut Dice, input: &txn::Input) -> Vec<txn::Output> {
         let list = |dice: &mut Dice| -> Value {
             let length = dice.below(3);

@@ -17,7 +17,8 @@ fn txn(lines: &str) -> HistoryOf<Txn> {
     formats::understand(&Txn, formats::read(lines, None).expect("JSON lines")).expect("txn")
 }
 
-/// Client, operation, argument or result, call, return, server.
+/// Formats an operation as a JSON line. The tuple holds the client, operation name, argument or
+/// result, call time, return time and server.
 fn line((client, f, value, call, ret, server): (u64, &str, &str, u64, u64, &str)) -> String {
     let field = if f == "read" { "result" } else { "value" };
     format!(
@@ -33,7 +34,7 @@ const PROMISES: [Promise; 5] = [
     Promise::SessionOrder,
 ];
 
-/// Which of the promises a history breaks.
+/// Returns the names of the promises that a history violates.
 fn broken(operations: &[(u64, &str, &str, u64, u64, &str)]) -> Vec<&'static str> {
     let lines: Vec<_> = operations.iter().copied().map(line).collect();
     let history = kv(&lines.join("\n"));
@@ -112,7 +113,8 @@ fn what_nobody_wrote_breaks_linearizable_writes() {
     assert_eq!(broken(&history), ["linearizable-writes"]);
 }
 
-/// Client, operation, key, argument or result, call, return, position.
+/// Checks session order on operations that report positions. Each tuple holds the client, operation
+/// name, key, argument or result, call time, return time and position.
 fn placed(operations: &[(u64, &str, &str, u64, u64, u64, u64)]) -> Vec<String> {
     let lines = operations.iter().map(|(client, f, key, value, call, ret, position)| {
         let field = if *f == "read" { "result" } else { "value" };
@@ -128,8 +130,8 @@ fn placed(operations: &[(u64, &str, &str, u64, u64, u64, u64)]) -> Vec<String> {
     }
 }
 
-/// LIN-5: zxids establish session order across servers and keys. They never decrease for a client, and each read
-/// matches its zxid.
+/// LIN-5: zxids establish session order across servers and keys. The zxids that a client sees never
+/// decrease, and each read returns the state at its zxid.
 #[test]
 fn positions_tell_of_all_keys_at_once() {
     let writes = [(1, "write", "x", 1, 0, 10, 5), (1, "write", "y", 2, 20, 30, 6)];
@@ -273,7 +275,7 @@ fn transactions_have_named_anomalies() {
     }
 }
 
-/// LIN-2, LIN-5: cycles and the complete search agree about strict serializability.
+/// LIN-2, LIN-5: cycle detection and the complete search agree on strict serializability.
 #[test]
 fn cycles_agree_with_the_search() {
     let mut yes = 0;

@@ -1,4 +1,4 @@
-//! LIN-7: public histories with known verdicts get the known verdict.
+//! LIN-7: the checker reproduces the known verdicts of public histories.
 
 use std::path::Path;
 

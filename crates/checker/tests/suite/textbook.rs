@@ -162,7 +162,7 @@ fn the_checker_says_what_the_scripts_say() {
     }
 }
 
-/// LIN-4, LIN-6: each script has its picture under `docs/pictures`.
+/// LIN-4, LIN-6: each script has a matching picture in `docs/pictures`.
 #[test]
 fn each_script_has_its_picture() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/pictures");

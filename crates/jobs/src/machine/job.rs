@@ -22,10 +22,11 @@ pub(crate) struct Job {
     /// The time of the last change, relative to the submission. It never decreases.
     pub(crate) clock_ms: u64,
     pub(crate) counters: Counters,
-    /// The first failed attempts.
+    /// The earliest failed attempts, up to a fixed limit.
     pub(crate) failed: Vec<AttemptId>,
     pub(crate) cause: Option<AttemptId>,
-    /// The number of attempts that have failed on each node since its last success.
+    /// For each node, the number of attempts that have failed there since an attempt last won
+    /// there.
     pub(crate) strikes: BTreeMap<u64, u32>,
     /// The workers that may be running attempts or holding map output.
     pub(crate) workers: BTreeSet<WorkerId>,

@@ -49,7 +49,7 @@ impl Jobs {
         self.active.len()
     }
 
-    /// The index of the last command.
+    /// The log index of the last applied command.
     pub(crate) fn applied(&self) -> u64 {
         self.totals.applied
     }

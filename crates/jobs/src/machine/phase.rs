@@ -15,8 +15,9 @@ pub(crate) struct Phase {
     local: BTreeSet<(u64, u32)>,
     /// The tasks with a running attempt.
     pub(crate) running: BTreeSet<u32>,
-    /// The number of tasks with a winner, and the total running time of these winners.
+    /// The number of tasks with a winning attempt.
     pub(crate) won: u32,
+    /// The total running time of the winning attempts.
     pub(crate) won_ms: u64,
 }
 

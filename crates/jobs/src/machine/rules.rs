@@ -50,7 +50,8 @@ impl Job {
         });
     }
 
-    /// The first attempt of a task to finish in the log's order wins (MR-3).
+    /// Records the end of an attempt. Of a task's successful attempts, the one that comes first in
+    /// the log wins (MR-3).
     pub(super) fn end(&mut self, id: AttemptId, ending: Ending) {
         if !self.is(id, AttemptState::Running) {
             return;
@@ -71,7 +72,7 @@ impl Job {
     }
 
     fn win(&mut self, id: AttemptId, counters: &Counters, ran_ms: u64) {
-        // A map that runs again was counted when it first won.
+        // Skip the counters of a rerun map task, because they were added when the task first won.
         if self.task(id).is_some_and(|task| !task.has(AttemptState::OutputLost)) {
             add_counters(&mut self.counters, counters);
         }

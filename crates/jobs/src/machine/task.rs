@@ -22,7 +22,7 @@ pub(crate) struct Attempt {
     pub(crate) worker: WorkerId,
     pub(crate) state: AttemptState,
     pub(crate) is_backup: bool,
-    /// Milliseconds after the job's submission.
+    /// When the attempt started, in milliseconds after the job's submission.
     pub(crate) started_ms: u64,
     pub(crate) ended_ms: Option<u64>,
     /// How long the task process ran, if this attempt won.
@@ -75,7 +75,8 @@ impl Task {
     /// not counted.
     pub(super) fn is_exhausted(&self, policy: TaskPolicy) -> bool {
         let excused = FAILURES_TO_SKIP * self.skip.len();
-        // The search for one more bad record takes an attempt without tracking, and one that names the record first.
+        // Always allow enough failures to find another bad record. The first attempt fails without
+        // record tracking, and the second identifies the record for the first time.
         let search = if policy.skips_max > 0 { FAILURES_TO_SKIP } else { 0 };
         let allowed = (policy.failures_max as usize).max(search + 1);
         self.failed_records().count() >= allowed + excused

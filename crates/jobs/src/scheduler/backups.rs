@@ -23,7 +23,8 @@ struct Estimate {
     total_ms: u64,
 }
 
-/// A stalled process is expected to stall for as long again.
+/// Estimates a process's remaining and total running time. A stalled process is assumed to need at
+/// least as much additional time as it has already been stalled.
 fn estimate(Pace { progress, ran_ms, stalled_ms }: Pace, stall_ms: u64) -> Option<Estimate> {
     let at_this_rate =
         (progress > 0.0).then(|| (ran_ms as f64 * (1.0 - progress) / progress) as u64);

@@ -17,7 +17,8 @@ use crate::heartbeat::Workers;
 use crate::ids::{AttemptId, Kind, WorkerId};
 use crate::machine::{Job, Jobs};
 
-/// A job leaves out a node after this many failures in a row, unless that holds for all nodes.
+/// A job stops using a node after this many consecutive failures there, unless all nodes have
+/// reached this limit.
 const STRIKES_MAX: u32 = 3;
 
 /// A live worker's capacity.

@@ -25,8 +25,9 @@ const DEATHS: u32 = 20;
 const BURSTS: u32 = 20;
 /// A timeout that exceeds any outage.
 const LIMIT: Duration = Duration::from_secs(20);
-/// The key that the client writes to. The next constant is a key that is never written.
+/// The key that the client writes to.
 const BUSY: Key = 1;
+/// A key that is never written.
 const QUIET: Key = 2;
 
 /// A table with one row per measurement: its name, the Raft result and the chain result.

@@ -130,7 +130,7 @@ impl Scene {
     }
 }
 
-/// The tail keeps answering version queries, but has missed an entry.
+/// If the tail misses an entry, the entry is resent even though version queries keep the link busy.
 #[test]
 fn lost_entries_are_sent_again_while_reads_keep_the_link_busy() {
     let mut scene = Scene::new(1);
@@ -199,7 +199,7 @@ fn writes_resume_when_two_neighbours_lose_each_other() {
 }
 
 /// Rule 9: if the configuration service is unavailable, the chain serves reads and writes until its
-/// leases expire. It resumes when the service returns.
+/// leases expire. The chain resumes once the service is available again.
 #[test]
 fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     let mut scene = Scene::new(4);

@@ -9,14 +9,14 @@
 //! | file | what is in it |
 //! | --- | --- |
 //! | `register` | the state machine, and the service in front of it |
-//! | `server` | the nodes, and the keeper of the views |
-//! | `workload` | what a service needs to run here |
+//! | `server` | the chain nodes, and the server that stores the views |
+//! | `workload` | the interface that a service implements to run in this scenario |
 //! | `clients` | the registers' workload and its history |
 //! | [`redis`] | the Redis server's workload |
 //! | `weather` | fault settings |
 //! | `run` | fault phase, recovery phase and checks |
-//! | `compared` | the same registers on Raft and on a chain, measured |
-//! | `traces` | messages and roles for the player |
+//! | `compared` | measurements of the same registers on Raft and on a chain |
+//! | `traces` | messages and roles for the simulation player |
 //! | `failures` | tests of single failures |
 
 mod clients;

@@ -18,8 +18,9 @@ use super::workload::{ReplyOf, Workload};
 use crate::{Failure, judged};
 
 const TICK: Duration = Duration::from_millis(5);
-/// The length of the fault phase and the time limit for recovery.
+/// The length of the fault phase.
 const STORM: Duration = Duration::from_secs(8);
+/// The time limit for recovery.
 const CALM_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Run<W: Workload = Clients> {
@@ -307,7 +308,7 @@ impl<W: Workload> Run<W> {
 
     /// Occasionally wipes a crashed node's disk. The chain can survive this as long as one other
     /// replica is serving. The node must also have been down long enough for earlier view proposals
-    /// to arrive, because one of them could make it the only member.
+    /// to arrive, because one of those proposals could make the node the only member.
     fn lose_disk(&mut self, node: NodeId) {
         const ARRIVED: Duration = Duration::from_millis(1_200);
         let down = self.down_since.get(&node).map(|since| self.peers.now().since(*since));
@@ -318,7 +319,7 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// Whether another replica is up and knows the current view.
+    /// Whether another replica is serving in the current view.
     fn others_serve(&self, node: NodeId) -> bool {
         let Some(Server::Keeper(keeper)) = self.peers.process(KEEPER) else { return false };
         let Some(view) = keeper.view() else { return false };

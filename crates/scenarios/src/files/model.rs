@@ -4,9 +4,9 @@
 //! | after | GFS promises | checked here |
 //! | --- | --- | --- |
 //! | serial writes | defined | the file is the latest write |
-//! | concurrent writes | consistent but undefined | the file is one whole write, and none that was replaced |
-//! | record appends | defined, interspersed with inconsistent | each record once, at its offset, with nothing between |
-//! | a failure | inconsistent | a refused write never appears; an unknown one appears whole or not at all |
+//! | concurrent writes | consistent but undefined | the file is one complete write that has not been superseded |
+//! | record appends | defined, interspersed with inconsistent | each record appears once, at its offset, with no gaps |
+//! | a failure | inconsistent | a refused write never appears; one with an unknown outcome appears in full or not at all |
 
 use std::collections::BTreeMap;
 

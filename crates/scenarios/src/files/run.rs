@@ -134,7 +134,7 @@ impl Run {
         })
     }
 
-    /// Whether a master is up to date, and knows that every disk works.
+    /// Checks that a master is up to date and considers every disk healthy.
     fn sees_all(&self, node: NodeId) -> Result<(), String> {
         let (world, host) = (&self.site.world, &self.site.hosts[&node]);
         let is_current =

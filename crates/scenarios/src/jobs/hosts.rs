@@ -68,7 +68,7 @@ pub(super) struct Hosts {
     pub(super) peaks: BTreeMap<Kind, usize>,
     slots: Vec<u32>,
     started: BTreeSet<AttemptId>,
-    /// The content of each map output; `None` if it is damaged.
+    /// The content of each map output, or `None` if it is damaged.
     contents: BTreeMap<AttemptId, Option<Pairs>>,
     random: Random,
 }
@@ -105,7 +105,7 @@ impl Hosts {
             .count()
     }
 
-    /// Makes all processes finish now.
+    /// Makes all processes finish immediately.
     pub(super) fn hurry(&mut self, now: Time) {
         let processes = self.nodes.values_mut().flat_map(|host| host.processes.values_mut());
         processes.for_each(|process| process.ends = now);

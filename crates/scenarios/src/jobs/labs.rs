@@ -305,7 +305,8 @@ fn ten_thousand_maps(rig: &mut Rig) -> Outcome {
 mod tests {
     use super::*;
 
-    /// MR-6, MR-11. The last test is skipped, because it is too large for a debug build.
+    /// MR-6, MR-11: runs all tests in the catalogue except the last one, which is too large for a
+    /// debug build.
     #[test]
     fn the_lab_and_the_experiments_pass() {
         for lab in &CATALOGUE[..CATALOGUE.len() - 1] {

@@ -23,10 +23,11 @@ pub(super) struct Program {
     pub(super) task_ms: (u64, u64),
     /// If true, tasks do not report their progress.
     pub(super) is_silent: bool,
-    /// The probability that an attempt crashes. The next two fields are the probabilities of
-    /// hanging (for up to ten seconds) and of writing damaged map output.
+    /// The probability that an attempt crashes.
     pub(super) crash_ppm: u32,
+    /// The probability that an attempt hangs for up to ten seconds.
     pub(super) hang_ppm: u32,
+    /// The probability that an attempt writes damaged map output.
     pub(super) damage_ppm: u32,
     /// The probability that a commit fails, before or after its rename.
     pub(super) commit_failure_ppm: u32,

@@ -38,6 +38,8 @@ pub(crate) struct Holding {
 }
 
 impl Holding {
+    /// Parses an account's stored value.
+    ///
     /// # Panics
     /// If the value is not an account.
     pub(crate) fn of(account: &KeyValue) -> Self {

@@ -579,7 +579,7 @@ impl Lab {
         Err(Failure::liveness("a leader within five seconds", "nobody leads".to_string()))
     }
 
-    /// KV-6: a server that was cut off gets a snapshot.
+    /// KV-6: a server that was partitioned catches up from a snapshot.
     fn snapshot_rpc(&mut self) -> Checked {
         let [a, b, c] = [NodeId(1), NodeId(2), NodeId(3)];
         self.put_and_wait(0, "a", "A")?;
@@ -604,7 +604,7 @@ impl Lab {
         Ok(())
     }
 
-    /// KV-6: neither log nor snapshot grows with the number of writes.
+    /// KV-6: neither the log nor the snapshot grows with the number of writes.
     fn snapshot_size(&mut self) -> Checked {
         for _ in 0..200 {
             for value in ["0", "1"] {

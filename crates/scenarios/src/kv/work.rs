@@ -66,7 +66,7 @@ pub(crate) struct Work {
     next_ask: u64,
     next_value: u64,
     next_transfer: i64,
-    /// How often each Clerk's own key was written.
+    /// The outcomes of each Clerk's appends to its own key.
     pub(crate) appended: BTreeMap<Who, Appended>,
     pub(crate) history: History<Input, Output>,
     /// The history of account operations.
@@ -225,7 +225,8 @@ impl Work {
         Ok(())
     }
 
-    /// Moves money from one account to another, if neither has changed meanwhile.
+    /// Moves money from one account to another, provided that neither has changed since it was
+    /// read.
     fn transfer(&mut self, accounts: &[KeyValue]) -> (Transfer, Request) {
         let (from, amount) = (self.random.below(ACCOUNTS), self.random.between(1, 100) as i64);
         let to = (from + 1 + self.random.below(ACCOUNTS - 1)) % ACCOUNTS;

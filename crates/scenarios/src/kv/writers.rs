@@ -3,8 +3,8 @@
 //!
 //! Each caller uses a conditional transaction to increment its own key. No other caller writes to
 //! that key, so the comparison must succeed even if the request is retried. The reply is too large
-//! for the store to cache in full. If it is lost, the caller must get the result from the cached
-//! summary.
+//! for the store to cache in full. If the reply is lost, the caller must get the result from the
+//! cached summary.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -136,7 +136,7 @@ pub(super) fn two_senders(lab: &mut Lab) -> Checked {
 
 /// In the original bug, a majority of the servers lost their data and elected a leader with an
 /// empty log. That leader then overwrote the only intact copy. In Quorate, no leader is elected,
-/// and the damaged servers report that they are stranded.
+/// and the damaged servers report that they are stranded (they need repair but have no leader).
 pub(super) fn majority_without_data(lab: &mut Lab) -> Checked {
     let mut index = 0;
     for _ in 0..5 {

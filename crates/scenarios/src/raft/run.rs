@@ -132,7 +132,7 @@ impl Run {
         self.world.stop_faults();
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
-        // Restore the files of any server that refused to start because they were damaged.
+        // Restore the damaged files of any server that refused to start.
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
         let end = self.world.now() + CALM_MAX;

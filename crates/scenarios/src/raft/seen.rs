@@ -102,7 +102,8 @@ mod tests {
         }
     }
 
-    /// A rejected value may be written again, and an unanswered write may have taken effect.
+    /// A read must never return the value of a rejected write, but may return the value of an
+    /// unanswered one.
     #[test]
     fn refused_and_unknown_writes_are_told_apart() {
         let mut seen = Seen::default();

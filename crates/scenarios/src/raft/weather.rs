@@ -57,7 +57,7 @@ pub(crate) struct Weather {
     sync_failure_ppm: u32,
     /// The probability per tick that a bit in a log is flipped.
     rot_ppm: u32,
-    /// The probability per tick that a snapshot is lost.
+    /// The probability per tick that a snapshot is lost. The same applies to log segments.
     loss_of_file_ppm: u32,
     /// The probability per tick that one disk or all disks fill up temporarily.
     full_ppm: u32,
@@ -201,8 +201,8 @@ impl Weather {
         if self.real_storage && self.nodes > 2 { self.rot_ppm } else { 0 }
     }
 
-    /// The probability per tick that a snapshot is lost. It is zero if the other servers could not
-    /// restore the data.
+    /// The probability per tick that a snapshot is lost. The same probability applies to log
+    /// segments. It is zero if the other servers could not restore the data.
     pub(crate) fn loss_of_file_ppm(&self) -> u32 {
         if self.real_storage && self.nodes > 2 { self.loss_of_file_ppm } else { 0 }
     }
@@ -244,7 +244,7 @@ fn some_of(random: &mut Random, ppm_max: u32) -> u32 {
     if random.chance_ppm(500_000) { random.below(u64::from(ppm_max)) as u32 } else { 0 }
 }
 
-/// The paper's timers, for a LAN.
+/// The timer settings from the Raft paper, which suit a LAN.
 const SHORT: Timing = Timing {
     heartbeat: Duration::from_millis(40),
     election_min: Duration::from_millis(150),

@@ -67,7 +67,7 @@ impl Cluster {
         self.servers.standing(node)
     }
 
-    /// The newest list that a server knows.
+    /// The latest member list known to the given server.
     pub(super) fn roster(&self, node: NodeId) -> Roster {
         self.servers.roster(node)
     }
@@ -76,7 +76,7 @@ impl Cluster {
         self.servers.ids().into_iter().map(|id| self.servers.roster(id))
     }
 
-    /// The newest list that any server knows.
+    /// The latest member list known to any server.
     pub(super) fn newest(&self) -> Roster {
         self.rosters().max_by_key(|roster| roster.version).expect("there are servers")
     }
@@ -170,7 +170,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a ledger holds all of these values, each exactly once.
+    /// Checks that a ledger contains each of these values exactly once.
     pub(super) fn holds(
         &self,
         ledger: usize,

@@ -190,7 +190,7 @@ impl Client {
         self.phase == Phase::Serving && self.in_flight.is_empty()
     }
 
-    /// The session, if it has one.
+    /// The client's session id, if it has a session.
     pub(super) fn session(&self) -> Option<i64> {
         Some(self.session).filter(|session| *session != 0)
     }

@@ -39,16 +39,17 @@ pub(super) struct History {
     acknowledged: i64,
     /// Values, keyed by path and mzxid.
     values: BTreeMap<(String, i64), String>,
-    /// The acknowledged writes to each path.
+    /// The zxids of the acknowledged writes to each path.
     writes: BTreeMap<String, Vec<i64>>,
     reads: Vec<Read>,
     watches: Vec<(ClientId, String, Watch)>,
     /// Znode timestamps, keyed by the zxid that set them.
     times: BTreeMap<i64, i64>,
-    /// The number of each sequential znode, with the zxid that created it.
+    /// The sequence number of each sequential znode, with the zxid that created it.
     numbers: BTreeMap<u64, i64>,
-    /// The number of acknowledged increments. The next field counts those with an unknown outcome.
+    /// The number of acknowledged increments.
     pub(super) incremented: i32,
+    /// The number of increments with an unknown outcome.
     pub(super) perhaps_incremented: i32,
     /// The number of replies.
     pub(super) answers: u64,

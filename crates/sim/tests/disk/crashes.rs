@@ -5,9 +5,10 @@ use quorate_contracts::Random;
 use quorate_sim::{DiskFaults, Lane, SECTOR_BYTES};
 use quorate_storage::Operation;
 
-/// RAFT-16: for every write in a run, crash at each sector boundary, with each single sector missing, and with each
-/// single sector present. Recovery must find a prefix that includes all acknowledged records. The node must then be
-/// able to write and restart.
+/// RAFT-16: simulates crashes during every write in a run. The write is cut off at each sector
+/// boundary in turn. The test also tries losing only one sector and keeping only one sector, for
+/// each sector. Recovery must find a log prefix that includes all acknowledged records. The node
+/// must then be able to write and restart.
 #[test]
 fn a_crash_at_every_sector_boundary_of_a_run_keeps_what_was_vouched_for() {
     let mut node = Node::new(DiskFaults::default(), 1);
@@ -81,8 +82,9 @@ fn many_lives_lose_nothing_that_was_vouched_for() {
     }
 }
 
-/// RAFT-15, RAFT-16: after a kill or a failed sync, a restarted process can find data that is only in the page cache.
-/// It treats recovered data as durable, so that data must survive a later power loss.
+/// RAFT-15, RAFT-16: after a kill or a failed sync, a restarted process can find data that is only
+/// in the page cache. The process treats recovered data as durable, so that data must survive a
+/// later power loss.
 #[test]
 fn what_a_start_finds_outlives_the_power() {
     let faults = DiskFaults { sync_failure_ppm: 20_000, ..DiskFaults::default() };

@@ -6,7 +6,7 @@ use quorate_sim::{DiskFaults, SimDisk};
 use quorate_storage::{Disk, FileInfo, Storage, inspect};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A node that wrote several segments and a snapshot.
+/// Returns a node that has written several segments and a snapshot.
 fn written() -> Node {
     let mut node = Node::new(DiskFaults::default(), 3);
     let mut random = Random::new(4);
@@ -29,7 +29,7 @@ fn segments(disk: &SimDisk) -> Vec<FileInfo> {
     files
 }
 
-/// Whether `quorate log verify` would call it damaged.
+/// Whether `quorate log verify` would report damage on this disk.
 fn notices(disk: &SimDisk) -> bool {
     !inspect(disk, &IDENTITY).expect("the disk reads").problems.is_empty()
 }
@@ -38,7 +38,7 @@ fn open(disk: SimDisk) -> Option<BTreeMap<GroupId, Recovered>> {
     Storage::open(disk, IDENTITY, OPTIONS).ok().map(|(_, found)| found)
 }
 
-/// Where the written part of a file ends.
+/// Returns the offset at which the written part of a file ends.
 fn used(disk: &SimDisk, file: &FileInfo) -> u64 {
     let bytes = disk.read_at(&file.name, 0, file.bytes as usize).expect("it reads");
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)
@@ -76,7 +76,8 @@ fn every_rotten_byte_of_an_idle_log_is_noticed() {
     }
 }
 
-/// RAFT-16: corruption can be mistaken for a torn write only in the last batch, before the log goes idle.
+/// RAFT-16: corruption can be mistaken for a torn write only in the last batch, and only until the
+/// log becomes idle.
 #[test]
 fn rot_is_taken_for_a_tear_in_the_last_batch_only() {
     let node = written();
@@ -99,8 +100,8 @@ fn rot_is_taken_for_a_tear_in_the_last_batch_only() {
     assert!(taken_for_a_tear.is_some(), "the last batch is the last");
 }
 
-/// RAFT-16: a missing newest segment or swapped segments prevent startup. A missing older segment is detected and may
-/// lose entries, but never the term, vote or write mark.
+/// RAFT-16: a missing newest segment or swapped segments prevent startup. A missing older segment
+/// is detected. It may cause entries to be lost, but never the term, vote or write mark.
 #[test]
 fn a_missing_or_swapped_segment_is_noticed() {
     let node = written();

@@ -4,8 +4,8 @@ use crate::node::{GROUPS, Node, OPTIONS, append};
 use quorate_contracts::Random;
 use quorate_sim::{DiskFaults, Lane};
 
-/// RAFT-15: after a failed sync, nothing more is acknowledged, regardless of the page cache. All earlier acknowledged
-/// data is recovered.
+/// RAFT-15: after a failed sync, no further writes are acknowledged, even if their data is in the
+/// page cache. All previously acknowledged data is recovered.
 #[test]
 fn after_a_failed_sync_nothing_is_vouched_for_and_nothing_is_lost() {
     let (mut failed, faults) = (0, DiskFaults { sync_failure_ppm: 30_000, ..Default::default() });

@@ -6,13 +6,15 @@ use quorate_storage::{Disk, StorageOptions};
 
 use crate::node::{GROUPS, Node, OPTIONS};
 
-/// Half of the reserve holds the largest record and many votes.
+/// Storage settings with reserved disk space. Half of the reserve is enough for the largest record
+/// plus many votes.
 const KEPT: StorageOptions =
     StorageOptions { segment_bytes: 48 << 10, reserve_bytes: 24 << 10, ..OPTIONS };
 
-/// RAFT-15, RAFT-16: other programs fill and free the disk at any time, even while the node is down. The node accepts
-/// entries while storage reports room. Nothing fails, no acknowledged data is lost, and **the term and vote are always
-/// written**. All writes complete once there is space.
+/// RAFT-15, RAFT-16: other programs fill and free the disk at any time, even while the node is
+/// down. The node accepts entries as long as the storage reports free space. Nothing fails, no
+/// acknowledged data is lost, and **the term and vote are always written**. All writes complete
+/// once there is space.
 #[test]
 fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_always_takes_a_vote() {
     let (mut short, mut on_reserve, mut full_starts) = (0, 0, 0);
@@ -35,7 +37,8 @@ fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_always_takes_a_vote() {
             if files.iter().any(|file| file.name == "reserve") {
                 full_starts += 1;
             } else {
-                // The reserve lasts for only one start on a full disk.
+                // Free the disk, because the reserve is gone. It covers only one startup on a full
+                // disk.
                 disk.set_capacity(u64::MAX);
             }
             node = node

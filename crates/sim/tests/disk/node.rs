@@ -16,7 +16,7 @@ pub(crate) const IDENTITY: Identity =
     Identity { cluster: ClusterId(1), node: NodeId(2), incarnation: Incarnation(3) };
 pub(crate) const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
 
-/// Small sizes, so that segments roll over often.
+/// Storage settings with small sizes, so that segments roll over often.
 pub(crate) const OPTIONS: StorageOptions = StorageOptions {
     segment_bytes: 16 << 10,
     batch_bytes: 8 << 10,
@@ -71,7 +71,7 @@ pub(crate) struct History {
     snapshot: EntryId,
 }
 
-/// A node.
+/// The storage under test, together with its disk and the expected state of each group.
 pub(crate) struct Node {
     pub(crate) disk: SimDisk,
     pub(crate) storage: Storage<SimDisk>,
@@ -81,7 +81,7 @@ pub(crate) struct Node {
     /// The disk space that the storage last reported.
     pub(crate) room: Room,
     options: StorageOptions,
-    /// Snapshots that wait for their next step, by group.
+    /// The last entry of each group's snapshot in progress.
     taking: BTreeMap<GroupId, EntryId>,
 }
 
@@ -101,7 +101,7 @@ impl Node {
         Self { disk, storage, options, histories, events, now, room, taking }
     }
 
-    /// Gives the storage a record.
+    /// Submits a record to the storage.
     pub(crate) fn persist(&mut self, group: GroupId, record: Record) {
         let history = self.histories.get_mut(&group).expect("the group is one of ours");
         history.mark = history.mark.next();
@@ -159,7 +159,8 @@ impl Node {
     pub(crate) fn begin_snapshot(&mut self, group: GroupId) {
         let history = &self.histories[&group];
         let Some(durable) = history.after.get(&history.vouched) else { return };
-        // Snapshot only entries that are still in the log, because committed entries are never truncated.
+        // Skip the snapshot if its last entry has since been truncated. A real snapshot covers only
+        // committed entries, which are never truncated.
         let last = durable.last();
         let held = history.now.entries.get(&last.index).is_some_and(|entry| entry.id == last);
         if last.index <= history.snapshot.index || !held || self.taking.contains_key(&group) {
@@ -223,7 +224,8 @@ impl Node {
         }
     }
 
-    /// Restarts on this disk and checks that recovery finds a prefix that includes all acknowledged records.
+    /// Restarts on this disk and checks that recovery finds a log prefix that includes all
+    /// acknowledged records.
     pub(crate) fn start(self, disk: SimDisk) -> Result<Self, OpenError> {
         self.twin(disk)
     }

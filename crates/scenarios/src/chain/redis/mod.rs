@@ -60,7 +60,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// Whether the client keeps this connection open. Workers stop using timeouts after the fault
+    /// Whether the client keeps this connection open. Workers stop timing out after the fault
     /// phase, because reconnecting could hide a hang.
     fn keeps(&self, now: Time, role: Role, connection: &Connection) -> bool {
         let is_late = now.since(connection.sent_at) > connection.patience;
