@@ -29,8 +29,8 @@ pub trait StateMachine: Default {
         events: &mut Vec<Self::Event>,
     ) -> Self::Outcome;
 
-    /// An incrementally maintained hash of the whole state. Equal states have equal digests on every replica,
-    /// regardless of how they were reached.
+    /// An incrementally maintained hash of the whole state. Equal states have equal digests on
+    /// every replica, regardless of the commands that produced them.
     fn digest(&self) -> u64;
 
     /// Starts a snapshot of the current state, discarding any unfinished one. While the snapshot is

@@ -28,7 +28,7 @@ pub trait Service: Sized {
     type Reply;
 
     /// Whether to accept this command even when disk space is low. This is intended for small
-    /// commands without which clients could not continue to read. Defaults to false.
+    /// commands that clients need in order to keep reading. Defaults to false.
     fn is_vital(_command: &[u8]) -> bool {
         false
     }

@@ -71,9 +71,9 @@ impl Detector {
     }
 
     /// Returns true when the member has been silent for longer than the timeout. Each period of
-    /// silence is reported only once. The end of the timeout is counted down in short steps. If
-    /// this node was itself paused, those steps give it time to read its socket before it suspects
-    /// the member.
+    /// silence is reported only once. The last part of the timeout is counted down in short steps.
+    /// If this node was itself paused, those steps give it time to read its socket before it
+    /// suspects the member.
     pub fn check(&mut self, now: Time) -> bool {
         let Some((due, silence)) = self.check.filter(|(due, _)| *due <= now) else { return false };
         self.record_delay(now.since(due));

@@ -176,7 +176,8 @@ mod tests {
         assert!(!following.is_due(at(80)));
     }
 
-    /// A lagging node first sees an older membership that happens to match the roster.
+    /// Checks continue after a change appears complete, because a lagging node may first see an
+    /// older membership that happens to match the roster.
     #[test]
     fn a_group_that_was_taken_for_complete_too_early_is_found_out() {
         let mut following = Following::new(NodeId(1), list(3, &[1, 2]));

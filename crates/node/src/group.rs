@@ -18,9 +18,9 @@ use quorate_roster::{Act, Roster, Seats, Standing, View, next_act, standing};
 
 use crate::gated::{Gated, Outlet};
 
-/// The capacity that the request buffer keeps between rounds. Without this, the buffer would
-/// allocate and free large blocks in every round. That is slow, because it makes the allocator scan
-/// all its small blocks.
+/// The capacity that the request buffer keeps between rounds. Keeping it avoids allocating and
+/// freeing a large block in every round, which is slow because the allocator then scans all its
+/// small blocks.
 const KEPT: usize = 1024;
 
 /// The I/O operations that a node's groups can use. The `server` crate implements them with real

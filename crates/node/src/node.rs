@@ -220,7 +220,7 @@ impl<G: ?Sized> Node<G> {
     {
         let roster = self.following.roster();
         let groups = self.groups.iter().map(|group| match group.standing(roster) {
-            // A lagging replica may see an older membership that happens to match.
+            // A lagging replica may see an older membership that happens to match the roster.
             Standing::Complete if !group.is_through(roster) => Standing::Settled,
             standing => standing,
         });

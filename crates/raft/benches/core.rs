@@ -73,7 +73,7 @@ struct Server {
     written: Option<WriteMark>,
 }
 
-/// Servers, and the messages between them. The first one leads.
+/// A group of servers and their in-flight messages. The first server is the leader.
 struct Group {
     servers: Vec<Server>,
     down: u64,

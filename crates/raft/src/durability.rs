@@ -66,8 +66,9 @@ impl Durability {
     }
 
     /// Records an acknowledgement of the log up to `matched` and returns whether it tells the
-    /// leader anything new. If it does not, and the index is already durable, the caller need not
-    /// send it. An equivalent acknowledgement for this round goes out no later than this one would.
+    /// leader anything new. If it tells the leader nothing new and the index is already durable,
+    /// the caller can skip it, because an equivalent acknowledgement for this round is sent at
+    /// least as early.
     pub(crate) fn vouch(&mut self, asked: Asked, matched: LogIndex) -> bool {
         let said = self.vouched.filter(|said| said.asked == asked);
         let (least, most) = said.map_or((matched, matched), |said| (said.least, said.most));

@@ -85,9 +85,10 @@ impl Raft {
         let matched = if heartbeat { agreed.min(self.durability.index()) } else { agreed };
         let when = self.gate_on_log(matched, out);
         let asked = Asked { term: self.term(), round, room: self.room };
-        // Answer an empty append only if the response carries new information. The leader sends the commit index after
-        // each isolated write, and answering those messages would double the packet count. The next heartbeat makes up
-        // for a lost response, because a new round is always answered.
+        // Answer an empty append only if the response carries new information. Under light load,
+        // the leader sends the commit index after every write, and answering those messages would
+        // double the packet count. The next heartbeat makes up for a lost response, because a new
+        // round is always answered.
         if self.durability.vouch(asked, matched) || !brings_nothing {
             self.send(out, when, from, self.acceptance(matched, round));
         }
@@ -156,8 +157,9 @@ impl Raft {
     pub(crate) fn commit_up_to(&mut self, index: LogIndex) {
         assert!(index <= self.log.last().index, "{index} is committed but not in the log");
         self.commit = self.commit.max(index);
-        // Abandon a snapshot transfer that is no longer needed. It would prevent this server from
-        // taking its own snapshots, and it would never finish if the sender has lost leadership.
+        // Abandon a snapshot transfer that is no longer needed. Otherwise it would prevent this
+        // server from taking its own snapshots, and it would never finish if the sender has lost
+        // leadership.
         if self.incoming.as_ref().is_some_and(|incoming| incoming.is_needless(self.commit)) {
             self.incoming = None;
         }

@@ -38,7 +38,7 @@ pub(crate) struct Leader {
     pub(crate) sleep: Sleep,
     /// Whether there was activity since the last wake-up.
     pub(crate) stirred: bool,
-    /// Whether there may be entries that can now be sent to a follower.
+    /// Whether entries may be ready to send to a follower.
     pub(crate) feed_due: bool,
     /// The log's last index at the time of the previous broadcast. A follower that still needs
     /// entries up to this index is lagging.

@@ -81,7 +81,8 @@ impl Mending {
         self.damaged.is_empty() && self.lost.is_none()
     }
 
-    /// Whether this server knows the true end of its log, which it needs to judge a candidate.
+    /// Whether this server knows the true end of its log. Without that, it cannot tell whether a
+    /// candidate's log is up to date.
     pub(crate) fn may_vote(&self) -> bool {
         self.lost.is_none()
     }
@@ -207,7 +208,7 @@ impl Raft {
         self.send(out, when, from, Body::Damaged { hint, round });
     }
 
-    /// Rewrites damaged entries from the copies in `known`.
+    /// Replaces damaged entries with the intact copies in `known`.
     pub(crate) fn mend(&mut self, known: &[Entry], out: &mut Outputs) {
         let is_damaged = |entry: &Entry| self.mending.damaged.contains(&entry.id.index);
         let same = |a: &Entry, b: &Entry| is_damaged(a) == is_damaged(b);

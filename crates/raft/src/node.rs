@@ -452,15 +452,16 @@ impl Raft {
         self.dispatch(now, from, message, out);
     }
 
-    /// Whether a response to this candidate or leader comes from a different incarnation than the voter in the current
-    /// membership. Such a response must not count, because its sender has neither the voter's vote nor its log.
+    /// Whether a response to this candidate or leader comes from a different incarnation than the
+    /// voter in the current membership. Such a response must not count, because its sender has no
+    /// record of that voter's vote or log.
     fn is_another_life(&self, from: NodeId, life: Incarnation) -> bool {
         let counts_votes = !matches!(self.role, Role::Follower);
         counts_votes && self.membership().life_of(from).is_some_and(|voter| voter != life)
     }
 
-    /// Becomes a follower on seeing a later term (section 5.1), with three exceptions. Returns whether to process the
-    /// message.
+    /// Becomes a follower when a message carries a later term (section 5.1), except in the three
+    /// cases below. Returns whether the message should be processed.
     fn adopt_later_term(&mut self, now: Time, from: NodeId, message: &Message) -> bool {
         match &message.body {
             // Pre-vote requests and granted pre-votes do not change the term.

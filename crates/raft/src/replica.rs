@@ -405,7 +405,7 @@ impl<S: Service> Replica<S> {
         self.maybe_take_snapshot(now, out);
     }
 
-    /// Forwards Raft's outputs in order.
+    /// Passes Raft's outputs to the driver, in order.
     fn pass_on_raft(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if self.raft_out.is_empty() {
             return;

@@ -189,8 +189,8 @@ impl Leader {
     ) {
         let next = cx.next_after(hint);
         let Some(progress) = self.progress.get_mut(&from) else { return };
-        // After a gap, the follower rejects the rest of the window. Act only on the first rejection, or each one would
-        // resend the window.
+        // After a gap, the follower rejects the rest of the window. Act only on the first
+        // rejection. Otherwise the leader would resend the window for each one.
         if progress.is_news(prev) && round >= progress.probing_since {
             progress.probing_since = self.rounds.begin(now);
             progress.probe(next);

@@ -11,15 +11,15 @@
 //! Even a leader with enough space refuses proposals if a majority of the voters are low on space,
 //! because the proposals could not be committed. The leader therefore stops accepting proposals
 //! before the followers stop accepting entries. As a result, proposals that were already accepted
-//! can be committed even if all disks fill up. So can a new leader's first entry, which must be
-//! committed before reads can be served.
+//! can be committed even if all disks fill up. The same holds for a new leader's first entry, which
+//! must be committed before reads can be served.
 //!
 //! If the leader's disk hangs, the leader also transfers leadership once its unwritten entries
 //! reach the memory limit.
 //!
 //! Recovery is automatic. The storage layer reports when space is available again, and the server
 //! tells the leader in its next heartbeat response. If the group is hibernating, the server wakes
-//! it.
+//! the group first.
 //!
 //! The `storage` crate measures the free space.
 

@@ -65,7 +65,7 @@ impl Leader {
     }
 
     /// Whether a live follower is receiving the snapshot. The leader postpones new snapshots during
-    /// that time, because each one would restart the transfer, and under load the transfer might
+    /// a transfer, because each one would restart the transfer, and under load the transfer might
     /// never finish. A stuck transfer, for example to a follower with a full disk, does not count.
     /// Otherwise the leader's log could grow without bound.
     pub(crate) fn is_sending_snapshot(&self, config: &Config, now: Time) -> bool {

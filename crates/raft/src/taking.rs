@@ -51,7 +51,7 @@ impl Taking {
         self.wanted = true;
     }
 
-    /// Requests a snapshot if it would free part of the log.
+    /// Requests a snapshot, provided that taking one would free part of the log.
     pub(crate) fn want_for_room(&mut self) {
         self.wanted |= self.log_entries > 0;
     }

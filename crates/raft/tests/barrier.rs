@@ -13,7 +13,7 @@ use quorate_raft::{
     ReplicaRequest,
 };
 
-/// A service that requests read barriers and reports its notifications.
+/// A service that requests read barriers and reports the notifications that it receives.
 #[derive(Debug)]
 struct Reader;
 
@@ -135,7 +135,8 @@ fn a_barrier_without_an_answer_is_refused() {
     assert_eq!(follower.step(10_000, Input::Wake), ["r7 refused: NoLeader"]);
 }
 
-/// RAFT-22: a service learns the membership at startup and after each completed change, but never sees a joint one.
+/// RAFT-22: a service learns the membership at startup and after each completed change, but never
+/// sees a joint membership.
 #[test]
 fn a_service_is_told_of_the_members() {
     let mut follower = Follower::new();
@@ -157,8 +158,8 @@ fn a_service_is_told_of_the_members() {
     assert_eq!(follower.hear(4, append(2, Vec::new(), 2)), [done]);
 }
 
-/// RAFT-20: a snapshot arrives while an older one is still loading. The newer state wins, whichever load completes
-/// first.
+/// RAFT-20: a snapshot arrives while an older one is still loading. The replica ends up with the
+/// newer state, regardless of which load completes first.
 #[test]
 fn of_two_snapshots_that_are_read_the_newer_one_counts() {
     let snapshot = |index| SnapshotMeta {

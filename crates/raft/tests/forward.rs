@@ -9,7 +9,8 @@ use quorate_contracts::{
 };
 use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaRequest};
 
-/// A service that proposes numbers, repeats them after each leader change and records refusals. Even numbers are vital.
+/// A service that proposes numbers, proposes them again after each leader change and records
+/// refusals. It treats even numbers as vital commands.
 #[derive(Debug, Default)]
 struct Again(Vec<u64>, Vec<(u64, Refusal)>);
 
@@ -56,7 +57,7 @@ impl Service for Again {
 
 const ME: NodeId = NodeId(2);
 
-/// A heartbeat of a leader.
+/// Builds a heartbeat from the given leader.
 fn leads(leader: u64, term: u64) -> Input<Replica<Again>> {
     let body = Body::AppendEntries {
         prev: EntryId::ZERO,
@@ -107,8 +108,8 @@ fn request(number: u64) -> Input<Replica<Again>> {
     Input::Requested(ReplicaRequest::Client(number))
 }
 
-/// RPC-7: a large batch is split into several messages. An oversized frame would close the connection, and so would
-/// every retry.
+/// RPC-7: a large batch is split into several messages. An oversized frame would cause the
+/// connection to be closed, and every retry would fail in the same way.
 #[test]
 fn much_at_once_leaves_in_several_messages() {
     let mut config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
@@ -125,8 +126,8 @@ fn much_at_once_leaves_in_several_messages() {
     assert_eq!(step(Input::Wake), [to(&[1, 2]), to(&[3, 4]), to(&[5])]);
 }
 
-/// After a full leader refuses a proposal, the follower refuses further writes locally. It still forwards vital
-/// commands and periodically probes the leader for space.
+/// After a leader with a full disk refuses a proposal, the follower refuses further writes locally.
+/// It still forwards vital commands and periodically probes the leader for space.
 #[test]
 fn what_a_full_leader_would_refuse_does_not_leave() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
@@ -151,7 +152,8 @@ fn what_a_full_leader_would_refuse_does_not_leave() {
     now += Duration::from_millis(250);
     let question = [(NodeId(1), vec![])];
     assert_eq!(step(&mut replica, now, Input::Wake), question);
-    // Another refusal leads to another probe. Silence means that the leader accepts proposals again.
+    // Another refusal leads to another probe. If a probe gets no reply, the leader is accepting
+    // proposals again.
     let no = ReplicaMessage::NotTaken { ids: Vec::new(), reason: Refusal::NoRoom };
     step(&mut replica, now, refused(no));
     now += Duration::from_millis(250);
@@ -162,8 +164,8 @@ fn what_a_full_leader_would_refuse_does_not_leave() {
     assert_eq!(step(&mut replica, now, Input::Wake), [(NodeId(1), vec![5])]);
 }
 
-/// A leader that is low on space accepts only vital proposals, local or forwarded. Once down to its reserve, it refuses
-/// all.
+/// A leader that is low on space accepts only vital proposals, local or forwarded. When only the
+/// reserve is left, it refuses all proposals.
 #[test]
 fn a_full_leader_takes_only_what_is_vital() {
     let config = Config::new(ME, [ME]);

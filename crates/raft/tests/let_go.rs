@@ -9,7 +9,7 @@ use quorate_contracts::{
 };
 use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaRequest};
 
-/// Proposes on request.
+/// A service that proposes one command for each client request.
 struct Proposer;
 
 impl Service for Proposer {
@@ -43,9 +43,9 @@ const LEARNER: NodeId = NodeId(2);
 struct Alone {
     replica: Replica<Proposer>,
     now: Time,
-    /// Snapshots that were begun.
+    /// The snapshots that have been started.
     begun: Vec<SnapshotMeta>,
-    /// Has no space for snapshots.
+    /// Whether the disk is too full to store a snapshot.
     full: bool,
 }
 
@@ -116,8 +116,8 @@ impl Alone {
     }
 }
 
-/// RAFT-18: a quiet group rarely takes snapshots and keeps thousands of trailing entries. When asked to release
-/// entries, it takes a snapshot and compacts all of them.
+/// RAFT-18: a quiet group rarely takes snapshots and keeps thousands of trailing entries. When
+/// asked to release entries, it takes a snapshot and compacts the log up to the requested index.
 #[test]
 fn a_quiet_group_takes_a_snapshot_and_lets_its_log_go() {
     let mut group = Alone::with(50);
@@ -128,7 +128,8 @@ fn a_quiet_group_takes_a_snapshot_and_lets_its_log_go() {
     assert_eq!(group.begun.len(), 1, "there is nothing more to let go");
 }
 
-/// If an existing snapshot covers the entries, they are compacted without taking another.
+/// If an existing snapshot covers the entries, the group compacts them without taking a new
+/// snapshot.
 #[test]
 fn what_a_snapshot_covers_goes_without_another_one() {
     let mut group = Alone::with(50);
@@ -138,7 +139,8 @@ fn what_a_snapshot_covers_goes_without_another_one() {
     assert_eq!((group.begun.len(), group.base()), (1, 45));
 }
 
-/// The snapshot waits until the entries are applied. The request does not need to be repeated.
+/// The snapshot is postponed until the entries to release have been applied. The request does not
+/// need to be repeated.
 #[test]
 fn a_snapshot_waits_until_it_can_cover_what_is_to_go() {
     let mut group = Alone::with(50);
@@ -149,8 +151,8 @@ fn a_snapshot_waits_until_it_can_cover_what_is_to_go() {
     assert_eq!((group.begun.len(), group.base()), (1, 52));
 }
 
-/// If the snapshot fails for lack of space, it is retried only on the next request, which comes with the next log
-/// segment.
+/// If the snapshot fails for lack of space, it is retried only on the next request, which storage
+/// sends when it starts a new log segment.
 #[test]
 fn without_space_it_is_tried_once_for_each_word() {
     let mut group = Alone::with(50);
@@ -163,8 +165,9 @@ fn without_space_it_is_tried_once_for_each_word() {
     assert_eq!((group.begun.len(), group.base()), (2, 40));
 }
 
-/// RAFT-18, RAFT-20: the leader delays new snapshots during a transfer, because they would restart it. A learner with a
-/// full disk never finishes, so the delay must end before the leader's disk fills up too.
+/// RAFT-18, RAFT-20: the leader delays new snapshots during a transfer, because they would restart
+/// it. A transfer to a learner with a full disk never finishes, so the delay must end before the
+/// leader's disk fills up too.
 #[test]
 fn a_snapshot_that_never_arrives_does_not_keep_the_log() {
     let config = Config { learners: vec![LEARNER], ..Config::new(ME, [ME]) };

@@ -1,4 +1,4 @@
-//! A leader whose own disk hangs while those of the others work.
+//! Tests a leader whose disk hangs while the followers' disks keep working.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use crate::list::{
     List, Roster, RosterVersion, decode_list, decode_published, encode_list, encode_published,
 };
 
-/// The maximum number of members in a cluster. The size is limited because every voter takes part
+/// The maximum number of members in a cluster. The number is limited because every voter takes part
 /// in every write.
 const MEMBERS_MAX: usize = 64;
 

@@ -1,13 +1,14 @@
 //! Plans the next step that a leader takes to make its group's membership match the roster.
 //!
 //! ```text
-//!  newcomers learn ──▶ a majority of the new voters has caught up ──▶ one that stays leads ──▶ joint consensus ──▶ laggards,
-//!                                                                                                  one by one as they come
+//!  add new members as learners ──▶ wait until a majority of the new voters has caught up
+//!    ──▶ transfer leadership to a voter that stays ──▶ joint consensus
+//!    ──▶ promote each remaining voter once it has caught up
 //! ```
 //!
 //! New voters join as learners, so that a quorum never depends on a server with an empty log. The
 //! old voters stay until a majority of the new voters have caught up. A single joint change then
-//! switches to the new voters. Any that are still lagging are promoted later.
+//! switches to the new voters. New voters that are still lagging are promoted later.
 //!
 //! If the leader itself is being removed, it transfers leadership first. That way, members are
 //! removed by a leader that stays in the group and can notify them. Members are removed from the

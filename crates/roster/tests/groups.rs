@@ -1,5 +1,6 @@
-//! Tests that all groups converge on the roster, for any leaders and any order of steps, in a model without Raft. A
-//! leader acts only on a confirmed roster, and the system group confirms it only to its own members.
+//! Tests that all groups converge on the roster, regardless of their leaders and the order of
+//! steps. The tests use a model without Raft. A leader acts only on a confirmed roster, and the
+//! system group confirms the roster only to its own members.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ struct Piece {
     seats: Seats,
 }
 
-/// The group that holds the list, and two others.
+/// A model of three groups: the system group, which stores the roster, and two others.
 struct Board {
     groups: Vec<Piece>,
     wanted: Roster,

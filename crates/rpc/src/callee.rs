@@ -58,8 +58,8 @@ struct Known {
     ///
     /// A caller must contact this process and learn the process's `Life` before any of its calls
     /// can run. An incarnation that sends a valid call is therefore always listed before its
-    /// successor, even if the call is delayed. The first contact may itself arrive after the caller
-    /// has died, but then no valid call can follow it.
+    /// successor, even if the call is delayed. The caller's first message may arrive after the
+    /// caller has died, but in that case no valid call can follow.
     lives: VecDeque<CallerId>,
     /// The lowest sequence number that the caller may still be waiting for.
     unacknowledged: Sequence,

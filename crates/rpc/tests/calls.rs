@@ -107,7 +107,7 @@ fn what_became_of_a_call_is_told_apart() {
     pair.answered(2, &Taken::Answer(answer));
     assert_eq!(pair.done.pop(), Some((failed, Err(Failure::Failed("no".into())))));
 
-    // The incarnation is known, but there is no connection, so nothing was sent.
+    // The callee's incarnation is known, but there is no connection, so the call is never sent.
     let mut pair = Pair::new();
     pair.running();
     let call = pair.call(3, Repeat::AtMostOnce).unwrap();
@@ -212,8 +212,8 @@ fn nothing_is_held_for_ever() {
     assert!(pair.callee.known() <= CALLS_MAX);
 }
 
-/// RPC-3, RPC-5: a late call from a caller's previous incarnation never runs, even if it was that incarnation's first.
-/// The current incarnation is unaffected.
+/// RPC-3, RPC-5: a late call from a caller's previous incarnation never runs, even if it was that
+/// incarnation's first call. The current incarnation is unaffected.
 #[test]
 fn a_late_call_of_an_earlier_life_neither_runs_nor_silences_the_living_one() {
     for came_in_time in [true, false] {
@@ -252,7 +252,7 @@ struct World {
     /// The calls of the current incarnation.
     calls: BTreeMap<CallId, Bytes>,
     settled: BTreeSet<CallId>,
-    /// Calls that were answered.
+    /// The number of calls that were answered.
     answered: u32,
     next: u32,
     kept_most: usize,
@@ -396,8 +396,8 @@ impl World {
     }
 }
 
-/// RPC-5: despite network faults and restarts on either side, at-most-once holds and every call ends with an accurate
-/// result. Calls succeed once the network recovers.
+/// RPC-5: despite network faults and restarts on either side, the at-most-once guarantee holds and
+/// every call ends with an accurate result. Calls succeed once the network recovers.
 #[test]
 fn a_bad_network_breaks_none_of_it() {
     for seed in 0..100 {
@@ -417,7 +417,8 @@ fn a_bad_network_breaks_none_of_it() {
             world.step();
         }
         assert_eq!(world.pair.caller.deadline(), None, "seed {seed}: a call is never settled");
-        // The first call may still name an old incarnation of the callee.
+        // Make two calls, because the first may still be addressed to an old incarnation of the
+        // callee.
         for _ in 0..2 {
             world.answered = 0;
             world.call();

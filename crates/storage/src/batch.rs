@@ -8,10 +8,10 @@
 //! ```
 //!
 //! The `durable` field holds the number of the newest batch that was already durable when this
-//! batch was written. If the earlier batch later turns out to be unreadable, the field proves that
-//! it was damaged afterwards and is not a torn write. The last batch of an idle log has no
-//! successor, so a *mark* provides this proof instead. A mark is a special header followed by every
-//! group's state. The next batch overwrites the mark.
+//! batch was written. If that earlier batch turns out to be unreadable, the field proves that the
+//! batch was damaged after it became durable and is not a torn write. The last batch of an idle log
+//! has no successor, so a *mark* provides this proof instead. A mark is a special header followed
+//! by every group's state. The next batch overwrites the mark.
 //!
 //! Each record repeats its group's term and vote, and identifies the entry that precedes its own
 //! entries. If a batch's headers are lost, recovery can therefore tell from a group's next record

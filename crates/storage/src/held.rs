@@ -5,8 +5,8 @@
 //! few writes could pin them forever. If a group pins too many segments, it is therefore asked to
 //! release its old entries ([`StorageEvent::LetGo`]).
 //!
-//! A group may pin a few segments, or as many bytes as its snapshot occupies if that is more. This
-//! way, traffic from other groups does not force a large, idle group to rewrite its snapshot
+//! A group may pin a few segments or as many bytes as its snapshot occupies, whichever is more.
+//! This way, traffic from other groups does not force a large, idle group to rewrite its snapshot
 //! constantly.
 //!
 //! Each restart starts a new segment, so frequent crashes leave mostly empty segments. The unused
@@ -62,7 +62,7 @@ impl Held {
     }
 
     /// Returns the segments that are worth truncating, each with its new size. The new sizes are
-    /// recorded immediately, so the caller must go on to truncate the files.
+    /// recorded immediately, so the caller must then truncate the files.
     pub(crate) fn trim(&mut self) -> Vec<(u64, u64)> {
         let mut longer = Vec::new();
         for (segment, footprint) in &mut self.footprints {

@@ -255,9 +255,9 @@ impl GroupIndex {
         self.anchor
     }
 
-    /// Finds the batches that hold the entries from `index` onwards, as far as they fit in a single
-    /// read of `bytes_max` bytes. Returns the last valid index and the location of each batch. If
-    /// the entry at `index` exists, at least one batch is returned.
+    /// Finds the batches that hold the entries from `index` onwards, limited to those that fit in a
+    /// single read of `bytes_max` bytes. Returns the last valid index and the location of each
+    /// batch. If the entry at `index` exists, at least one batch is returned.
     pub(crate) fn find(&self, index: LogIndex, bytes_max: u64) -> Vec<(LogIndex, Location)> {
         let run = self.runs.range(..=index).next_back().map(|(_, run)| *run);
         let Some(first) = run.filter(|(last, _)| *last >= index && index > self.base.index) else {

@@ -77,7 +77,8 @@ pub(crate) struct Space {
     segment_patience: Patience,
     reserve_patience: Patience,
     /// The lowest space level reported since the last successful allocation. The level rises only
-    /// after another allocation, and not merely because a write was smaller than estimated.
+    /// after another successful allocation. A write that is smaller than estimated does not raise
+    /// it.
     least: Room,
     /// The space level that was last reported, and whether that report included an allocation
     /// error.

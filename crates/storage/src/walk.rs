@@ -140,7 +140,7 @@ fn needed<D: Disk>(
         // started will replace this file.
         emit(Step::Unborn { number: newest });
         numbers.pop();
-        // In that case the previous segment is the newest one, and it must exist.
+        // The previous segment is therefore the newest one, and it must exist.
         if newest > numbers.last().map_or(1, |last| last + 1) {
             return Err(OpenError::MissingSegment { file: segment::name(newest - 1) });
         }

@@ -88,8 +88,9 @@ impl Holder {
         // Measure the lease from the time of the request, because the reply may have been delayed.
         let asked = news.granted.and_then(|nonce| self.asked.remove(&nonce));
         self.until = self.until.max(asked.map_or(Time::ZERO, |at| at + self.terms.length));
-        // An update that was sent before a restart can be older than the views that this node acted on then. Only a
-        // reply to one of this holder's requests is certain not to be.
+        // Ignore updates until the first lease is granted. An update that was sent before this node
+        // restarted can be older than the views that the node had already acted on. Only a reply to
+        // one of this holder's requests is guaranteed to be recent enough.
         let never_granted = self.until == Time::ZERO;
         if never_granted || news.as_of < self.news.as_of {
             return;

@@ -31,7 +31,7 @@
 //! | `change` | the state machine: compare-and-set on views |
 //! | `lease` | how long a lease lasts on either side |
 //! | `message` | requests and updates |
-//! | `holder` | the node's side: renews the lease, knows the views |
+//! | `holder` | the node's side: renews the lease and stores the current views |
 //! | `keeper` | the service in front of the state machine: grants leases, settles views |
 //!
 //! Clocks must keep running while a machine is suspended (`CLOCK_BOOTTIME`), and their drift must

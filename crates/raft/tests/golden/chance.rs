@@ -1,7 +1,8 @@
-//! Randomized tests on the golden scripts' cluster, with invariants checked after every step. They mix message
-//! reordering, loss and duplication, clock skew, crashes, slow disks, data loss, snapshots, transfers, membership
-//! changes and reads. The simulator (`sim`) also covers replicas and torn writes. These tests are smaller, and a
-//! failing seed prints a readable trace.
+//! Randomized tests that use the same test cluster as the golden scripts and check invariants after
+//! every step. The tests mix message reordering, loss and duplication, clock skew, crashes, slow
+//! disks, data loss, snapshots, transfers, membership changes and reads. The simulator (`sim`) also
+//! covers replicas and torn writes. These tests are smaller, and a failing seed prints a readable
+//! trace.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,7 +74,7 @@ struct Run {
     /// The commit index at the time of each read.
     reads: BTreeMap<RequestId, LogIndex>,
     reads_answered: u64,
-    /// How often a disk lost something.
+    /// The number of times that a disk lost data.
     spoilt: u64,
     next: u64,
 }
@@ -286,7 +287,8 @@ impl Run {
                 self.cluster.restart(id);
             }
         }
-        // The clocks have diverged, but only elapsed time matters. Report every connection as lost once.
+        // The clocks have diverged, which is harmless because only elapsed time matters. Notify
+        // every server once that each of its connections was lost.
         let all = self.cluster.up();
         for (id, member) in all.iter().flat_map(|id| all.iter().map(move |member| (*id, *member))) {
             self.cluster.step(id, Input::MemberLost { member });
@@ -304,7 +306,8 @@ impl Run {
         panic!("{}", self.story("no agreement after a minute of quiet"));
     }
 
-    /// Whether a log is damaged and there are too few voters to elect a leader without it.
+    /// Whether a server's log is damaged and there are too few voters to elect a leader without
+    /// that server.
     fn cannot_be_mended(&self) -> bool {
         let up = self.cluster.up();
         let rafts = || up.iter().filter_map(|id| self.cluster.raft(*id).ok());

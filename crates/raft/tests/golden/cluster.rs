@@ -1,7 +1,7 @@
 //! The cluster that a script drives: servers with their own disks and clocks, and the messages between them.
 //!
-//! Nothing happens by itself. A server's clock moves only when a script says so; a message
-//! arrives when the script delivers it.
+//! The script controls every event. A server's clock advances only when the script advances it, and
+//! a message arrives only when the script delivers it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(crate) struct Setting {
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
     pub(crate) lease: Option<Lease>,
-    /// Entries in memory after a restart.
+    /// The maximum number of entries that a server has in memory after a restart.
     pub(crate) tail_entries: usize,
     pub(crate) show_messages: bool,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Node {
     disk_news: VecDeque<Input<Raft>>,
 }
 
-/// A message on its way.
+/// A message that has been sent but not yet delivered.
 pub(crate) struct InFlight {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
@@ -84,12 +84,12 @@ pub(crate) struct Cluster {
     pub(crate) delivered: BTreeMap<&'static str, u64>,
     /// The number of completed membership changes.
     pub(crate) changes_done: u64,
-    /// Reads that may be served, with their indexes.
+    /// The reads that are ready to be served, each with its read index.
     pub(crate) reads_ready: Vec<(RequestId, LogIndex)>,
     pub(crate) output: Vec<String>,
 }
 
-/// A cluster that is not idle after this many rounds has a bug.
+/// If the cluster is still not idle after this many rounds, there is a bug.
 const ROUNDS_MAX: usize = 10_000;
 
 impl Cluster {
@@ -138,7 +138,7 @@ impl Cluster {
         self.nodes.iter().filter(|(_, node)| node.raft.is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// Starts a server from its disk.
+    /// Starts a server from the state on its disk.
     pub(crate) fn restart(&mut self, id: NodeId) {
         let life = self.nodes.get(&id).map_or(Incarnation::FOUNDER, |node| node.life);
         // A replacement server starts without a membership.
@@ -154,7 +154,7 @@ impl Cluster {
         node.gate = Gate::default();
         node.gate.open(recovered.mark, |_, _| {});
         node.raft = Some(Raft::new(config, recovered, id.0 * 1_000 + node.lives));
-        // The first wake-up only starts its timers.
+        // The first wake-up only starts the server's timers.
         self.step(id, Input::Wake);
     }
 
@@ -168,7 +168,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Steps a server and prints the changes.
+    /// Passes one input to a server and prints the resulting state changes.
     pub(crate) fn step(&mut self, id: NodeId, input: Input<Raft>) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let Some(raft) = node.raft.as_mut() else { return };
@@ -276,7 +276,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs due wake-ups and disk operations without delivering messages.
+    /// Fires expired timers and completes disk operations, but does not deliver messages.
     pub(crate) fn work_locally(&mut self) -> bool {
         let mut worked = false;
         for id in self.up() {

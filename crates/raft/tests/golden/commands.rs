@@ -1,38 +1,40 @@
 //! The script commands. `nI` is a server, and arguments in brackets are optional.
 //!
 //! ```text
-//! set NAME=NUMBER ...         before `cluster`: bounds (append_bytes, window_messages, trailing_entries, ...)
+//! set NAME=NUMBER ...         before `cluster`: limits (append_bytes, window_messages,
+//!                             trailing_entries, ...)
 //! given nI term=T log=1,1,4*3 before `cluster`: what is on a server's disk (here: terms 1 1 4 4 4)
-//! cluster nI ... [spare nJ ...]  a new cluster of these voters; spare servers know of them and do not vote
+//! cluster nI ... [spare nJ ...]  start a cluster with these voters; spare servers know the voters
+//!                                but do not vote
 //! reset                       restart the scenario with the same cluster
-//! campaign nI                 nI's election timer fires after the others have stopped protecting the leader
-//! elect nI                    campaign, settle, and nI must lead
-//! timeout nI                  nI's next timer fires; the other clocks stand still
+//! campaign nI                 fire nI's election timer once the others accept vote requests again
+//! elect nI                    run `campaign` and `settle`, then check that nI is the leader
+//! timeout nI                  fire nI's next timer without advancing the other clocks
 //! propose nI WORD ...         a client of nI proposes commands
-//! read nI NUMBER ...          clients of nI read, with these request ids
-//! transfer nI [nJ]            nI is asked to hand leadership over (to nJ)
-//! change nI nJ ... [learners nK ...]  nI is asked to make these the voters (and learners)
+//! read nI NUMBER ...          submit reads to nI with these request ids
+//! transfer nI [nJ]            ask nI to transfer leadership (to nJ)
+//! change nI nJ ... [learners nK ...]  ask nI to change to these voters (and learners)
 //! settle                      deliver messages until none remain; no time passes
 //! deliver [N]                 deliver all in-flight messages, once or N times
-//! wait MILLIS [nI ...]        time passes for all (or for those only); timers fire, messages arrive
-//! partition nI ... | nJ ...   nothing passes between the sides
-//! cut nI nJ                   nothing from nI reaches nJ
-//! heal                        everything passes again
+//! wait MILLIS [nI ...]        advance all (or these) clocks, firing timers and delivering messages
+//! partition nI ... | nJ ...   drop all messages between the two sides
+//! cut nI nJ                   drop all future messages from nI to nJ
+//! heal                        remove all partitions and cuts
 //! drop [nI nJ]                drop the in-flight messages (from nI to nJ)
-//! delay nI nJ                 hold those messages back until `arrive`
+//! delay nI nJ                 hold back the in-flight messages from nI to nJ until `arrive`
 //! double                      duplicate all in-flight messages
 //! lose nI nJ                  nI sees its connection to nJ close
 //! hold nI / release nI        stall / resume the syncs of nI's disk
 //! room nI enough|little|reserve  set nI's disk space level
-//! crash nI / restart nI       the process dies (nobody notices) / starts from its disk
+//! crash nI / restart nI       crash nI without notifying the others / restart it from its disk
 //! rot nI FIRST [LAST]         corrupt these entries' payloads (nI must be down for this and the next four)
 //! forget nI FIRST             lose the entries from FIRST onwards, including their ids
 //! revert nI FIRST             like `forget`, but recovery does not detect the loss
 //! wipe nI                     silently replace the disk with an empty one
 //! replace nI                  replace nI with a new, empty incarnation that waits to be added
-//! snapshot nI [bytes=N] [at=I]  nI takes a snapshot of this size, up to what is committed or to index I
+//! snapshot nI [bytes=N] [at=I]  take an N-byte snapshot on nI at its commit index (or at I)
 //! status                      print one line per server
-//! count                       messages delivered since the last count
+//! count                       print the number of messages delivered since the last `count`
 //! messages on / off           print each message on arrival
 //! quietly COMMAND             run a command without output
 //! ```
@@ -48,7 +50,7 @@ use crate::cluster::{Cluster, Given, InFlight, Setting};
 use crate::disk::Disk;
 use crate::event::{self, View};
 
-/// Carries out a script.
+/// Executes a script.
 #[derive(Default)]
 pub(crate) struct Runner {
     setting: Setting,
@@ -59,12 +61,12 @@ pub(crate) struct Runner {
 type Done = Result<(), String>;
 
 impl Runner {
-    /// Takes the output since the last call.
+    /// Returns and clears the output produced since the last call.
     pub(crate) fn take_output(&mut self) -> Vec<String> {
         std::mem::take(&mut self.cluster.output)
     }
 
-    /// Carries out one command.
+    /// Executes one command.
     pub(crate) fn run(&mut self, command: &str) -> Done {
         let words: Vec<&str> = command.split_whitespace().collect();
         let (verb, rest) = words.split_first().ok_or("an empty command")?;
@@ -162,7 +164,7 @@ impl Runner {
                 _ => return Err(format!("nothing is given by {name}")),
             }
         }
-        // A log implies at least the term of its last entry.
+        // A server's term is at least the term of its last log entry.
         let HardState { term, .. } = &mut given.hard_state;
         *term = (*term).max(Term(given.terms.last().copied().unwrap_or(0)));
         self.setting.given.insert(node(rest, 0)?, given);
@@ -204,8 +206,8 @@ impl Runner {
         Ok(())
     }
 
-    /// Makes `id` campaign. First advances the other clocks until those servers stop protecting the leader, but not
-    /// until their own timers fire.
+    /// Makes `id` campaign. The other servers' clocks are advanced first, so that they stop
+    /// rejecting vote requests. Each clock stops before that server's own timer fires.
     fn campaign(&mut self, id: NodeId) -> Done {
         let patience = self.cluster.setting.timing.election_min;
         for (other, node) in &mut self.cluster.nodes {
@@ -433,7 +435,7 @@ fn parse(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| format!("{word}: not a number"))
 }
 
-/// `1,1,4*3` is 1 1 4 4 4.
+/// Parses a list of terms. For example, `1,1,4*3` expands to 1 1 4 4 4.
 fn parse_terms(word: &str) -> Result<Vec<u64>, String> {
     let mut terms = Vec::new();
     for part in word.split(',').filter(|part| !part.is_empty()) {

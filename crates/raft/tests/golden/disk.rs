@@ -17,7 +17,7 @@ pub(crate) struct Disk {
     entries: BTreeMap<LogIndex, Entry>,
     /// Entries with a corrupt payload.
     damaged: BTreeSet<LogIndex>,
-    /// Entries up to this index were lost, including their ids.
+    /// If the tail of the log was lost along with its ids, the highest lost index.
     lost: Option<LogIndex>,
     pending: VecDeque<(WriteMark, Record)>,
     /// Whether syncs are stalled.
@@ -74,7 +74,7 @@ impl Disk {
         self.damaged.extend(self.entries.range(first..=last).map(|(index, _)| *index));
     }
 
-    /// Whether nothing that was durable is missing.
+    /// Whether all durable data is still intact.
     pub(crate) fn is_whole(&self) -> bool {
         self.damaged.is_empty() && self.lost.is_none()
     }
@@ -140,7 +140,8 @@ impl Disk {
         }
     }
 
-    /// Lets the snapshot replace the entries it covers, because it may have become durable before them.
+    /// Reconciles the log with the snapshot, which may have become durable before the log was
+    /// updated. The snapshot replaces any missing or damaged entries that it covers.
     fn let_snapshot_win(&mut self) {
         let Some((SnapshotMeta { last, .. }, _)) = &self.snapshot else { return };
         let held = self.entries.get(&last.index).is_some_and(|entry| entry.id == *last);

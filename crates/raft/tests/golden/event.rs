@@ -27,13 +27,13 @@ impl View {
         Self { role, term, leader, commit: raft.commit() }
     }
 
-    /// Whether role, term and leader are the same.
+    /// Whether both views have the same role, term and leader.
     pub(crate) fn same_office(&self, other: &Self) -> bool {
         (self.role, self.term, self.leader) == (other.role, other.term, other.leader)
     }
 }
 
-/// `follower 3 (n2)`
+/// Formats the role, term and leader, such as `follower 3 (n2)`.
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = match self.role {
@@ -105,7 +105,7 @@ pub(crate) fn of_vote(to: NodeId, message: &Message) -> Option<String> {
     Some(format!("{what} for {to}: {answer}"))
 }
 
-/// `AppendEntries 3 after 2@1: 3@3, commit 2`
+/// Formats a message, such as `AppendEntries 3 after 2@1: 3@3, commit 2`.
 pub(crate) fn of_message(message: &Message) -> String {
     let what = match &message.body {
         Body::RequestVote { last, transfer, .. } => {
@@ -133,12 +133,12 @@ pub(crate) fn of_message(message: &Message) -> String {
     format!("{} {}{what}", message.body.name(), message.term)
 }
 
-/// `r1 r2`
+/// Formats request ids, such as `r1 r2`.
 pub(crate) fn reads(ids: &[RequestId]) -> String {
     ids.iter().map(RequestId::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// `: 3@1..5@2`
+/// Formats a range of entry ids as a suffix, such as `: 3@1..5@2`.
 fn ids(entries: &[Entry]) -> String {
     match entries {
         [] => String::new(),
@@ -147,7 +147,8 @@ fn ids(entries: &[Entry]) -> String {
     }
 }
 
-/// `1..2@1 3@2`, or with the base in front: `after 5@2: 6@3`.
+/// Formats a log, such as `1..2@1 3@2`. A compacted log starts with its base, as in
+/// `after 5@2: 6@3`.
 pub(crate) fn log(raft: &Raft) -> String {
     let base = raft.base();
     let mut runs: Vec<(EntryId, LogIndex)> = Vec::new();

@@ -1,8 +1,10 @@
 //! Golden scripts: readable scenarios for a small cluster (`tests/scripts/*.txt`).
 //!
-//! A script consists of paragraphs of commands, each followed by its expected output. The output comes from typed
-//! events, never from log lines. `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft --test golden` accepts new output;
-//! use it only if you can explain the difference. The commands are listed at the top of `commands.rs`.
+//! A script consists of paragraphs of commands, each followed by its expected output. The output
+//! comes from typed events, never from log lines.
+//! `UPDATE_GOLDENFILES=1 cargo test -p quorate-raft --test golden` overwrites the expected output.
+//! Use it only if you can explain the difference. The commands are listed at the top of
+//! `commands.rs`.
 //!
 //! Faults happen only when a script asks for them. The simulator (`sim`) covers random faults.
 

@@ -1,4 +1,5 @@
-//! A script as text: paragraphs of commands, each followed by `---` and what happened.
+//! The text format of a script: paragraphs of commands, each followed by `---` and the expected
+//! output.
 //!
 //! ```text
 //! # What the script shows (RAFT-5).
@@ -23,7 +24,7 @@ pub(crate) struct Script {
 pub(crate) struct Paragraph {
     /// The comment and command lines, verbatim.
     lines: Vec<String>,
-    /// The commands alone, with their line numbers.
+    /// The commands without the comments, each with its line number.
     pub(crate) commands: Vec<(usize, String)>,
     pub(crate) output: Vec<String>,
 }

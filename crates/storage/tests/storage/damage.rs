@@ -1,5 +1,5 @@
-//! Tests which missing segments, corrupt headers and corrupt memberships are repairable, and which prevent startup
-//! (RAFT-16).
+//! Tests which kinds of damage can be repaired and which prevent startup (RAFT-16). The tests cover
+//! missing segments, corrupt headers and corrupt membership entries.
 
 use bytes::Bytes;
 use quorate_contracts::{Entry, EntryKind, LogIndex, Record, Time};
@@ -12,7 +12,8 @@ use crate::support::{
 /// The last entry of group 1 in [`written`].
 const LAST: LogIndex = LogIndex(48);
 
-/// Builds a log of several segments and its recovered state. Group 2 has voted twice and has no entries.
+/// Writes a log of several segments, and returns its files and its recovered state. Group 2 has
+/// voted twice and has no entries.
 fn written() -> (Files, Groups) {
     let mut bench = Bench::new(SMALL);
     for i in 1..=12 {
@@ -57,8 +58,9 @@ fn assert_only_entries_are_lost(found: &Groups, whole: &Groups, why: &str) {
     assert!(found[&G1].last.index < LAST && found[&G2].is_whole(), "{why}");
 }
 
-/// RAFT-4, RAFT-15, RAFT-16: a server refuses to start without its newest segment. Losing an older one loses only
-/// entries, because each segment repeats all terms and votes. A standalone server refuses in both cases.
+/// RAFT-4, RAFT-15, RAFT-16: a server refuses to start without its newest segment. If an older
+/// segment is missing, only entries are lost, because each segment repeats all terms and votes. A
+/// standalone server refuses to start in both cases.
 #[test]
 fn a_missing_older_segment_costs_entries_and_no_vote() {
     let (files, whole) = written();
@@ -105,8 +107,8 @@ fn what_a_missing_segment_held_comes_back_for_good() {
     assert!(found[&G1].is_whole() && next.storage.damage().is_empty());
 }
 
-/// RAFT-16: a corrupt header in an older segment loses nothing. Entries are lost only if the first batch is damaged
-/// too.
+/// RAFT-16: a corrupt header in an older segment causes no data loss. Entries are lost only if the
+/// first batch is damaged too.
 #[test]
 fn an_older_segment_is_read_without_its_header() {
     let (files, whole) = written();
@@ -130,8 +132,8 @@ fn an_older_segment_is_read_without_its_header() {
     assert_eq!(refusal(bad, SMALL), format!("{newest}: the header fails its checksum"));
 }
 
-/// RAFT-4, RAFT-16: a crash leaves an empty segment. Losing the segment before it must be detected, because that one
-/// holds the latest term and vote.
+/// RAFT-4, RAFT-16: a crash leaves an empty segment. Recovery must detect the loss of the preceding
+/// segment, which holds the latest term and vote.
 #[test]
 fn the_newest_segment_is_missed_also_behind_one_that_was_never_written_to() {
     let mut bench = Bench::new(LARGE);
@@ -145,8 +147,9 @@ fn the_newest_segment_is_missed_also_behind_one_that_was_never_written_to() {
     assert_eq!(why, "segment 000001.log is missing, though it was written");
 }
 
-/// RAFT-4, RAFT-16: if the first batches are corrupt and no later batch lists all groups, a group could be forgotten
-/// and vote twice. The second batch of a new log lists them.
+/// RAFT-4, RAFT-16: if the first batches are corrupt and no later batch lists all groups, recovery
+/// could miss a group, and the server could then vote twice in the same term. To guard against
+/// this, the second batch of a new log also lists all groups.
 #[test]
 fn a_group_that_nothing_else_tells_of_is_not_forgotten() {
     let mut bench = Bench::new(LARGE);
@@ -158,7 +161,8 @@ fn a_group_that_nothing_else_tells_of_is_not_forgotten() {
     assert!(why.starts_with("000001.log, byte 64: ") && why.contains("some group"), "{why}");
 }
 
-/// Returns the files with these batch headers corrupted in the first segment.
+/// Returns a copy of the files in which the given batches of the first segment have corrupt
+/// headers.
 fn without_batches(bench: &Bench, rotten: std::ops::Range<usize>) -> Files {
     let mut files = bench.disk.found();
     let log = files.get_mut("000001.log").expect("it is there");
@@ -168,8 +172,9 @@ fn without_batches(bench: &Bench, rotten: std::ops::Range<usize>) -> Files {
     files
 }
 
-/// RAFT-15, RAFT-16: a group's first batch is corrupt. Unless a later batch lists all groups, startup must fail, or the
-/// group could vote twice in a term. A torn batch was never acknowledged and is harmless.
+/// RAFT-15, RAFT-16: a group's first batch is corrupt. Unless a later batch lists all groups,
+/// startup must fail. Otherwise the server could vote twice in the same term. A torn batch was
+/// never acknowledged and is harmless.
 #[test]
 fn a_group_that_began_in_a_damaged_batch_is_not_taken_for_a_new_one() {
     let mut bench = Bench::new(LARGE);
@@ -207,8 +212,8 @@ fn a_busy_log_tells_before_long_how_a_quiet_group_stands() {
     assert!(found.values().all(|group| group.is_whole()), "only a vote was in there");
 }
 
-/// RAFT-16, RAFT-22: a corrupt membership entry prevents startup unless a snapshot covers it. The error names its file,
-/// offset and index, even if there is other damage.
+/// RAFT-16, RAFT-22: a corrupt membership entry prevents startup unless a snapshot covers it. The
+/// error gives the entry's file, offset and index, even if there is other damage.
 #[test]
 fn rotten_members_are_refused_unless_a_snapshot_covers_them() {
     let mut bench = Bench::new(LARGE);

@@ -7,7 +7,7 @@ use quorate_storage::StorageEvent;
 
 use crate::support::{Bench, Files, G1, G2, LARGE, append, id, snapshot, vote};
 
-/// Restarts as if after a kill, with no idle mark after the last batch.
+/// Restarts the storage as if the process had been killed, so no idle mark follows the last batch.
 fn next_life(bench: &Bench) -> Bench {
     let (mut next, _) = bench.reopen(LARGE).expect("it opens");
     next.flush();
@@ -58,8 +58,8 @@ fn a_quiet_group_does_not_hold_the_log_back_through_many_restarts() {
     assert_eq!((groups[&G1].last, groups[&G2].last), (id(4_000, 1), id(3, 1)));
 }
 
-/// RAFT-18: a group with a large state may pin as much log as its snapshot's size. A group with a small state may pin
-/// only a few segments.
+/// RAFT-18: a group with a large state may pin as many bytes of the log as its snapshot occupies. A
+/// group with a small state may pin only a few segments.
 #[test]
 fn what_is_held_is_weighed_against_the_size_of_the_state() {
     let mut bench = Bench::new(LARGE);

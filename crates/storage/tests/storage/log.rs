@@ -7,8 +7,8 @@ use crate::support::{Bench, G1, G2, LARGE, SMALL, append, id, replace, shape, sn
 use quorate_contracts::{LogIndex, Random, Record, Term, Time, WriteMark};
 use quorate_storage::{Completion, OpenError, Operation, StorageEvent};
 
-/// RAFT-15, RAFT-23, ZK-10: all groups' queued records share one sync. Records that arrive during the write share the
-/// next.
+/// RAFT-15, RAFT-23, ZK-10: all groups' queued records share one sync. Records that arrive during
+/// the write share the next sync.
 #[test]
 fn a_hundred_records_of_two_groups_share_one_sync() {
     let mut bench = Bench::new(LARGE);
@@ -56,7 +56,7 @@ fn a_tail_torn_at_any_byte_is_left_out() {
     let Some((_, last_write)) = bench.disk.next() else { panic!("a write was submitted") };
     let Operation::Write { data, .. } = &last_write else { panic!("{last_write:?}") };
     let before = bench.disk.found();
-    // Both the padding and the preallocated space are zeros.
+    // Ignore trailing zeros, because padding looks the same as unwritten, preallocated space.
     let whole = data.iter().rposition(|byte| *byte != 0).expect("it says something") + 1;
     for cut in 0..=whole {
         let torn = Bench::open(before.clone(), LARGE).expect("it opened before").0;
@@ -73,8 +73,8 @@ fn a_tail_torn_at_any_byte_is_left_out() {
     }
 }
 
-/// RAFT-16: damage to acknowledged data causes an error that names the file. Damage in the last batch can look like a
-/// torn write, but not after an idle mark.
+/// RAFT-16: damage to acknowledged data causes an error that names the file. Damage in the last
+/// batch can be mistaken for a torn write only until an idle mark is written.
 #[test]
 fn every_flipped_bit_of_an_idle_log_is_refused() {
     let mut bench = Bench::new(LARGE);
@@ -98,7 +98,7 @@ fn every_flipped_bit_of_an_idle_log_is_refused() {
     }
 }
 
-/// How much of the first segment was written to.
+/// The number of bytes written to the first segment.
 fn used(bench: &Bench) -> usize {
     let log = &bench.disk.found()["000001.log"];
     log.iter().rposition(|byte| *byte != 0).expect("it was written to").next_multiple_of(64)

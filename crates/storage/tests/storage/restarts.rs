@@ -33,8 +33,8 @@ fn a_crash_after_any_operation_leaves_a_log_that_opens_twice() {
     }
 }
 
-/// RAFT-12, RAFT-20: the node crashes between saving a received snapshot and updating the log. The replaced entries
-/// must not return, or it would vote as if its log were longer.
+/// RAFT-12, RAFT-20: the node crashes between saving a received snapshot and updating the log. The
+/// replaced entries must not reappear. Otherwise the node would vote as if its log were longer.
 #[test]
 fn entries_that_a_snapshot_replaced_never_come_back() {
     let mut bench = Bench::new(LARGE);

@@ -7,7 +7,7 @@ use quorate_storage::{Completion, Operation, StorageOptions};
 
 use crate::support::{Bench, G1, LARGE, append, entry, id, snapshot};
 
-/// Segments that hold a few dozen records with little unused space.
+/// Options for segments that hold a few dozen records and leave little space unused.
 const MANY: StorageOptions = StorageOptions { segment_bytes: 8 << 10, ..LARGE };
 
 /// Appends entries, compacts all but the last 100, and counts the file operations.

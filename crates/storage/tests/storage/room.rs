@@ -1,4 +1,4 @@
-//! Tests that a full disk keeps space for vital writes and recovers automatically.
+//! Tests that storage keeps space for vital writes on a full disk and recovers automatically.
 
 use std::io;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use crate::support::{Bench, G1, G2, LARGE, append, id, snapshot, vote};
 use quorate_contracts::{Record, Room, Term, Time};
 use quorate_storage::{Completion, Operation, StorageEvent, StorageOptions, Ticket};
 
-/// Segments that hold a few records, and a reserve for several votes.
+/// Options for segments that hold a few records and a reserve that holds several votes.
 const KEPT: StorageOptions =
     StorageOptions { segment_bytes: 8 << 10, reserve_bytes: 4 << 10, ..LARGE };
 
-/// Runs all operations, failing to create files of `full_from` bytes or more.
+/// Runs all pending operations. Creating a file of `full_from` bytes or more fails.
 fn settle(bench: &mut Bench, full_from: u64) {
     while let Some((ticket, operation)) = bench.disk.next() {
         complete(bench, ticket, &operation, full_from);
@@ -50,8 +50,9 @@ fn files(bench: &Bench, end: &str) -> usize {
     bench.disk.found().keys().filter(|name| name.ends_with(end)).count()
 }
 
-/// RAFT-15: when preallocation fails, new writes stop first, then all entries, while votes go to the reserve. The next
-/// segment and the reserve are recreated once there is space.
+/// RAFT-15: when preallocation fails, the server first refuses new client writes and later refuses
+/// all entries. Votes can still be written to the reserve. The next segment and the reserve are
+/// recreated once there is space.
 #[test]
 fn a_full_disk_is_told_of_in_time_and_leaves_room_for_votes() {
     let mut bench = Bench::new(KEPT);
@@ -84,7 +85,7 @@ fn a_full_disk_is_told_of_in_time_and_leaves_room_for_votes() {
     assert_eq!(groups[&G1].hard_state.term, Term(9));
 }
 
-/// RAFT-15: a node that starts on a full disk, where not even a vote would fit, writes into its reserve.
+/// RAFT-15: if a node starts on a disk that is too full even for a vote, it writes to its reserve.
 #[test]
 fn a_node_that_starts_on_a_full_disk_can_vote() {
     let mut bench = Bench::new(KEPT);
@@ -102,8 +103,8 @@ fn a_node_that_starts_on_a_full_disk_can_vote() {
     assert_eq!(groups[&G1].last, id(3, 1));
 }
 
-/// RAFT-15: more records arrive while the reserve is being renamed. They must not be written past its end, because that
-/// would fail on a full disk and stop the node.
+/// RAFT-15: more records arrive while the reserve is being renamed. They must not be written past
+/// the end of the reserve, because that write would fail on a full disk and stop the node.
 #[test]
 fn what_comes_while_a_segment_is_begun_does_not_burst_it() {
     let mut bench = Bench::new(KEPT);
@@ -137,8 +138,8 @@ fn what_comes_while_a_segment_is_begun_does_not_burst_it() {
     assert_eq!(bench.durable(G1), last);
 }
 
-/// RAFT-18: after a snapshot on a full disk, the log switches to the reserve, whose header releases the obsolete
-/// segments.
+/// RAFT-18: after a snapshot on a full disk, the log uses the reserve as its next segment. Writing
+/// that segment's header releases the obsolete segments.
 #[test]
 fn a_snapshot_on_a_full_disk_lets_old_segments_go() {
     let mut bench = Bench::new(KEPT);
@@ -168,7 +169,8 @@ fn a_snapshot_on_a_full_disk_lets_old_segments_go() {
     bench.persist(G2, 1, vote(1, 1));
 }
 
-/// A disk counts as full if another segment would leave less than `free_bytes_min`.
+/// A disk counts as full if allocating another segment would leave less than `free_bytes_min` bytes
+/// free.
 #[test]
 fn no_segment_is_made_that_would_leave_too_little_free() {
     let options = StorageOptions { free_bytes_min: 100 << 10, ..KEPT };
@@ -189,7 +191,8 @@ fn no_segment_is_made_that_would_leave_too_little_free() {
     assert_eq!(files(&bench, ".prepared"), 1);
 }
 
-/// A log that is waiting for space must not request useless wake-ups, or the node would spin.
+/// A log that is waiting for space must not request unnecessary wake-ups. Otherwise the node would
+/// busy-loop.
 #[test]
 fn what_waits_for_room_waits_quietly() {
     let options = StorageOptions { reserve_bytes: 0, ..KEPT };

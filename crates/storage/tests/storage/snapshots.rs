@@ -92,7 +92,7 @@ fn a_snapshot_beyond_the_log_replaces_it() {
     assert_eq!((groups[&G1].base, groups[&G1].last), (id(50, 1), id(50, 1)));
 }
 
-/// Chunks can be read back unchanged for other members.
+/// Chunks can be read back unchanged, so that they can be sent to other members.
 #[test]
 fn pieces_are_read_for_members() {
     let mut bench = Bench::new(LARGE);
@@ -136,7 +136,7 @@ fn a_large_piece_leaves_in_parts() {
     assert_eq!(parts, 1 + 4 + 1);
 }
 
-/// A log that begins with a snapshot.
+/// Builds a log whose first entries have been compacted into a snapshot.
 fn with_a_log_behind_it() -> Bench {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=6, 1));
@@ -240,7 +240,7 @@ fn a_missing_snapshot_comes_back_from_a_leader() {
     assert_eq!((shape(&groups[&G1]), load(&mut bench)), ("7@6".to_string(), "anew".to_string()));
 }
 
-/// A damaged snapshot loses nothing if an older snapshot and the log cover it.
+/// A damaged snapshot causes no data loss if an older snapshot and the log cover the same entries.
 #[test]
 fn an_older_snapshot_and_the_log_do_for_a_damaged_one() {
     let mut bench = Bench::new(LARGE);
@@ -259,8 +259,8 @@ fn an_older_snapshot_and_the_log_do_for_a_damaged_one() {
     assert!(!next.disk.found().contains_key("snapshot-1-7-1.snap"), "it is of no use");
 }
 
-/// A full disk cancels only the current snapshot. The log and the previous snapshot are unaffected, and a later one can
-/// succeed.
+/// A full disk cancels only the current snapshot. The log and the previous snapshot are unaffected,
+/// and a later snapshot can succeed.
 #[test]
 fn no_space_for_a_snapshot_gives_up_the_snapshot_only() {
     for fails in 0..4 {
@@ -294,7 +294,8 @@ fn no_space_for_a_snapshot_gives_up_the_snapshot_only() {
     }
 }
 
-/// RAFT-15: if a chunk fails while the trailer is being written, the file does not become the group's snapshot.
+/// RAFT-15: if a chunk write fails while the trailer is being written, the file does not become the
+/// group's snapshot.
 #[test]
 fn a_file_that_lacks_a_piece_gets_no_name() {
     for (error, stops) in [(io::ErrorKind::StorageFull, false), (io::ErrorKind::Other, true)] {
@@ -399,7 +400,7 @@ fn a_file_that_left_its_directory_is_checked_whole() {
         bytes[at] ^= 0x40;
         assert!(in_pieces(&mut &bytes[..]).is_err(), "byte {at} flipped");
     }
-    // A backup concatenates several snapshots.
+    // The reader must stop at the trailer, because a backup concatenates several snapshots.
     let longer = [&whole[..], b"more"].concat();
     let mut rest = &longer[..];
     in_pieces(&mut rest).expect("it is whole");

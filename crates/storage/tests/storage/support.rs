@@ -21,7 +21,7 @@ pub(crate) const IDENTITY: Identity =
 pub(crate) const G1: GroupId = GroupId(1);
 pub(crate) const G2: GroupId = GroupId(2);
 
-/// Small enough that every few records begin a new segment.
+/// Options for segments so small that each holds only a few records.
 pub(crate) const SMALL: StorageOptions = StorageOptions { segment_bytes: 1_200, ..LARGE };
 pub(crate) const LARGE: StorageOptions = StorageOptions {
     segment_bytes: 1 << 16,
@@ -129,7 +129,7 @@ impl Disk for TestDisk {
     }
 }
 
-/// A storage on a test disk.
+/// A `Storage` instance that runs on a test disk.
 pub(crate) struct Bench {
     pub(crate) disk: TestDisk,
     pub(crate) storage: Storage<TestDisk>,
@@ -157,7 +157,7 @@ impl Bench {
         }
     }
 
-    /// Runs up to `operations` operations and returns the unused count.
+    /// Runs at most `operations` pending operations and returns how much of that budget is left.
     pub(crate) fn settle_at_most(&mut self, mut operations: usize) -> usize {
         while operations > 0
             && let Some((ticket, operation)) = self.disk.next()
@@ -228,7 +228,7 @@ pub(crate) fn replace(indexes: std::ops::RangeInclusive<u64>, term: u64) -> Reco
     Record { truncate_from: Some(LogIndex(*indexes.start())), ..append(indexes, term) }
 }
 
-/// `1@1 2@1 3@2`
+/// Formats the ids of the recovered entries, such as `1@1 2@1 3@2`.
 pub(crate) fn shape(recovered: &Recovered) -> String {
     let ids: Vec<String> = recovered.tail.iter().map(|entry| entry.id.to_string()).collect();
     ids.join(" ")
