@@ -21,7 +21,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let files = protox::compile(FILES, ["proto"])?;
     let descriptors = Path::new(&env::var("OUT_DIR")?).join("descriptors.bin");
     fs::write(descriptors, files.encode_to_vec())?;
-    // Keys and values share the buffer that a message was read from.
+    // Generate `Bytes` fields, so that decoded keys and values share the message's buffer.
     prost_build::Config::new().bytes(["."]).compile_fds(files)?;
     Ok(())
 }

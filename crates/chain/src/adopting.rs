@@ -45,8 +45,9 @@ impl Standing {
         match (role, self) {
             (Some(Role::Serving), Self::Serving | Self::Following) => Self::Serving,
             (Some(Role::Serving), Self::Restarted { first }) => {
-                // The only member restarts the chain from its disk. The new epoch invalidates its earlier messages.
-                // Newcomers must join again, because they may have entries that this disk lost.
+                // If this replica is the only member, it restarts the chain from its disk. The new
+                // epoch invalidates the messages that it sent earlier. Newcomers must join again,
+                // because they may have entries that this replica lost.
                 let founds = first.is_some_and(|first| first < view.epoch);
                 if founds && view.members.len() == 1 {
                     return Self::Serving;

@@ -2,9 +2,9 @@
 //! (CRAQ, Terrace & Freedman 2009).
 //!
 //! ```text
-//!   writes ─▶ head ──Append──▶ middle ──Append──▶ tail       entries go down, each replica syncs them
-//!              ◀─────Ack───────  ◀──────Ack──────            what has committed goes back up
-//!   reads at any replica: a clean object at once, a dirty one after AskVersion to the tail
+//!   writes ─▶ head ──Append──▶ middle ──Append──▶ tail       each replica syncs the entries
+//!              ◀─────Ack───────  ◀──────Ack──────            the commit index travels back
+//!   any replica serves reads: clean objects immediately, dirty ones after AskVersion to the tail
 //! ```
 //!
 //! [`Replica`] hosts the same [`Service`](quorate_contracts::Service) and state machine as a Raft replica.

@@ -62,7 +62,8 @@ impl Link {
         self.unanswered_since.get_or_insert(now);
     }
 
-    /// Records an acknowledgement, and rewinds if entries must be resent.
+    /// Records an acknowledgement. If entries must be resent, resets `sent` to the successor's last
+    /// entry.
     pub(crate) fn acknowledged(&mut self, have: Have, resend: bool) {
         if resend || self.have.is_none() {
             (self.have, self.sent, self.told) = (Some(have), have.last, Default::default());

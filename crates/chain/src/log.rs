@@ -57,7 +57,7 @@ impl Log {
         }
     }
 
-    /// The entry before the first one in memory.
+    /// The id of the entry that precedes the first entry in memory.
     pub(crate) fn base(&self) -> EntryId {
         self.base
     }
@@ -71,7 +71,7 @@ impl Log {
         self.durable
     }
 
-    /// Size of the entries after the newest snapshot.
+    /// The total size of the entries after the newest snapshot.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.released_bytes
     }

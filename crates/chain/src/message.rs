@@ -31,7 +31,7 @@ pub enum Body<M> {
         /// The highest index that the sender knows to be committed.
         commit: LogIndex,
     },
-    /// Asks the successor for an acknowledgement that is overdue.
+    /// Asks the successor to send an overdue acknowledgement.
     Probe,
     /// Reports the sender's progress to its predecessor.
     Ack {

@@ -75,7 +75,8 @@ impl<S: Service> Replica<S> {
     }
 
     /// Whether the log uses so much memory that the newcomer must be removed. The tail keeps every
-    /// entry in memory during a state transfer, so a stuck newcomer could exhaust its memory.
+    /// entry in memory during a state transfer, so a stuck newcomer could exhaust the tail's
+    /// memory.
     fn holds_too_much(&self) -> bool {
         let least = 16 * self.config.in_flight_bytes_max as u64;
         self.log.memory_bytes() as u64 > least.max(self.machine.snapshot_bytes_estimate())
@@ -86,8 +87,8 @@ impl<S: Service> Replica<S> {
     }
 
     /// Returns the member list with this replica added as a newcomer, unless another replica is
-    /// already joining. Any stale record of this replica is removed either way, because the chain
-    /// may be waiting for the replica.
+    /// already joining. Any stale record of this replica is removed either way, because that record
+    /// may be stalling the chain.
     fn joined(&self, now: Time, join_at: Time) -> Option<Vec<Member>> {
         let (view, node) = (&self.outlook.view, self.config.node);
         let mut members = without(view, |member| member == node);

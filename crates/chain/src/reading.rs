@@ -77,7 +77,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Whether this is the tail and has committed all inherited entries.
+    /// Whether this replica is the tail and has committed all inherited entries.
     fn is_answering_tail(&self) -> bool {
         self.is_tail() && self.knows_commits
     }
@@ -95,7 +95,7 @@ impl<S: Service> Replica<S> {
             || (is_strong && (self.is_answering_tail() || self.dirty.is_clean(object)))
     }
 
-    /// Answers what can be answered, and asks the tail about the rest.
+    /// Answers the reads that are ready, and sends the tail a version query for the remaining ones.
     pub(crate) fn answer_reads(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if self.reads.is_empty() || !self.files.is_usable() {
             return;

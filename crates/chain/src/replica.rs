@@ -146,7 +146,7 @@ impl<S: Service> Replica<S> {
         &self.machine
     }
 
-    /// The service in front of the state machine.
+    /// The service that handles client requests for the state machine.
     pub fn service(&self) -> &S {
         &self.service
     }

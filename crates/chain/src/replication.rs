@@ -34,7 +34,7 @@ pub(crate) struct Above {
 }
 
 impl Above {
-    /// The value for the head, which has no predecessor.
+    /// Returns the initial state for the head, which has no predecessor.
     pub(crate) fn nobody() -> Self {
         Self { synced: LogIndex(u64::MAX), ..Self::default() }
     }
@@ -56,12 +56,13 @@ impl Above {
 }
 
 impl<S: Service> Replica<S> {
-    /// The index that this replica and all its predecessors have synced.
+    /// The highest index that this replica and all its predecessors have synced.
     fn synced(&self) -> LogIndex {
         self.above.synced.min(self.log.durable())
     }
 
-    /// Appends the predecessor's entries. Duplicates are dropped, and entries after a gap wait.
+    /// Appends the predecessor's entries. Duplicates are dropped, and entries after a gap are
+    /// buffered until the gap is filled.
     pub(crate) fn append(
         &mut self,
         now: Time,
@@ -146,21 +147,24 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Commits what all replicas have synced, once no replica can read under an older view.
+    /// Commits the entries that all replicas have synced. Nothing is committed while any replica
+    /// can still serve reads under an older view.
     pub(crate) fn commit_at_tail(&mut self, now: Time) {
         let may_commit = self.has_lease(now) && self.outlook.view.is_settled();
         if !self.is_tail() || !may_commit {
             return;
         }
-        // A newcomer that is about to become the tail must not lack anything.
+        // A newcomer that is about to become the tail must have every committed entry.
         let newcomer = self.below.as_ref().filter(|link| link.is_close);
         let bound = newcomer.map_or(LogIndex(u64::MAX), Link::synced);
         self.commit = self.commit.max(self.synced().min(bound));
         self.knows_commits |= self.commit >= self.inherited;
     }
 
-    /// The newcomer, if it has all committed entries and commits wait for it. The old tail can continue until the view
-    /// changes, because the new tail commits only what this replica passes on in the new view.
+    /// Returns the newcomer if it is ready to become the tail. This requires that it has all
+    /// committed entries and that new commits wait for it. The old tail can keep committing until
+    /// the view changes, because the new tail commits only entries that this replica forwards in
+    /// the new view.
     pub(crate) fn heir(&self) -> Option<NodeId> {
         let newcomer = self.below.as_ref().filter(|link| link.is_close)?;
         (self.knows_commits && newcomer.synced() >= self.commit).then_some(newcomer.to)

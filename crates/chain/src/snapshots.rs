@@ -44,7 +44,7 @@ impl<M> Files<M> {
         Self { newest, wanted: false, taking: None, loading, reading: false, receiving: false }
     }
 
-    /// Whether the state may be read and changed.
+    /// Whether the state machine may be read and modified.
     pub(crate) fn is_usable(&self) -> bool {
         matches!(self.loading, Loading::No)
     }

@@ -8,7 +8,7 @@ use quorate_etcd::command::{Body, Command};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::Store;
 
-/// Resident bytes of this process.
+/// The resident set size of this process, in bytes.
 fn resident() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").expect("Linux tells it");
     4096 * pages.split(' ').nth(1).expect("the second number").parse::<u64>().expect("a number")

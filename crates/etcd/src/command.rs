@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! version 1 | tag: 0, or 1 client 16 sequence 8 first unacknowledged 8 | caller: 0, or 1 name, auth revision 8
-//! kind 1 | body: the API's own message in protobuf, or our few numbers
+//! kind 1 | body: the API's protobuf message, or the fields of an internal command
 //! ```
 //!
 //! The store has no clock, so the leader proposes a command whenever a lease or client expires.
@@ -76,7 +76,7 @@ pub enum Body {
     IssueToken {
         /// The user.
         user: String,
-        /// The secret.
+        /// The token's secret value.
         token: String,
     },
     /// Make the leader of the given term responsible for expiring leases and clients.
@@ -165,7 +165,7 @@ pub enum Event {
     Reign(Term),
     /// A token was issued to a user.
     TokenIssued {
-        /// The secret.
+        /// The token's secret value.
         token: String,
         /// The token's owner.
         user: String,

@@ -30,7 +30,7 @@ enum Place {
     Text,
     /// After a backslash.
     Escape,
-    /// In a number or a word.
+    /// Inside a number or a bare literal such as `true`.
     Word,
 }
 

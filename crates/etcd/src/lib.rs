@@ -11,7 +11,7 @@
 //! | [`db`] | import and export of etcd's database file |
 //! | [`grpc`] | gRPC framing for servers and clients |
 //! | [`json`] | splits a JSON stream into values |
-//! | [`methods`] | calls by their gRPC names |
+//! | [`methods`] | maps gRPC method names to requests and replies |
 //! | [`Refusal`] | all errors, with etcd's codes and messages |
 //!
 //! HTTP, sockets, password hashing and Raft are implemented in other crates.

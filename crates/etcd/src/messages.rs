@@ -6,7 +6,7 @@
 /// The protobuf descriptors of all messages and methods.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// Keys, versions, events.
+/// Key-value pairs and watch events.
 #[expect(missing_docs, reason = "compiled from proto/kv.proto")]
 #[allow(clippy::all)]
 pub mod mvccpb {

@@ -35,7 +35,7 @@ pub enum Code {
     Internal = 13,
     /// Try again later. The call may or may not have taken effect.
     Unavailable = 14,
-    /// Data is damaged.
+    /// Data was lost or corrupted.
     DataLoss = 15,
     /// The caller's token is not valid.
     Unauthenticated = 16,

@@ -141,7 +141,7 @@ impl Connection {
         }
     }
 
-    /// Lets one stream send a frame. Returns false if no stream can send.
+    /// Lets one stream send a frame. Returns false if the connection's send window is exhausted.
     fn turn(&mut self, stream: StreamId) -> bool {
         let Some(state) = self.streams.get_mut(&stream) else { return true };
         let needs_window = state.queue.iter().any(|data| !data.is_empty());

@@ -99,7 +99,8 @@ fn a_call_and_its_answer() {
     assert_eq!((pair.client.streams(), pair.server.streams()), (0, 0));
 }
 
-/// RFC 7541, section 2.3.3: indexes shift as entries are added, so the same bytes can mean `/a` and later `/b`.
+/// RFC 7541, section 2.3.3: table indexes shift as entries are added, so the same bytes can decode
+/// to `/a` first and to `/b` later.
 #[test]
 fn the_same_bytes_may_mean_something_else() {
     let mut pair = Pair::new(LIMITS);
@@ -124,7 +125,8 @@ fn an_early_answer_ends_the_stream() {
     assert_eq!(pair.server.is_over(), None);
 }
 
-/// Section 6.9: the sender stops at the window and resumes as the receiver consumes data.
+/// Section 6.9: the sender stops when the window is exhausted, and resumes as the receiver consumes
+/// data.
 #[test]
 fn data_waits_for_its_window() {
     let mut pair = Pair::new(Limits { stream_window_bytes: 20_000, ..LIMITS });
@@ -145,7 +147,7 @@ fn data_waits_for_its_window() {
     assert_eq!(pair.client.queued_bytes(), 0);
 }
 
-/// Trailers follow queued data, however late the window opens.
+/// Trailers are sent after all queued data, no matter how late the window opens.
 #[test]
 fn trailers_come_last() {
     let mut pair = Pair::new(LIMITS);
@@ -161,7 +163,8 @@ fn trailers_come_last() {
     assert_eq!(told(&mut pair.client), ["1: 4465 bytes", "1: at the end grpc-status=0"]);
 }
 
-/// While the peer is not reading, data stays in the stream queues. When it resumes, the streams take turns.
+/// While the peer is not reading, data stays in the stream queues. When the peer resumes reading,
+/// the streams take turns sending.
 #[test]
 fn a_peer_that_does_not_read_fills_no_memory_but_what_was_given() {
     let mut pair = Pair::new(LIMITS);
@@ -208,7 +211,7 @@ fn streams_are_counted() {
     assert!(pair.client.open(&request("/"), false).is_some());
 }
 
-/// Section 6.8: after GOAWAY, open streams continue and no new ones start.
+/// Section 6.8: after GOAWAY, open streams can finish, but no new streams can be opened.
 #[test]
 fn a_server_that_leaves_answers_what_it_has() {
     let mut pair = Pair::new(LIMITS);
@@ -297,7 +300,8 @@ fn headers_without_end_are_refused() {
     assert_eq!(server.is_over(), Some("a block of headers without end"));
 }
 
-/// Empty DATA frames produce no events. They bypass flow control, so a client could otherwise exhaust memory.
+/// Empty DATA frames produce no events. Such frames bypass flow control, so a client could
+/// otherwise use them to exhaust memory.
 #[test]
 fn data_that_say_nothing_are_not_told() {
     let mut pair = Pair::new(LIMITS);
@@ -326,8 +330,9 @@ fn windows_that_never_rest_end_the_connection() {
     assert_eq!(change(1), Some("windows that change again and again"));
 }
 
-/// RFC 7541, section 7.3: header expansion is limited. An indexed field takes one byte to send, but thousands of
-/// requests could each store it in full.
+/// RFC 7541, section 7.3: the expansion of compressed headers is limited. An indexed field takes
+/// only one byte to send, but the server could otherwise store it in full for each of thousands of
+/// requests.
 #[test]
 fn a_few_bytes_do_not_become_many_headers() {
     let mut pair = Pair::new(LIMITS);

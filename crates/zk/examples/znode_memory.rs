@@ -7,7 +7,7 @@ use quorate_contracts::{LogIndex, NodeId, Progress, Random, RequestId, StateMach
 use quorate_zk::command::{AclEntry, Attachment, Body, Command, CreateMode, Op, SessionId};
 use quorate_zk::tree::{Tree, anyone, perms};
 
-/// Resident bytes of this process.
+/// The resident set size of this process, in bytes.
 fn resident() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").expect("Linux tells it");
     4096 * pages.split(' ').nth(1).expect("the second number").parse::<u64>().expect("a number")

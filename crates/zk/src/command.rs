@@ -99,7 +99,7 @@ pub enum Body<'a> {
         nonce: RequestId,
         /// The password required to reattach.
         password: [u8; 16],
-        /// Negotiated timeout in milliseconds.
+        /// The negotiated timeout in milliseconds.
         timeout_ms: u32,
     },
     /// Attaches a session to a server and increments its attachment number. `server` and `nonce` make retries
@@ -113,7 +113,7 @@ pub enum Body<'a> {
         nonce: RequestId,
         /// The password that the client presented.
         password: [u8; 16],
-        /// Newly negotiated timeout in milliseconds.
+        /// The newly negotiated timeout in milliseconds.
         timeout_ms: u32,
     },
     /// The next write of a session.
@@ -166,23 +166,23 @@ pub enum Op<'a> {
         data: Option<&'a [u8]>,
         /// The access control list as the client sent it.
         acl: Vec<AclEntry>,
-        /// Kind of znode.
+        /// The kind of znode.
         mode: CreateMode,
     },
     /// Deletes a znode (opcode 2).
     Delete {
         /// The znode.
         path: &'a str,
-        /// Expected version.
+        /// The expected version.
         version: i32,
     },
     /// Sets a znode's data (opcode 5).
     SetData {
         /// The znode.
         path: &'a str,
-        /// New data.
+        /// The new data.
         data: Option<&'a [u8]>,
-        /// Expected version.
+        /// The expected version.
         version: i32,
     },
     /// Sets a znode's ACL (opcode 7).
@@ -198,7 +198,7 @@ pub enum Op<'a> {
     Check {
         /// The znode.
         path: &'a str,
-        /// Expected version.
+        /// The expected version.
         version: i32,
     },
     /// A create operation with invalid flags. In a multi, it fails only after the preceding
@@ -242,7 +242,7 @@ pub enum Outcome {
     Moved,
     /// The session does not exist. Nothing was changed.
     SessionExpired,
-    /// Whether the session was expired.
+    /// Whether the command expired the session.
     Expired(bool),
     /// `/zookeeper/config` is up to date.
     Published,

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! server.3=10.0.0.3:7400:7401:participant;10.0.0.3:2181
-//!        │ where the other servers find it  │ whether it votes
-//!        └ its id                           └ where clients find it
+//!        │ └ peer address     └ role      └ client address
+//!        └ server id
 //! version=2c                                  the last line, hexadecimal
 //! ```
 //!

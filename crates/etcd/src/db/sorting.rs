@@ -2,7 +2,8 @@
 //! the end.
 //!
 //! ```text
-//! run   (revision 8 | sub 4 | bytes of the key 4 | bytes 4 | data) ...      data: a version as `store::versions` keeps it
+//! run   (revision 8 | sub 4 | key length 4 | data length 4 | data) ...
+//! data  a version in the encoding of `store::versions`
 //! ```
 
 use std::cmp::Reverse;
@@ -32,7 +33,7 @@ pub(super) struct Sorter<S> {
     run_bytes: usize,
     items: Vec<Item>,
     bytes: usize,
-    /// Where each run begins and ends.
+    /// The start and end offsets of each run.
     runs: Vec<(u64, u64)>,
     written: u64,
 }

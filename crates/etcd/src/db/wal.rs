@@ -4,9 +4,10 @@
 //! ```text
 //! 0000000000000002-00000000000003e8.wal      number of the file, index of its first entry, both hexadecimal
 //!
-//! (length 8 | record | zeros to a multiple of 8) ...      then zeros: the file is allocated ahead
-//! length     little-endian; bytes in the lower 56 bits, in the upper 8 how many zeros follow, with the highest bit set
-//! record     protobuf: type 1, CRC-32C 2, data 3; the checksum goes on from record to record and from file to file
+//! (length 8 | record | zeros to a multiple of 8) ...      then zeros: the file is preallocated
+//! length     little-endian; the lower 56 bits hold the record size, and the upper 8 bits
+//!            hold the padding size with the highest bit set
+//! record     protobuf: type 1, CRC-32C 2, data 3; the checksum is cumulative across records and files
 //! ```
 //!
 //! After a leader change, the log can contain several entries with the same index. In that case,
@@ -189,7 +190,7 @@ struct Frame {
 }
 
 impl Frame {
-    /// Returns `None` at the end of the written data.
+    /// Parses a record's frame. Returns `None` at the end of the written data.
     fn read(rest: &[u8]) -> Option<Self> {
         let length = u64::from_le_bytes(*rest.first_chunk()?);
         let zeros = if length >> 63 == 1 { (length >> 56 & 7) as usize } else { 0 };
@@ -213,7 +214,7 @@ fn is_torn(begins: usize, record: &[u8]) -> bool {
 pub(super) mod tests {
     use super::*;
 
-    /// Writes files as etcd does.
+    /// A test helper that writes log files in etcd's format.
     #[derive(Default)]
     pub(in crate::db) struct Writer {
         pub(in crate::db) bytes: Vec<u8>,

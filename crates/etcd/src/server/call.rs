@@ -182,7 +182,7 @@ pub enum ClientRequest {
         stream: StreamId,
         /// The caller's credentials and options.
         context: Context,
-        /// The lease.
+        /// The request, which names the lease to renew.
         request: pb::LeaseKeepAliveRequest,
     },
     /// A stream was closed.

@@ -21,7 +21,7 @@ use crate::{ClientId, LeaseId};
 const STEP_MAX: Duration = Duration::from_secs(1);
 /// How long to wait before proposing an expiry again, in case the proposal was lost.
 const SAY_AGAIN: Duration = Duration::from_secs(1);
-/// The extra time that a new leader adds to each lease, so that clients can find it before their
+/// The extra time that a new leader adds to each lease, so that clients can reconnect before their
 /// leases expire.
 const GRACE: Duration = Duration::from_secs(2);
 

@@ -103,7 +103,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Checks a committed call for duplication.
+    /// Checks whether a committed call is a duplicate.
     pub(super) fn admit(&mut self, at: LogIndex, tag: &Tag, body: &Body) -> Admission {
         let Some(client) = self.open.get_mut(tag.client) else {
             return Admission::Refused(Refusal::ClientUnknown);

@@ -353,7 +353,7 @@ mod tests {
     use crate::store::version::{Position, Version};
     use crate::{LeaseId, Revision};
 
-    /// An index and a reference `BTreeMap`.
+    /// An index paired with a `BTreeMap` that serves as the reference model.
     #[derive(Default)]
     struct Pair {
         versions: Versions,

@@ -11,7 +11,7 @@ use super::mix;
 use super::sliced::{Entry, SlicedMap};
 use crate::{LeaseId, Refusal};
 
-/// The minimum TTL in seconds. It is based on 1.5 times the election timeout.
+/// The minimum TTL in seconds: 1.5 times the election timeout, rounded up.
 pub const LEASE_TTL_MIN: i64 = 2;
 /// The maximum TTL in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;

@@ -3,7 +3,7 @@
 //! | file | what it keeps |
 //! | --- | --- |
 //! | `version`, `versions` | compact storage of key versions, with incremental snapshots |
-//! | `archive` | old versions that have left memory |
+//! | `archive` | old versions that were moved out of memory |
 //! | `index` | each key's latest version, and range counts |
 //! | `mvcc` | history and compaction |
 //! | `range` | reads |

@@ -24,7 +24,8 @@ use crate::{KeyRange, RangeEnd, Revision};
 /// The limit on the number of bytes that one step of a long range scan reads from the archive.
 const READ_COST_MAX: usize = 2 << 20;
 
-/// Reads a range. The header reports the revision `seen`, regardless of which revision is read.
+/// Reads a range. The response header always reports the revision `seen`, even if the request reads
+/// an older revision.
 pub(crate) fn range(mvcc: &Mvcc, request: &RangeRequest, seen: Revision) -> RangeResponse {
     let keys = KeyRange::of(&request.key, &request.range_end);
     let revision = readable_revision(request);

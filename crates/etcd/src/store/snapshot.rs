@@ -3,9 +3,9 @@
 //! reflects the state at the start of the snapshot (`sliced`, `versions`).
 //!
 //! ```text
-//! version 4 | bytes of the head 4
+//! version 4 | head length 4
 //! head:  revision 8 | compacted 8 | floor 8 + 4 | reign 8 | alarms | leases | users and roles | clients
-//! versions: (bytes of the key 4 | bytes 4 | data) ... | 0 (4)
+//! versions: (key length 4 | data length 4 | data) ... | 0 (4)
 //! ```
 //!
 //! The index, the history and each lease's keys are rebuilt from the versions.

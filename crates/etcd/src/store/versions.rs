@@ -339,7 +339,7 @@ impl Versions {
     }
 }
 
-/// Snapshots write the versions in slot order.
+/// A snapshot stores the versions in slot order.
 impl Versions {
     pub(crate) fn begin_snapshot(&mut self) {
         let end = self.slots();

@@ -126,8 +126,8 @@ fn a_user_authenticates_and_is_known_by_a_token() {
     );
 }
 
-/// KV-8: as in etcd, a token survives changes to other users and to roles. Deleting its user or changing the password
-/// revokes it.
+/// KV-8: as in etcd, a token survives changes to other users and to roles. It is revoked when its
+/// own user is deleted or gets a new password.
 #[test]
 fn a_token_is_void_when_its_own_user_changes() {
     let mut house = guarded();
@@ -143,7 +143,7 @@ fn a_token_is_void_when_its_own_user_changes() {
     assert!(is_known(&mut house, &root) && !is_known(&mut house, &bob));
 }
 
-/// No token is issued if the password changes while it is being verified.
+/// No token is issued if the user's password changes while the old one is being verified.
 #[test]
 fn a_password_that_changes_meanwhile_is_compared_again() {
     let mut house = guarded();
@@ -189,7 +189,8 @@ fn changes_of_users_and_roles_may_meet_in_the_log() {
     assert!(calls.iter().all(|call| matches!(house.answer(*call), Some(Ok(_)))));
 }
 
-/// KV-9: the server ignores client-supplied hashes and passwords for passwordless users.
+/// KV-9: the server ignores a hash that the client supplies. It also ignores the password of a user
+/// that is created with `no_password`.
 #[test]
 fn hashes_are_made_here() {
     let mut house = House::new();
@@ -211,7 +212,7 @@ fn hashes_are_made_here() {
     }
 }
 
-/// KV-9: a certificate can name a user that does not exist.
+/// KV-9: calls are rejected if the client's certificate names a user that does not exist.
 #[test]
 fn who_is_no_user_is_told_so() {
     let mut house = guarded();
@@ -278,7 +279,8 @@ fn a_lease_is_kept_alive_by_those_who_may_write_its_keys() {
     }
 }
 
-/// The space alarm is raised even when authentication restricts alarms to root.
+/// The server can raise the space alarm even when authentication is enabled and only root may raise
+/// alarms.
 #[test]
 fn the_alarm_is_raised_among_users_too() {
     let mut house = guard(House::with(|config| config.quota_bytes = 2_000_000));

@@ -25,7 +25,8 @@ fn tagged(sequence: u64) -> Context {
     unacknowledged(sequence, sequence)
 }
 
-/// The context of a numbered call, where `first` is the client's first unanswered call.
+/// Builds the context for a call with a sequence number. `first` is the sequence number of the
+/// client's first unanswered call.
 fn unacknowledged(sequence: u64, first: u64) -> Context {
     let (sequence, unacknowledged) = (Sequence(sequence), Sequence(first));
     let tag = Tag { client: ClientId(9), sequence, unacknowledged };
@@ -64,7 +65,8 @@ fn a_linearizable_read_waits_for_its_barrier() {
     assert!(house.answer(third).is_some());
 }
 
-/// KV-5: a read that no leader confirms is never served from stale state.
+/// KV-5: if no leader confirms a read's barrier, the read is never served from the local state,
+/// which may be stale.
 #[test]
 fn a_read_without_a_leader_is_never_answered_from_here() {
     let mut house = House::new();
@@ -94,7 +96,8 @@ fn a_refused_proposal_is_made_again() {
     assert_eq!(house.store.revision().0, 2);
 }
 
-/// KV-3: after a leader change, a numbered call is retried and applied once. An unnumbered call is not retried.
+/// KV-3: after a leader change, a call with a sequence number is retried and applied once. A call
+/// without one is not retried.
 #[test]
 fn only_numbered_calls_survive_their_leader() {
     let mut house = House::new();
@@ -106,7 +109,7 @@ fn only_numbered_calls_survive_their_leader() {
     house.elect(Some(ME), 2);
     assert!(matches!(house.answer(numbered), Some(Ok(_))));
     assert_eq!(house.answer(plain), None);
-    // The old leader's entries are committed after all.
+    // The old leader's entries turn out to have survived, and are committed.
     lost.iter().for_each(|proposal| house.commit(proposal));
     assert!(matches!(house.answer(plain), Some(Ok(_))));
     assert_eq!(house.store.revision().0, 3, "each is done once");
@@ -126,7 +129,8 @@ fn a_call_whose_outcome_is_not_known_is_told_so() {
     assert_eq!(house.server.proposals_failed(), 2);
 }
 
-/// KV-4: a large reply's revision and outcome are kept, so a retry still learns what happened.
+/// KV-4: if a reply is too large to cache, its revision and outcome are still kept and returned to
+/// a retry.
 #[test]
 fn a_large_reply_is_kept_as_how_it_came_out() {
     let mut house = House::new();
@@ -163,7 +167,8 @@ fn a_large_reply_is_kept_as_how_it_came_out() {
     assert!(matches!(&left[2], Response::DeleteRange(reply) if reply.deleted == 1), "{left:?}");
 }
 
-/// KV-4: a reply that is large only because of many small responses is fully reconstructed from the request.
+/// KV-4: if a reply is large only because it contains many small responses, it is fully
+/// reconstructed from the retried request.
 #[test]
 fn a_large_reply_without_keys_is_given_again() {
     let mut house = House::new();
@@ -192,8 +197,9 @@ fn a_write_that_was_done_is_answered_so_when_there_is_no_space() {
     assert_eq!(house.answer(new), Some(Err(Refusal::NoSpace)));
 }
 
-/// KV-4: on a full disk, a retry returns the earlier attempt's result if the server has it, and an unknown outcome
-/// otherwise. An unnumbered call has no earlier attempt.
+/// KV-4: on a full disk, a retry gets the earlier attempt's result if the server has it. Otherwise,
+/// the outcome is reported as unknown. A call without a sequence number is never treated as a
+/// retry.
 #[test]
 fn a_repeated_write_on_a_full_disk_is_told_what_became_of_the_first_try() {
     let mut house = House::new();
@@ -216,7 +222,7 @@ fn a_repeated_write_on_a_full_disk_is_told_what_became_of_the_first_try() {
     assert_eq!(house.store.revision().0, 2, "it was done once");
 }
 
-/// KV-4: a call with an unopened client id is rejected.
+/// KV-4: a call with an unregistered client id is rejected.
 #[test]
 fn an_unknown_client_is_refused() {
     let mut house = House::new();
@@ -265,7 +271,8 @@ fn old_history_is_compacted() {
     assert_eq!(house.get("a").as_deref(), Some("late"));
 }
 
-/// KV-9: leases count against the quota. If the alarm is cleared without freeing space, a grant raises it again.
+/// KV-9: leases count against the quota. If the alarm is cleared while the store is still full, the
+/// next lease grant raises the alarm again.
 #[test]
 fn a_full_store_grants_no_lease() {
     let mut house = House::with(|config| config.quota_bytes = 10_000);
@@ -335,7 +342,8 @@ fn an_alarm_that_is_none_is_not_raised() {
     assert_eq!(house.store.alarms().count(), 0);
 }
 
-/// KV-2: reads and writes that require a leader wait out an election like other calls, and run once.
+/// KV-2: like other calls, reads and writes that require a leader wait for an election to finish.
+/// Each of them runs only once.
 #[test]
 fn calls_that_require_a_leader_wait_for_an_election() {
     let mut house = House::new();
@@ -350,7 +358,8 @@ fn calls_that_require_a_leader_wait_for_an_election() {
     assert_eq!(house.store.revision().0, 2);
 }
 
-/// KV-2: after a long time without a leader, calls that require one are rejected and never run.
+/// KV-2: if the server has had no leader for a long time, calls that require a leader are rejected
+/// and never run.
 #[test]
 fn without_a_leader_for_long_those_who_require_one_are_refused() {
     let mut house = House::new();
@@ -365,7 +374,7 @@ fn without_a_leader_for_long_those_who_require_one_are_refused() {
     assert_eq!(house.get("a"), None);
 }
 
-/// KV-7: writes from many clients are in flight concurrently, and each gets its own reply.
+/// KV-7: writes from many clients can be in flight concurrently, and each write gets its own reply.
 #[test]
 fn many_calls_are_in_flight_at_once() {
     let mut house = House::new();

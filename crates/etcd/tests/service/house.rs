@@ -212,7 +212,7 @@ pub(crate) fn prefix(key: &str) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { key: key.to_string().into(), range_end, ..Default::default() }
 }
 
-/// `put a=1@2`
+/// Formats an event, for example as `put a=1@2`.
 pub(crate) fn show(event: &Event) -> String {
     let kv = event.kv.as_ref().expect("an event has a key");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -224,7 +224,7 @@ pub(crate) fn show(event: &Event) -> String {
     }
 }
 
-/// One line for each response: `0 created@1`, `0 put a=1@2, put b=2@2`
+/// Formats one line for each response, such as `0 created@1` or `0 put a=1@2, put b=2@2`.
 pub(crate) fn lines(responses: &[pb::WatchResponse]) -> Vec<String> {
     responses.iter().map(line).collect()
 }

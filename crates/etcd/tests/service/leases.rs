@@ -75,7 +75,8 @@ fn a_lease_never_ends_before_its_time() {
     assert_eq!(house.get("a"), None);
 }
 
-/// KV-1: a new leader gives every lease its full TTL, plus a grace period for clients to find it.
+/// KV-1: a new leader gives every lease its full TTL, plus a grace period in which clients can
+/// reconnect.
 #[test]
 fn a_new_leader_grants_leases_their_full_time() {
     let mut house = House::new();
@@ -91,7 +92,7 @@ fn a_new_leader_grants_leases_their_full_time() {
     assert_eq!(house.get("a"), None);
 }
 
-/// KV-5: renewals wait for a barrier, so a deposed leader cannot confirm one.
+/// KV-5: a renewal waits for a barrier, so a deposed leader cannot confirm it.
 #[test]
 fn a_lease_is_renewed_only_by_a_leader_that_knows_it_leads() {
     let mut house = House::new();
@@ -109,7 +110,8 @@ fn a_lease_is_renewed_only_by_a_leader_that_knows_it_leads() {
     assert!(house.replies.iter().any(ended), "{:?}", house.replies);
 }
 
-/// KV-1, KV-2: a keep-alive stream that requires a leader, as Go's does, is closed in time for the client to fail over.
+/// KV-1, KV-2: if the leader is lost, a keep-alive stream that requires one is closed in time for
+/// the client to fail over. The Go client's keep-alive streams require a leader.
 #[test]
 fn a_keep_alive_that_requires_a_leader_ends_without_one() {
     let mut house = House::new();

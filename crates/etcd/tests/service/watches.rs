@@ -125,7 +125,8 @@ fn a_watch_below_the_compacted_revision_ends() {
     );
 }
 
-/// KV-1: a slow consumer eventually receives every event, and uses little memory meanwhile.
+/// KV-1: a slow consumer eventually receives every event, and the server buffers little data for it
+/// in the meantime.
 #[test]
 fn a_slow_watcher_misses_nothing_and_costs_little() {
     let mut house = watching(prefix("k"));
@@ -214,7 +215,8 @@ fn a_large_revision_comes_in_pieces() {
     assert_eq!(events, whole[0].events);
 }
 
-/// KV-1: progress is reported on request, and periodically to idle watches.
+/// KV-1: a progress notification is sent on request. Idle watches can also receive them
+/// periodically.
 #[test]
 fn progress_says_what_was_not_missed() {
     let mut house = watching(pb::WatchCreateRequest { progress_notify: true, ..prefix("a") });
@@ -244,7 +246,7 @@ fn no_progress_is_told_before_a_watch_begins() {
     assert_eq!(lines(&house.told(1)), ["-1 at 3", "0 at 3"]);
 }
 
-/// KV-1: progress is not claimed before a watch has caught up.
+/// KV-1: no progress notification is sent until a lagging watch has caught up.
 #[test]
 fn progress_waits_for_watches_that_lag() {
     let mut house = watching(prefix("k"));
@@ -269,8 +271,8 @@ fn progress_waits_for_watches_that_lag() {
     assert_eq!(told.iter().map(|response| response.events.len()).sum::<usize>(), 2);
 }
 
-/// KV-2: a watch that requires a leader can start during an election and misses nothing. Rejecting the stream would
-/// make Go's client cancel the watch permanently.
+/// KV-2: a watch that requires a leader can start during an election and misses no events.
+/// Rejecting the stream would make the Go client cancel the watch permanently.
 #[test]
 fn a_watch_that_requires_a_leader_begins_during_an_election() {
     let mut house = House::new();
@@ -284,7 +286,8 @@ fn a_watch_that_requires_a_leader_begins_during_an_election() {
     assert_eq!(lines(&house.told(1)), ["0 created at 1", "0 put a=1@2 at 2"]);
 }
 
-/// KV-2: a server that has long been leaderless immediately rejects streams that require a leader.
+/// KV-2: if a server has had no leader for a long time, it immediately rejects new streams that
+/// require a leader.
 #[test]
 fn no_watch_that_requires_a_leader_begins_long_after_the_last_one() {
     let mut house = House::new();

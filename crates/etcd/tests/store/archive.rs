@@ -1,4 +1,5 @@
-//! Tests of what the archive holds. The scripts and the model check that it changes no result.
+//! Tests of the archive's contents. The golden scripts and the model tests check that archiving
+//! does not change any results.
 
 use std::io;
 use std::ops::Range;
@@ -53,7 +54,8 @@ impl Drop for CountedPage {
     }
 }
 
-/// Writes 1,000 values of 100 bytes to ten keys. Each value holds its revision.
+/// Writes 1,000 values of 100 bytes each, spread over ten keys. Each value contains the revision
+/// that wrote it.
 fn overwrite(store: Store) -> Player {
     let mut player = Player::default();
     player.store = store;
@@ -88,7 +90,8 @@ fn snapshot(store: &mut Store) -> Vec<u8> {
     bytes
 }
 
-/// KV-1: a read of an old revision fetches one version, and compaction fetches none.
+/// KV-1: reading an old revision fetches one version from the archive. Compaction does not read the
+/// archive at all.
 #[test]
 fn old_versions_are_archived_until_they_are_compacted() {
     let archive = Counting::default();
@@ -99,7 +102,8 @@ fn old_versions_are_archived_until_they_are_compacted() {
     assert_eq!((archive.bytes.load(Relaxed), archive.reads.load(Relaxed)), (0, 1));
 }
 
-/// KV-6: members with and without an archive exchange snapshots, and loading one does not hold its history in memory.
+/// KV-6: the snapshot format is the same with and without an archive. A store archives old versions
+/// while it loads a snapshot, so the whole history is never in memory.
 #[test]
 fn a_snapshot_is_archived_while_it_loads() {
     let (archive, mut plain) = (Counting::default(), overwrite(Store::default()).store);
@@ -113,7 +117,8 @@ fn a_snapshot_is_archived_while_it_loads() {
     assert_eq!(snapshot(&mut store), bytes);
 }
 
-/// RAFT-19: versions that are compacted during a snapshot stay archived until it has written them or is abandoned.
+/// RAFT-19: versions that are compacted during a snapshot stay in the archive until the snapshot
+/// has written them or is abandoned.
 #[test]
 fn compaction_during_a_snapshot_reads_nothing() {
     for is_abandoned in [false, true] {

@@ -117,7 +117,7 @@ fn a_database_file_holds_all_that_the_store_holds() {
     player.apply(Command::of_server(Body::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 })));
     assert!(player.store.keys() < keys);
     restored = player.store;
-    // Imported garbage can be collected.
+    // The modified store survives a second export and import with the same hash.
     let again = import(&mut Database::open(database(&mut restored)).unwrap()).unwrap();
     assert_eq!(again.hash(again.revision()), restored.hash(restored.revision()));
 }

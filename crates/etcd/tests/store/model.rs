@@ -32,7 +32,7 @@ fn key(number: u8) -> Vec<u8> {
     format!("key{number:02}").into_bytes()
 }
 
-/// value, created, mod, version
+/// Maps each key to its value, create revision, mod revision and version.
 type Naive = BTreeMap<Vec<u8>, (Vec<u8>, i64, i64, i64)>;
 
 /// `all[r]` is the map at revision r; revisions 0 and 1 are empty.

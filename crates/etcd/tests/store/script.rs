@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! > put KEY VALUE [lease=ID] [prev] [ignore-value] [ignore-lease]
-//! > del KEY [END] [prev]            END: * is no end, KEY* as the key is a prefix
+//! > del KEY [END] [prev]            END = * means no upper bound; KEY* selects a prefix
 //! > get KEY [END] [rev=N] [limit=N] [count] [keys] [sort=TARGET:ORDER] [min-mod=N] ...
 //! > txn if COMPARE & ... then OP; ... else OP; ...     COMPARE: mod(k)=3, ver val create lease; = != < >
 //! > compact N | lease ID TTL | revoke ID | reign TERM | expire ID TERM | auth CHANGE ...
 //! > open CLIENT | expire-client CLIENT TERM | once CLIENT SEQUENCE UNACKNOWLEDGED COMMAND...
 //! > as USER COMMAND...
-//! > restore                         goes on with a copy read from a snapshot
+//! > restore                         continues with a copy restored from a snapshot
 //! ```
 //!
 //! `UPDATE_GOLDENFILES=1` regenerates the results.
@@ -146,7 +146,7 @@ fn number(words: &[&str], name: &str) -> i64 {
     option(words, name).map_or(0, |word| word.parse().expect("a number"))
 }
 
-/// `KEY*` is a prefix, `KEY *` has no end, `""` is the empty key.
+/// Parses a key range. `KEY*` is a prefix, `KEY *` has no upper bound, and `""` is the empty key.
 fn keys(words: &[&str]) -> (Vec<u8>, Vec<u8>) {
     let key = words[1].trim_matches('"');
     if let Some(prefix) = key.strip_suffix('*') {
@@ -295,7 +295,7 @@ fn auth(words: &[&str]) -> AuthChange {
     }
 }
 
-/// `if mod(k)=3 & ver(x)=0 then put a 1; get b else del c`
+/// Parses a transaction such as `if mod(k)=3 & ver(x)=0 then put a 1; get b else del c`.
 fn txn(text: &str) -> pb::TxnRequest {
     let (compares, rest) = text.strip_prefix("if ").expect("if").split_once(" then").expect("then");
     let (success, failure) = rest.split_once(" else").unwrap_or((rest, ""));

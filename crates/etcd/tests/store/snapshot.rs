@@ -42,7 +42,7 @@ fn a_snapshot_is_of_one_moment() {
     assert_ne!(player.store.digest(), digest);
 }
 
-/// Builds a numbered call.
+/// Builds a call with a sequence number.
 fn numbered(client: u64, sequence: u64) -> Command {
     let (client, sequence) = (ClientId(client.into()), Sequence(sequence));
     let tag = Tag { client, sequence, unacknowledged: sequence };
@@ -94,8 +94,8 @@ fn a_snapshot_cut_short_is_refused() {
     }
 }
 
-/// KV-1: leases still expire after a backup is restored, even though the new cluster's term is lower. Clients must
-/// reopen their ids.
+/// KV-1: leases still expire after a backup is restored, even though the new cluster's term is
+/// lower. Clients must register their ids again.
 #[test]
 fn a_new_cluster_goes_on_with_a_backups_keys() {
     let mut player = Player::default();

@@ -81,7 +81,8 @@ fn a_transaction_is_checked_whole_before_it_writes() {
     assert_eq!((outcome.revision.0, events.len()), (1, 0));
 }
 
-/// KV-1: operations of a transaction see those before them, and all share one revision.
+/// KV-1: each operation in a transaction sees the effects of the earlier ones. All operations share
+/// one revision.
 #[test]
 fn later_operations_see_earlier_ones() {
     let mut player = Player::default();

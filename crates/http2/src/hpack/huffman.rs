@@ -116,7 +116,7 @@ mod tests {
         Ok(String::from_utf8_lossy(&out).into_owned())
     }
 
-    /// RFC 7541, C.4 and C.6.
+    /// Decodes the examples in RFC 7541, appendices C.4 and C.6.
     #[test]
     fn the_examples_of_the_standard() {
         for (coded, text) in [

@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(again, block[1..], "nothing was kept");
     }
 
-    /// Sections 2.3.3, 5.1, 6.3.
+    /// Sections 2.3.3, 5.1 and 6.3: invalid indexes, integers and table sizes are rejected.
     #[test]
     fn what_cannot_be_read_is_refused() {
         for (block, error) in [

@@ -34,7 +34,7 @@ impl Adler {
     }
 }
 
-/// The checksum of some bytes.
+/// Computes the checksum of `bytes`.
 pub(super) fn adler(bytes: &[u8]) -> i64 {
     let mut adler = Adler::new();
     adler.update(bytes);

@@ -6,8 +6,8 @@
 //! | `snapshot` | a snapshot file (`snapshot.ZXID`) |
 //! | `log` | a transaction log (`log.ZXID`): its records, and where it ends |
 //! | `replay` | replay of a single transaction |
-//! | `adler` | the checksum of both |
-//! | `choose` | which files of a directory belong together |
+//! | `adler` | the checksum used by snapshots and logs |
+//! | `choose` | selection of the files to import |
 //! | `compare` | comparison of two trees |
 //!
 //! All input is untrusted. Lengths are checked before allocation. A damaged file is never partially

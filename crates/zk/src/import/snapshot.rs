@@ -6,7 +6,8 @@
 //! lists 4    | (number 8 | list) ...
 //! (path | data | list's number 8 | czxid mzxid ctime mtime 8 each | version cversion aversion 4 each | owner 8 | pzxid 8)
 //!            ... until the path is "/"
-//! Adler-32 of all before, 8 | "/"       then, since 3.6 and 3.9, blocks with their own checksums, which are not read
+//! Adler-32 of all preceding bytes 8 | "/"
+//! further blocks with their own checksums (added in 3.6 and 3.9), which are not read
 //! ```
 //!
 //! In the file, the root has an empty path and `cversion` counts only child creations. The

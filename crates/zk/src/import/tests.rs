@@ -151,7 +151,8 @@ fn a_snapshot_is_read_whole() {
     assert_eq!(summary, expected);
 }
 
-/// ZK-19: replaying the log onto a fuzzy snapshot gives the same tree as replaying it onto an exact one.
+/// ZK-19: replaying the log onto a fuzzy snapshot gives the same tree as replaying it onto a
+/// consistent snapshot.
 #[test]
 fn a_fuzzy_snapshot_is_repaired_by_the_log() {
     let transactions = [
@@ -356,7 +357,7 @@ fn a_founded_tree_goes_on_above_the_imported_one() {
     assert_eq!(tree.znode("/a").expect("it was kept").stat().cversion, 14);
     assert_eq!(tree.znode("/zookeeper/config").and_then(|znode| znode.data()), Some(&b""[..]));
 
-    // A new node's snapshot contains the same state, including the zxid offset.
+    // A snapshot of the new tree preserves its state, including the zxid offset.
     let mut bytes = Vec::new();
     tree.begin_snapshot();
     while tree.snapshot_slice(64, &mut bytes) == quorate_contracts::Progress::More {}

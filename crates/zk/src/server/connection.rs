@@ -193,8 +193,8 @@ impl Connection {
         self.heard + if self.has_come_in() { timeout + SILENCE_MARGIN } else { HELLO_MAX }
     }
 
-    /// Whether the server has stopped reading from a client that is still consuming its replies.
-    /// Such a client must not time out.
+    /// Whether the connection is paused even though the client is still reading its replies. Such a
+    /// client must not time out, because the server is not reading its pings.
     pub(super) fn is_unheard(&self) -> bool {
         self.paused && !self.half_closed && self.asked_about.is_none()
     }

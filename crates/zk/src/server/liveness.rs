@@ -103,7 +103,8 @@ impl Liveness {
         }
     }
 
-    /// Returns the sessions that have timed out, and schedules another check in case the expiry proposal is lost.
+    /// Returns the sessions that have timed out. Each of them is scheduled for another check, in
+    /// case its expiry proposal is lost.
     fn take_expired(&mut self) -> Vec<SessionId> {
         let mut silent = Vec::new();
         while let Some((at, session)) = self.due.first().copied() {

@@ -207,7 +207,7 @@ pub enum ClientReply {
 /// The service's configuration.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// This server.
+    /// This server's id.
     pub node: NodeId,
     /// The minimum session timeout, in milliseconds.
     pub session_timeout_min_ms: u32,
@@ -331,7 +331,7 @@ pub struct Server {
     reap_at: Time,
     /// The earliest time to propose another update of `/zookeeper/config`.
     publish_at: Time,
-    /// Barriers that linearizable reads wait for.
+    /// The barriers that linearizable reads are waiting for.
     barriers: BTreeMap<RequestId, ConnectionId>,
     /// Barriers that failed and must be retried.
     refused_barriers: Vec<RequestId>,

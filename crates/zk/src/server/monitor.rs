@@ -17,7 +17,7 @@ pub(super) enum Precision {
     Microseconds,
 }
 
-/// Output with one name and value per line.
+/// A buffer for the output, which has one name and value per line.
 struct Lines {
     text: String,
     precision: Precision,

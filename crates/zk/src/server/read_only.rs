@@ -27,8 +27,9 @@ pub(super) struct Quorum {
 }
 
 impl Quorum {
-    /// `early` means that clients are admitted before the server has caught up (`read_only_mode`).
-    /// In that case, the driver notifies the service once the server has caught up.
+    /// Creates the tracker. `early` means that clients are admitted before the server has caught up
+    /// (`read_only_mode`). In that case, the driver notifies the service once the server has caught
+    /// up.
     pub(super) fn new(early: bool) -> Self {
         Self { serving: !early, lost: Some(Time::ZERO) }
     }

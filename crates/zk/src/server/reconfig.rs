@@ -16,8 +16,8 @@ pub(super) struct Reconfiguring {
     id: RequestId,
     header: RequestHeader,
     arrived: Time,
-    /// The resulting configuration version. It is set while the reply waits for that version to be
-    /// published.
+    /// The resulting configuration version. This is `Some` while the server waits for that version
+    /// to be published.
     version: Option<i64>,
 }
 

@@ -29,7 +29,7 @@ pub(super) struct Proven {
 }
 
 impl Exchange {
-    /// `nonce` must be unique and unpredictable.
+    /// Starts an exchange. `nonce` must be unique and unpredictable.
     pub(super) fn new(nonce: String) -> Self {
         Self { nonce }
     }

@@ -116,7 +116,7 @@ pub(crate) struct Node {
 const _: () = assert!(size_of::<Option<Node>>() <= 96, "every znode pays for this size");
 
 impl Node {
-    /// A new znode.
+    /// Creates a znode.
     pub(crate) fn new(
         path: &str,
         data: Option<&[u8]>,

@@ -34,7 +34,7 @@ pub(super) struct Restoring {
 /// The section being read.
 #[derive(Clone, Copy, Debug)]
 enum Part {
-    /// The ACL section, with the number of ACLs left to read. It is followed by the sessions.
+    /// The ACL section, with the number of ACLs left to read. The session section comes next.
     Lists(u32),
     /// The session section, with the number of sessions left to read.
     Sessions(u32),

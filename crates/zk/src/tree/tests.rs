@@ -51,7 +51,7 @@ impl Driver {
         self.write(Op::Create { path, data: Some(&[7; 100]), acl, mode })
     }
 
-    /// Creates this many znodes under one parent.
+    /// Creates the given number of znodes under one parent.
     fn fill(&mut self, znodes: u64) {
         for number in 0..znodes {
             self.create(&format!("/n{number}"), CreateMode::Persistent);

@@ -45,9 +45,9 @@ pub mod opcode {
 pub mod xid {
     /// A watch event.
     pub const NOTIFICATION: i32 = -1;
-    /// A ping and its answer.
+    /// A ping and its reply.
     pub const PING: i32 = -2;
-    /// An auth packet and its answer.
+    /// An auth request and its reply.
     pub const AUTH: i32 = -4;
     /// A setWatches request and its reply.
     pub const SET_WATCHES: i32 = -8;
@@ -177,13 +177,13 @@ pub enum Request<'a> {
         path: &'a str,
     },
     WhoAmI,
-    /// Mode 0 adds a persistent watch, and mode 1 adds a persistent recursive watch.
+    /// Adds a watch. Mode 0 is a persistent watch, and mode 1 is a persistent recursive watch.
     AddWatch {
         path: &'a str,
         mode: i32,
     },
-    /// Kind 1 removes child watches, kind 2 removes data watches, and kind 3 removes watches of any
-    /// type.
+    /// Removes watches of the given kind: 1 (children), 2 (data), 3 (any), 4 (persistent) or 5
+    /// (recursive).
     RemoveWatches {
         path: &'a str,
         kind: i32,

@@ -11,12 +11,12 @@ fn entry(perms: i32, scheme: &str, id: &str) -> AclEntry {
     AclEntry { perms, identity: Identity { scheme: scheme.into(), id: id.into() } }
 }
 
-/// An ACL that admits only the caller's authenticated identities.
+/// An ACL that grants access only to the caller's authenticated identities.
 fn own() -> Vec<AclEntry> {
     vec![entry(perms::ALL, "auth", "")]
 }
 
-/// An authenticated owner and a client without access.
+/// Connects two clients: an authenticated owner and a client without access.
 fn owner_and_stranger(bench: &mut Bench) -> (Client, Client) {
     let ((owner, _), (stranger, _)) = (bench.client(0), bench.client(0));
     bench.auth(owner, "owner:pw");
@@ -93,7 +93,8 @@ fn watches_set_again_show_nothing_hidden() {
     assert_eq!(bench.story(owner), ["event 3 /data", "event 1 /exist", "event 4 /child", "-8 ok"]);
 }
 
-/// ZK-18: `auth` expands to the caller's identities but not to the superuser identity, which all superusers share.
+/// ZK-18: `auth` expands to the caller's identities. It excludes the superuser identity, because
+/// all superusers share that identity.
 #[test]
 fn auth_does_not_stand_for_the_superuser() {
     let mut bench = Bench::new(1);
@@ -126,7 +127,7 @@ fn checks_come_in_zookeepers_order() {
     let made = |path, acl| Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
     let set = |path, version| Op::SetData { path, data: None, version };
     let cases: [(Op<'_>, i32, i32); 21] = [
-        // create: ACL, parent, permission, path, existence
+        // The order of checks for create: ACL, parent, permission, path, existence.
         (made("/none/c", vec![]), opcode::CREATE, -114),
         (made("/none/", anybody()), opcode::CREATE, -101),
         (made("/p/", anybody()), opcode::CREATE, -102),
@@ -135,19 +136,19 @@ fn checks_come_in_zookeepers_order() {
         (made("/open/..", anybody()), opcode::CREATE, -8),
         (made("a", vec![]), opcode::CREATE, -8),
         (made("/", anybody()), opcode::CREATE, -110),
-        // delete: path, parent, permission, existence, version, children
+        // For delete: path, parent, permission, existence, version, children.
         (Op::Delete { path: "a", version: -1 }, opcode::DELETE, -8),
         (Op::Delete { path: "/zookeeper/config", version: -1 }, opcode::DELETE, -8),
         (Op::Delete { path: "/none/c", version: -1 }, opcode::DELETE, -101),
         (Op::Delete { path: "/p/none", version: 9 }, opcode::DELETE, -102),
         (Op::Delete { path: "/open/none", version: 9 }, opcode::DELETE, -101),
         (Op::Delete { path: "/p", version: 9 }, opcode::DELETE, -103),
-        // setData: path, existence, permission, version
+        // For setData: path, existence, permission, version.
         (set("/none/", -1), opcode::SET_DATA, -8),
         (set("a", -1), opcode::SET_DATA, -8),
         (set("/none", 9), opcode::SET_DATA, -101),
         (set("/p", 9), opcode::SET_DATA, -102),
-        // setACL: path, ACL, existence, permission
+        // For setACL: path, ACL, existence, permission.
         (Op::SetAcl { path: "/p/", acl: vec![], version: -1 }, opcode::SET_ACL, -8),
         (Op::SetAcl { path: "/none", acl: vec![], version: -1 }, opcode::SET_ACL, -114),
         (Op::SetAcl { path: "/p", acl: anybody(), version: 9 }, opcode::SET_ACL, -102),
@@ -165,8 +166,8 @@ fn checks_come_in_zookeepers_order() {
     }
 }
 
-/// ZK-3: a multi rejects setACL and the other operations that ZooKeeper forbids there (-5). Invalid flags fail at their
-/// own operation (-8).
+/// ZK-3: as in ZooKeeper, a multi that contains setACL or another forbidden operation is rejected
+/// (-5). Invalid flags are reported as an error of the operation that has them (-8).
 #[test]
 fn a_multi_holds_only_what_it_may() {
     let mut bench = Bench::new(1);
@@ -211,7 +212,8 @@ fn sasl_without_a_proof() {
     assert!(bench.is_closed(client));
 }
 
-/// ZK-17: most clients send auth with xid -4, but one Rust client uses an ordinary xid and expects it back.
+/// ZK-17: the reply to an auth request echoes the request's xid. Most clients use xid -4, but one
+/// Rust client uses an ordinary xid.
 #[test]
 fn auth_is_answered_under_the_number_that_it_came_with() {
     let mut bench = Bench::new(1);
@@ -226,7 +228,8 @@ fn auth_is_answered_under_the_number_that_it_came_with() {
     }
 }
 
-/// ZK-18: digest authentication works even without a colon. `world` and unknown schemes close the connection.
+/// ZK-18: digest authentication accepts credentials without a colon. Authenticating with `world` or
+/// an unknown scheme closes the connection.
 #[test]
 fn schemes_of_auth() {
     let mut bench = Bench::new(1);
@@ -248,7 +251,8 @@ fn schemes_of_auth() {
     }
 }
 
-/// ZK-18: a certificate's subject is the client's `x509` identity, and `auth` expands to it. Other clients are denied.
+/// ZK-18: a certificate's subject is the client's `x509` identity, and `auth` expands to that
+/// identity. Other clients are denied access.
 #[test]
 fn a_certificate_is_an_identity() {
     let mut bench = Bench::new(1);

@@ -18,7 +18,7 @@ const SERVERS: &str = "server.1=127.0.0.1:2888:3888:participant;127.0.0.1:2181\n
 const CONF: &str = "clientPort secureClientPort dataDir dataLogDir tickTime maxClientCnxns minSessionTimeout maxSessionTimeout \
                     clientPortListenBacklog serverId initLimit syncLimit electionAlg electionPort quorumPort";
 
-/// ZooKeeper's recorded output for a role.
+/// The output recorded from a ZooKeeper server with the given role.
 fn reference(role: &str) -> Value {
     let all: Value = serde_json::from_str(include_str!("zookeeper-3.9.3.json")).unwrap();
     all[role].clone()
@@ -49,7 +49,7 @@ fn bench(role: &str) -> (Bench, usize) {
     (bench, server)
 }
 
-/// A line without its numbers, dates and version.
+/// Normalizes a line by removing its numbers, dates and version.
 fn shape(line: &str) -> String {
     let line = line.split(" expire at ").next().unwrap_or_default();
     let line = if line.contains("ersion") {
@@ -66,14 +66,16 @@ fn shape(line: &str) -> String {
     words.map(blank).collect::<String>().replace("-#", "#")
 }
 
-/// Normalizes the lines of a text. Connection and expiry lines vary in order and number, so they are returned as a set.
+/// Normalizes the lines of a command's output. Connection and expiry lines vary in order and
+/// number, so they are returned as a set.
 fn shapes<'a>(lines: impl Iterator<Item = &'a str>) -> (Vec<String>, BTreeSet<String>) {
     let any = |line: &String| line.starts_with(" /") || line.starts_with('\t') || line == "#";
     let (any, ordered): (Vec<String>, Vec<String>) = lines.map(shape).partition(any);
     (ordered, any.into_iter().collect())
 }
 
-/// The lines match ZooKeeper's in order and number. `mntr` is unordered and has extra lines.
+/// Each four-letter command prints the same lines as ZooKeeper, in the same order. The exception is
+/// `mntr`, which may use a different order and print extra lines.
 #[test]
 fn words_have_zookeepers_lines() {
     for role in ["leader", "follower", "standalone"] {
@@ -93,7 +95,7 @@ fn words_have_zookeepers_lines() {
     }
 }
 
-/// Records the ZooKeeper fields that are missing here or have a different type.
+/// Records each field of ZooKeeper's output that is missing from ours or has a different type.
 fn compare(theirs: &Value, ours: &Value, place: &str, complaints: &mut Vec<String>) {
     let is_id = |key: &String| key.starts_with(|first: char| first.is_ascii_digit());
     match (theirs, ours) {
@@ -138,7 +140,7 @@ fn admin_commands_have_zookeepers_fields() {
     }
 }
 
-/// Ids and modes have the correct values, because scripts compare them.
+/// Admin commands report the correct ids and modes. Scripts depend on these values.
 #[test]
 fn admin_commands_say_what_is_so() {
     let (mut bench, server) = bench("follower");

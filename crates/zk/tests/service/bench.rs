@@ -36,9 +36,9 @@ pub(crate) struct Bench {
     stalled: Vec<ConnectionId>,
     /// Pending `TellWhenOut` requests.
     asked: Vec<(usize, ConnectionId)>,
-    /// Pending read barriers and their servers.
+    /// The pending read barriers, each with the server that requested it.
     pub(crate) barriers: Vec<(usize, RequestId)>,
-    /// Pending reconfigs and their servers.
+    /// The pending reconfigs, each with the server that requested it.
     pub(crate) reconfigures: Vec<(usize, RequestId, Reconfiguration)>,
     /// Whether to hold back all proposals.
     pub(crate) keep_proposals: bool,
@@ -63,9 +63,9 @@ pub(crate) struct Client {
 /// A message received by a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Heard {
-    /// xid, error, and the record.
+    /// A reply's xid, error code and body.
     Reply(i32, i32, Bytes),
-    /// Kind and path of an event.
+    /// A watch event's type and path.
     Event(i32, String),
 }
 
@@ -240,7 +240,8 @@ impl Bench {
         self.stalled.extend(stalled.then_some(client.connection));
     }
 
-    /// Answers pending `TellWhenOut` requests of reading clients. Returns whether there were any.
+    /// Answers the pending `TellWhenOut` requests, except for those of stalled clients. Returns
+    /// whether any were answered.
     fn take_all(&mut self) -> bool {
         let (kept, asked): (Vec<_>, Vec<_>) = std::mem::take(&mut self.asked)
             .into_iter()
@@ -253,7 +254,7 @@ impl Bench {
         !asked.is_empty()
     }
 
-    /// Bytes that wait for a client.
+    /// The number of bytes that a client has not read yet.
     pub(crate) fn unread(&self, client: Client) -> usize {
         self.replies.get(&client.connection).map_or(0, Vec::len)
     }
@@ -341,7 +342,7 @@ impl Bench {
         Client { connection, server }
     }
 
-    /// The client hangs up.
+    /// Closes the connection from the client's side.
     pub(crate) fn hang_up(&mut self, client: Client) {
         let closed = ClientRequest::Closed { connection: client.connection };
         self.step(client.server, ServiceInput::Requested(closed));
@@ -353,7 +354,7 @@ impl Bench {
         self.step(client.server, ServiceInput::Requested(half_closed));
     }
 
-    /// The client sends a packet.
+    /// Sends a packet from the client.
     pub(crate) fn send(&mut self, client: Client, packet: impl Into<Bytes>) {
         let connection = client.connection;
         let request = ClientRequest::Packet { connection, packet: packet.into() };
@@ -369,7 +370,7 @@ impl Bench {
         self.ask_word(server, word, true)
     }
 
-    /// The answer to a command of the AdminServer.
+    /// Runs an AdminServer command and returns its output.
     pub(crate) fn admin_command(&mut self, server: usize, name: &str) -> String {
         let connection = ConnectionId(u64::MAX);
         self.tell(server, ClientRequest::AdminCommand { connection, name: name.to_string() });
@@ -403,7 +404,7 @@ impl Bench {
         ConnectResponse::decode(&bytes[4..]).ok()
     }
 
-    /// A client with a new session.
+    /// Connects a client and creates its session.
     pub(crate) fn client(&mut self, server: usize) -> (Client, ConnectResponse) {
         let client = self.open(server);
         let request =
@@ -441,7 +442,7 @@ impl Bench {
         self.ask(client, xid, opcode, |out| op.encode_request(out));
     }
 
-    /// A multi of operations with their opcodes.
+    /// Sends a multi. Each operation is paired with its opcode.
     pub(crate) fn multi(&mut self, client: Client, xid: i32, ops: &[(i32, &Op<'_>)]) {
         self.ask(client, xid, opcode::MULTI, |out| {
             for (opcode, op) in ops {
@@ -505,7 +506,8 @@ impl Bench {
         heard
     }
 
-    /// xid and error of each reply; `kind path` of each event.
+    /// Summarizes what the client received: the xid and error code of each reply, and the type and
+    /// path of each event.
     pub(crate) fn story(&mut self, client: Client) -> Vec<String> {
         let tell = |heard| match heard {
             Heard::Reply(xid, 0, _) => format!("{xid} ok"),
@@ -524,7 +526,7 @@ pub(crate) fn data_of(heard: &Heard) -> (String, Stat) {
     (String::from_utf8_lossy(data).into_owned(), reader.stat().expect("stat"))
 }
 
-/// A last seen zxid that is ahead of `zxid`.
+/// Returns a zxid greater than `zxid`, for use as a client's last seen zxid.
 pub(crate) fn beyond(zxid: Zxid) -> i64 {
     zxid.0 + 1
 }

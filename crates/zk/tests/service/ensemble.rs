@@ -44,8 +44,8 @@ fn publish(bench: &mut Bench, config: &str) {
     }
 }
 
-/// ZK-18: errors match ZooKeeper's codes and precedence: reconfig disabled, wrong version, malformed request, then no
-/// write permission on `/zookeeper/config`.
+/// ZK-18: errors have the same codes as in ZooKeeper. They are checked in the same order: reconfig
+/// disabled, wrong version, malformed request, then no write permission on `/zookeeper/config`.
 #[test]
 fn what_is_refused_at_once() {
     let mut off = Bench::new(2);
@@ -72,8 +72,9 @@ fn what_is_refused_at_once() {
     assert!(bench.reconfigures.is_empty());
 }
 
-/// ZK-18: a reconfig returns the configuration and its Stat once it is published. Later requests on the connection wait
-/// until then, and watchers are notified.
+/// ZK-18: a reconfig returns the new configuration and its Stat once that configuration is
+/// published. Later requests on the connection wait until then. Watchers are notified of the
+/// change.
 #[test]
 fn a_reconfig_is_answered_once_it_is_published() {
     let mut bench = bench();
@@ -111,7 +112,8 @@ fn a_reconfig_is_answered_once_it_is_published() {
     assert_eq!(data_of(&bench.heard(watcher)[0]).0, text);
 }
 
-/// ZK-18: driver errors have their own codes and leave the connection open.
+/// ZK-18: if the driver rejects a reconfig, the client gets the driver's error code and the
+/// connection stays open.
 #[test]
 fn what_the_driver_refuses() {
     let mut bench = bench();

@@ -8,7 +8,7 @@ use quorate_zk::wire::{ConnectRequest, opcode};
 use crate::bench::{Bench, Client};
 use crate::order::create;
 
-/// Sends a write that the local server refuses.
+/// Sends a write and has it refused for lack of disk space.
 fn write_in_vain(bench: &mut Bench, client: Client, xid: i32, path: &str) {
     bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
     bench.refuse_for(0, Refusal::NoRoom);
@@ -37,7 +37,8 @@ fn writes_are_refused_at_once_and_leave_no_gap() {
     assert!(bench.tree(0).znode("/b").is_none());
 }
 
-/// A write that was already forwarded may have taken effect, so it waits for space along with the writes behind it.
+/// A write that was already forwarded may have taken effect, so it is not failed. It waits until
+/// space is freed, and so do the writes queued behind it.
 #[test]
 fn a_write_that_had_left_waits_for_room() {
     let mut bench = Bench::new(1);
@@ -54,7 +55,8 @@ fn a_write_that_had_left_waits_for_room() {
     assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
 }
 
-/// If space does not return, the connection is closed to signal an unknown outcome.
+/// If no space is freed in time, the server closes the connection to signal that the write's
+/// outcome is unknown.
 #[test]
 fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
     let mut bench = Bench::new(1);
@@ -72,8 +74,8 @@ fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
     assert_eq!(bench.story(client), [""; 0]);
 }
 
-/// ZK-11: a server that is down to its reserve rejects new and moving sessions until it has space again. Existing
-/// sessions and monitoring keep working.
+/// ZK-11: a server with only its reserved disk space left refuses to create or attach sessions
+/// until space is freed. Existing sessions and monitoring keep working.
 #[test]
 fn a_server_on_its_reserve_sends_new_clients_away() {
     let mut bench = Bench::new(1);
@@ -95,7 +97,8 @@ fn a_server_on_its_reserve_sends_new_clients_away() {
     assert!(!knock(&mut bench, 0));
 }
 
-/// A client in the middle of its handshake is disconnected too, because its session entry cannot reach this server.
+/// A server with only its reserved space left also disconnects clients in the middle of a
+/// handshake, because it cannot store their sessions' log entries.
 #[test]
 fn who_waits_to_be_let_in_is_sent_away_with_the_reserve() {
     let mut bench = Bench::new(1);
@@ -114,7 +117,7 @@ fn who_waits_to_be_let_in_is_sent_away_with_the_reserve() {
     assert!(!bench.is_closed(old));
 }
 
-/// The remaining space is used only to create, move and end sessions.
+/// When the disk is almost full, the remaining space is used only to create, move and end sessions.
 #[test]
 fn what_sessions_need_is_vital_and_writes_are_not() {
     let mut bench = Bench::new(1);

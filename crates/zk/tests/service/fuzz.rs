@@ -18,7 +18,7 @@ fn random(name: &str) -> Random {
     Random::new(from_environment("FUZZ_SEED", 1)).derive(name)
 }
 
-/// The packets of the corpus, by name.
+/// The packets in the seed corpus, each with its name.
 fn corpus() -> Vec<(&'static str, Vec<u8>)> {
     let lines = CORPUS.lines().filter(|line| !line.starts_with('#'));
     let packet = |line: &'static str| {
@@ -65,7 +65,7 @@ fn any_packet(corpus: &[(&str, Vec<u8>)], random: &mut Random) -> Vec<u8> {
     packet
 }
 
-/// The corpus decodes, so mutations start from valid packets.
+/// Every packet in the corpus can be decoded, so mutations start from valid packets.
 #[test]
 fn the_corpus_makes_sense() {
     for (name, packet) in corpus() {
@@ -101,8 +101,8 @@ struct Hostile {
     joined: bool,
 }
 
-/// ZK-20: clients send arbitrary packets, disconnect and return. No server panics, all trees stay identical, and a
-/// well-behaved client is served throughout.
+/// ZK-20: misbehaving clients send arbitrary packets, disconnect and reconnect. No server panics,
+/// all trees stay identical, and a well-behaved client is served throughout.
 #[test]
 fn sessions_take_whatever_comes() {
     let (corpus, mut random) = (corpus(), random("sessions"));

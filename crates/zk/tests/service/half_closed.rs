@@ -31,8 +31,8 @@ fn a_client_without_open_requests_is_gone_and_keeps_its_session() {
     assert_eq!(bench.tree(0).sessions().len(), 1);
 }
 
-/// The handshake and all requests can arrive together. If a client leaves during the handshake without other requests,
-/// its session ends immediately.
+/// Requests that arrive together with the handshake are answered too. If a client half-closes
+/// during the handshake without sending any requests, its session ends immediately.
 #[test]
 fn requests_behind_the_first_packet_are_answered_too() {
     let hello = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };

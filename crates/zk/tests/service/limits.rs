@@ -17,8 +17,8 @@ fn names(bench: &mut Bench, client: Client, after: &str) -> Vec<String> {
     names.into_iter().map(str::to_string).collect()
 }
 
-/// ZK-4: a listing too large for a client's buffer returns an error and sets no watch. It can be read in pages, even
-/// while it changes.
+/// ZK-4: if a list of children is too large for a client's buffer, the request fails and sets no
+/// watch. The client can read the list in pages instead.
 #[test]
 fn a_huge_directory_breaks_nobodys_buffer() {
     let mut bench = Bench::configured(1, |config| config.listing_bytes_max = 400);

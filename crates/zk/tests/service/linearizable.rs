@@ -14,8 +14,8 @@ fn wish(bench: &mut Bench, client: Client, wish: &str) -> Vec<String> {
     bench.story(client)
 }
 
-/// ZK-8: after auth with scheme `quorate` and credential `linearizable`, each read waits for a new barrier. Other
-/// sessions still read locally.
+/// ZK-8: after a client authenticates with the scheme `quorate` and the credential `linearizable`,
+/// each of its reads waits for a new barrier. Other sessions still read locally.
 #[test]
 fn a_session_asks_for_linearizable_reads() {
     let mut bench = Bench::new(2);
@@ -39,8 +39,8 @@ fn a_session_asks_for_linearizable_reads() {
     assert_eq!(wish(&mut bench, client, "faster"), ["-4 error -115"]);
 }
 
-/// ZK-6, ZK-8: a linearizable read sees exactly the writes before it. Later writes are proposed after it is answered
-/// and survive a leader change.
+/// ZK-6, ZK-8: a linearizable read sees exactly the writes that precede it. Later writes are
+/// proposed only after the read is answered, and they survive a leader change.
 #[test]
 fn a_linearizable_read_keeps_its_place_between_writes() {
     let mut bench = Bench::configured(1, |config| config.linearizable_reads = true);

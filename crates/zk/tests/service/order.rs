@@ -30,7 +30,8 @@ fn a_pipeline_is_answered_in_order() {
     assert_eq!((data_of(&heard[2]).0, data_of(&heard[4]).0), ("one".into(), "two".into()));
 }
 
-/// ZK-6: pending writes are repeated after a leader change, and those already committed take effect only once.
+/// ZK-6: pending writes are proposed again after a leader change. Those that were already committed
+/// take effect only once.
 #[test]
 fn writes_in_flight_survive_a_leader_change_once() {
     let mut bench = Bench::new(2);
@@ -47,7 +48,7 @@ fn writes_in_flight_survive_a_leader_change_once() {
     assert_eq!(made, 2, "{names:?}");
 }
 
-/// ZK-6: when a write is lost on its way and a later one is not, both are proposed again, in order.
+/// ZK-6: if a write is lost but a later one reaches the log, both are proposed again, in order.
 #[test]
 fn a_gap_is_filled() {
     let mut bench = Bench::new(1);
@@ -62,7 +63,8 @@ fn a_gap_is_filled() {
     assert!(!bench.is_closed(client));
 }
 
-/// ZK-6: a repeated write is lost again while a later one arrives. The gap is filled shortly afterwards.
+/// ZK-6: if the retry of a write is lost after a leader change, a later write reveals the gap and
+/// both writes succeed.
 #[test]
 fn a_gap_after_a_leader_change() {
     let mut bench = Bench::new(2);
@@ -168,8 +170,8 @@ fn a_path_with_a_nul() {
     assert_eq!(bench.story(client), ["1 error -8"]);
 }
 
-/// ZK-20: a malformed body returns -5. A missing header closes the connection, and an unknown opcode does so after an
-/// error reply.
+/// ZK-20: a request with a malformed body gets error -5. A packet without a header closes the
+/// connection. An unknown opcode gets an error reply, and the connection is then closed.
 #[test]
 fn nonsense_ends_its_own_connection_only() {
     let mut bench = Bench::new(1);
@@ -192,7 +194,8 @@ fn nonsense_ends_its_own_connection_only() {
     assert!(bench.is_closed(fresh) && !bench.is_closed(bystander));
 }
 
-/// ZK-20: a client with too many requests or bytes in flight is paused until they are answered.
+/// ZK-20: if a client has too many requests or bytes in flight, its connection is paused until the
+/// requests are answered.
 #[test]
 fn back_pressure() {
     let mut bench = Bench::new(1);
@@ -247,7 +250,7 @@ fn replies_wait_for_a_slow_client() {
     assert_eq!(told, expected);
 }
 
-/// ZK-20: a client that stops reading is disconnected as its backlog grows.
+/// ZK-20: a client that stops reading is disconnected once its backlog exceeds the limit.
 #[test]
 fn a_client_that_never_reads() {
     let mut bench = Bench::new(1);
@@ -286,7 +289,8 @@ fn four_letter_words() {
     assert!(bench.word(0, *b"nope").contains("not in the whitelist"));
 }
 
-/// ZK-18: commands that list all watches are available over HTTP, but to clients only if enabled.
+/// ZK-18: the commands that list all watches are always available over HTTP. On the client port,
+/// they must be enabled explicitly.
 #[test]
 fn words_of_watches_are_open_to_administrators() {
     let mut bench = Bench::new(1);

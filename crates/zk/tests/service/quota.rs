@@ -1,4 +1,4 @@
-//! Limits on subtrees (ZK-18).
+//! Tests of subtree quotas (ZK-18).
 
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::wire::opcode;
@@ -27,7 +27,7 @@ fn usage(bench: &mut Bench, client: Client) -> (String, i32) {
     (text, stat.version)
 }
 
-/// A subtree of two znodes and six bytes, with limits.
+/// Creates a subtree with two znodes and six bytes of data, and sets the given limits on it.
 fn limited(limits: &str) -> (Bench, Client) {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
@@ -41,7 +41,8 @@ fn limited(limits: &str) -> (Bench, Client) {
     (bench, client)
 }
 
-/// ZK-18: a soft limit refuses nothing. The usage znode tracks every change without a version increase.
+/// ZK-18: a soft limit never rejects a write. The usage znode reflects every change, but its
+/// version stays the same.
 #[test]
 fn a_soft_limit_counts() {
     let (mut bench, client) = limited("count=3,bytes=20");
@@ -57,7 +58,8 @@ fn a_soft_limit_counts() {
     assert_eq!(usage(&mut bench, client), ("count=4,bytes=7".into(), 0));
 }
 
-/// ZK-18: a write or multi that would exceed a hard limit fails (-125). Writes that reduce usage always pass.
+/// ZK-18: a write or multi that would exceed a hard limit fails (-125). Writes that reduce usage
+/// are always allowed.
 #[test]
 fn a_hard_limit_refuses() {
     let (mut bench, client) = limited("count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=4");

@@ -39,8 +39,8 @@ fn clients_that_ask_for_it_read_while_there_is_no_quorum() {
     assert_eq!(joined.read_only, Some(false));
 }
 
-/// ZK-18: an existing session keeps its id in read-only mode if the password matches. A normal election does not
-/// trigger the mode.
+/// ZK-18: an existing session keeps its id in read-only mode if the password matches. A normal
+/// election does not trigger read-only mode.
 #[test]
 fn a_session_goes_on_reading() {
     let mut bench = Bench::configured(1, |config| config.read_only_mode = true);

@@ -32,7 +32,8 @@ fn a_minute(bench: &mut Bench, client: Client) {
     bench.heard(client);
 }
 
-/// ZK-2: a container is deleted after its last child, but stays if it never had one.
+/// ZK-2: a container is deleted once its last child is removed. A container that never had a child
+/// is kept.
 #[test]
 fn containers_go_when_they_are_empty_again() {
     let mut bench = Bench::new(2);

@@ -1,4 +1,4 @@
-//! Tests the creation, renewal, movement and expiry of sessions.
+//! Tests how sessions are created, renewed, moved between servers and expired.
 
 use std::time::Duration;
 
@@ -92,8 +92,9 @@ fn nobody_is_shown_the_past() {
     assert!(bench.is_closed(hopeless) && bench.heard(hopeless).is_empty());
 }
 
-/// ZK-6, ZK-11: a client can send credentials and requests right after its connect request, as the Java Netty client
-/// does. They run once the session exists, even if the server must catch up first.
+/// ZK-6, ZK-11: a client can send credentials and requests right after its connect request, as the
+/// Java Netty client does. These packets are processed once the session exists, even if the server
+/// must catch up first.
 #[test]
 fn a_client_may_speak_before_it_is_answered() {
     let mut bench = Bench::new(1);
@@ -122,7 +123,8 @@ fn a_client_may_speak_before_it_is_answered() {
     }
 }
 
-/// ZK-2, ZK-11, ZK-13: a silent session and its ephemerals expire on all servers. Pings keep a session alive.
+/// ZK-2, ZK-11, ZK-13: an idle session expires, and its ephemeral znodes are deleted on all
+/// servers. Pings keep a session alive.
 #[test]
 fn silence_ends_a_session() {
     let mut bench = Bench::new(2);
@@ -185,8 +187,8 @@ fn a_client_closes_its_session() {
     assert!(bench.is_closed(client) && bench.tree(0).znode("/e").is_none());
 }
 
-/// ZK-11: a repeated proposal creates only one session, and a client that disconnects meanwhile leaves no session
-/// behind.
+/// ZK-11: a duplicate proposal does not create a second session. A client that disconnects during
+/// the handshake leaves no session behind.
 #[test]
 fn a_session_is_created_once() {
     let mut bench = Bench::new(2);
@@ -221,7 +223,8 @@ fn an_old_attachment_does_not_come_back() {
     assert_eq!(bench.story(second), ["1 ok"]);
 }
 
-/// ZK-20: an idle connection is closed if it never sent a handshake or its session has moved.
+/// ZK-20: an idle connection is closed if its client never sent a handshake, or if its session has
+/// moved to another connection.
 #[test]
 fn silent_connections_end() {
     let mut bench = Bench::new(2);
@@ -253,7 +256,7 @@ fn back_pressure_expires_nobody() {
     assert_eq!(bench.story(client).len(), 10);
 }
 
-/// ZK-11: a session that comes back with a shorter timeout expires after the shorter one.
+/// ZK-11: if a session reattaches with a shorter timeout, the new timeout applies immediately.
 #[test]
 fn a_shorter_timeout_counts_at_once() {
     let mut bench = Bench::new(1);

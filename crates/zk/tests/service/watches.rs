@@ -12,7 +12,8 @@ fn made(bench: &mut Bench, client: Client, path: &str) {
     bench.heard(client);
 }
 
-/// ZK-12: the event of a change comes before the reply to the write that made it, and before anything newer.
+/// ZK-12: a watch event arrives before the reply to the write that caused it, and before any later
+/// reply.
 #[test]
 fn the_event_comes_before_its_effect_is_seen() {
     let mut bench = Bench::new(1);
@@ -48,7 +49,8 @@ fn the_ready_file() {
     assert_eq!(bench.story(reader), ["1 ok", "event 2 /ready", "2 ok"]);
 }
 
-/// ZK-12: after a reconnect, watches on changed znodes fire immediately and the others are restored.
+/// ZK-12: after a reconnect, watches on znodes that have changed fire immediately. The remaining
+/// watches are restored.
 #[test]
 fn watches_are_set_again_elsewhere() {
     let mut bench = Bench::new(1);
@@ -109,7 +111,8 @@ fn watches_that_stay() {
     }
 }
 
-/// ZK-20: watches beyond a connection's memory limit are refused, and existing ones remain.
+/// ZK-20: once a connection reaches its memory limit for watches, new watches are refused and
+/// existing ones remain.
 #[test]
 fn watches_have_a_limit() {
     let mut bench = Bench::new(1);
